@@ -114,6 +114,10 @@ pub use system::draw_entropy_from;
 #[cfg(feature = "net")]
 pub use system::{Clock, counting_sleep, entropy, wall};
 
+/// Whether the time of a [`Clock`] is the kernel's, and not that of a simulation.
+#[cfg(feature = "net")]
+pub(crate) const IS_THE_KERNELS: bool = cfg!(not(coterie_simulated));
+
 #[cfg(feature = "net")]
 mod system {
     use super::{Instant, Timestamp};

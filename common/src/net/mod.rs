@@ -31,6 +31,7 @@ pub mod stream;
 mod subscriber;
 pub mod task;
 pub mod tcp;
+mod timer;
 #[cfg(feature = "tls")]
 mod tls;
 #[cfg(feature = "cli")]
@@ -44,3 +45,4 @@ pub use journal::{Journal, JournalOptions};
 pub use outbox::{Outbox, Overflow};
 pub use probe::Prober;
 pub use stream::Stream;
+pub use timer::Timer;

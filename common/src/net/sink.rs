@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::platform::Alarm;
 use crate::Instant;
 
 /// What one sink may hold back, in bytes.
@@ -86,7 +87,8 @@ pub(super) struct LineSink {
     /// Where it is, if it is to be opened again when it is moved away.
     path: Option<PathBuf>,
     state: Mutex<SinkState>,
-    wake: Condvar,
+    /// Set only while the state is locked, so that no later time takes the place of an earlier one.
+    wake: Alarm,
     done: Condvar,
     /// Whether its troubles are said in the diagnostics. Not those of the sink that these go to.
     is_said: bool,
@@ -105,6 +107,19 @@ struct SinkState {
     finished: bool,
 }
 
+impl SinkState {
+    /// How long what is there may wait; none, where nothing is.
+    fn due_in(&self) -> Option<Duration> {
+        match self.buffer.len() {
+            _ if self.closed => Some(Duration::ZERO),
+            // That is told when it can be, though nobody has another line to say.
+            0 => (self.lost > 0).then_some(TELL_LOST_EVERY),
+            WRITE_AT_BYTES.. => Some(Duration::ZERO),
+            _ => Some(GATHER),
+        }
+    }
+}
+
 impl LineSink {
     /// A sink of that name, which writes to `file`, at `path` if it is to be opened again when that is moved away;
     /// `lost_line` says there how many lines were lost, and `is_said` whether the diagnostics do.
@@ -114,7 +129,7 @@ impl LineSink {
         is_said: bool,
         lost_line: impl Fn(u64) -> String + Send + 'static,
     ) -> io::Result<Arc<Self>> {
-        let (wake, done) = (Condvar::new(), Condvar::new());
+        let (wake, done) = (Alarm::new()?, Condvar::new());
         let sink =
             Arc::new(LineSink { name, path, state: Mutex::new(SinkState::default()), wake, done, is_said });
         let writer = Arc::clone(&sink);
@@ -142,10 +157,10 @@ impl LineSink {
             }
             return;
         }
-        let first = state.buffer.is_empty();
+        let before = state.due_in();
         state.buffer.extend_from_slice(text);
-        if first || state.buffer.len() >= WRITE_AT_BYTES {
-            self.wake.notify_one();
+        if let Some(sooner) = state.due_in().filter(|time| Some(*time) != before) {
+            self.wake.set(sooner);
         }
     }
 
@@ -181,7 +196,7 @@ impl LineSink {
                 Ok(()) => self.took_it(),
                 // A closed pipe is silence from here on; any other trouble loses what was to be written.
                 Err((_, error)) if error.kind() == io::ErrorKind::BrokenPipe => break,
-                Err((lost, error)) => self.wait_for_room(lost, &error),
+                Err((lost, error)) => self.lose(lost, &error),
             }
         }
         self.lock().finished = true;
@@ -192,20 +207,19 @@ impl LineSink {
     fn next(&self) -> Option<(Vec<u8>, u64)> {
         let mut state = self.lock();
         (state.is_writing, state.seen) = (false, None);
-        while state.buffer.is_empty() && !state.closed {
-            if state.lost > 0 {
-                // That is told when it can be, though nobody has another line to say.
-                let waited = self.wake.wait_timeout(state, TELL_LOST_EVERY);
-                state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        loop {
+            if let Some(time) = state.due_in() {
+                self.wake.set(time);
+            }
+            drop(state);
+            self.wake.wait();
+            state = self.lock();
+            // Otherwise it rang for what was taken with the last lines.
+            if state.due_in().is_some() {
                 break;
             }
-            state = self.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        if state.buffer.len() < WRITE_AT_BYTES && !state.closed {
-            let waited = self.wake.wait_timeout(state, GATHER);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
-        }
-        if state.buffer.is_empty() && (state.closed || state.lost == 0) {
+        if state.buffer.is_empty() && state.closed {
             return None;
         }
         state.is_writing = true;
@@ -220,8 +234,8 @@ impl LineSink {
         }
     }
 
-    /// The disk is full, say: so many lines are lost, which is still to be told, and the next are tried again later.
-    fn wait_for_room(&self, lost: u64, error: &io::Error) {
+    /// The disk is full, say: so many lines are lost, which is still to be told.
+    fn lose(&self, lost: u64, error: &io::Error) {
         let mut state = self.lock();
         state.lost += lost;
         let is_first = state.blocked.replace(error.to_string()).is_none();
@@ -229,14 +243,13 @@ impl LineSink {
         if is_first && self.is_said {
             tracing::warn!("{}: {error}, {lost} log lines are lost", self.name);
         }
-        let pause = self.wake.wait_timeout(self.lock(), Duration::from_millis(100));
-        drop(pause);
     }
 
     /// Nothing more comes: its thread writes what is left, and ends.
     pub(super) fn end(&self) {
-        self.lock().closed = true;
-        self.wake.notify_one();
+        let mut state = self.lock();
+        state.closed = true;
+        self.wake.set(Duration::ZERO);
     }
 
     /// Writes what is left, as far as the sink takes it soon. A file takes it, though a busy disk may need a while;

@@ -21,7 +21,7 @@ use coterie_common::net::shortages::shortages;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::visitors::Visitors;
 use coterie_common::net::{
-    ConnectionEvent, Guard, Journal, JournalOptions, Outbox, Prober, Stream, listener,
+    ConnectionEvent, Guard, Journal, JournalOptions, Outbox, Prober, Stream, Timer, listener,
 };
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Finding, HostEvidence, Instant, Life, Line, MemberId, Role, Wire, majority};
@@ -139,16 +139,12 @@ struct CrowdedLink {
 }
 
 impl Speech {
-    /// When words may be taken. A neighbour that reads less than everybody says does not silence this process: it is
-    /// told less, and catches up.
-    fn free_at(&self) -> Instant {
-        let since = self.crowded.values().map(|crowded| crowded.since).max();
-        since.map_or(Instant::START, |since| since + NEIGHBOURS_WAITED_FOR)
-    }
-
-    /// The next words, not before then.
-    async fn next(&mut self, from: tokio::time::Instant) -> Option<Bytes> {
-        sleep_until(from).await;
+    /// The next words, when they may be taken. A neighbour that reads less than everybody says does not silence this
+    /// process: it is told less, and catches up.
+    async fn next(&mut self, clock: &Clock) -> Option<Bytes> {
+        if let Some(since) = self.crowded.values().map(|crowded| crowded.since).max() {
+            sleep_until(clock.timer(since + NEIGHBOURS_WAITED_FOR)).await;
+        }
         self.words.1.recv().await
     }
 }
@@ -239,18 +235,17 @@ impl Node {
         );
         let mut lines = self.options.console.then(console::start);
         self.step(Input::Start);
+        let mut timer = Timer::new(self.clock);
         while self.ended.is_none() {
-            let deadline = self.clock.timer(self.core.next_deadline());
-            let words_from = self.clock.timer(self.speech.free_at());
             // The order matters. What has arrived goes before the deadline: it is not late just because this loop
             // was. Frames go before new connections: a frame may prove that somebody lives.
             tokio::select! {
                 biased;
                 Some((key, event)) = self.inbox.1.recv() => self.on_event(key, event),
                 Some(arrival) = self.arrivals.1.recv() => self.on_arrival(arrival),
-                Some(content) = self.speech.next(words_from) => self.step(Input::Broadcast(content)),
+                Some(content) = self.speech.next(&self.clock) => self.step(Input::Broadcast(content)),
                 Some(line) = next_line(&mut lines) => self.step(Input::Console(line)),
-                () = sleep_until(deadline) => self.on_deadline(),
+                () = timer.until(self.core.next_deadline()) => self.on_deadline(),
             }
             self.take_what_waits();
         }

@@ -3,6 +3,7 @@
 //! The programs are tested on Linux, and compile for macOS and Windows. What only some of them have stands in this
 //! room, under one name for all; each half says what the others get instead.
 
+mod alarm;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(unix)]
@@ -10,6 +11,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+pub use alarm::{Alarm, TaskAlarm};
 #[cfg(unix)]
 pub use unix::{
     descriptor_limit, is_own_shortage, is_private, private_file, raise_descriptor_limit,
