@@ -60,7 +60,7 @@ pub struct Store {
 
 struct Shared {
     /// Dropped first: waiting writes finish before the file is closed.
-    writer: Writer<Write>,
+    writer: Writer<(Write, Option<LogId>)>,
     database: Arc<Database>,
     memory: Arc<Mutex<Memory>>,
 }
@@ -70,6 +70,8 @@ struct Shared {
 struct Memory {
     vote: Option<Vote>,
     committed: Option<LogId>,
+    /// The same until the writer is told, which is with the next write: it is not worth a wake.
+    committed_unsent: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
     /// The end of the log without a gap; everything that is not on disk yet is in it.
@@ -260,7 +262,8 @@ impl Store {
     }
 
     fn send(&self, request: Write) -> io::Result<()> {
-        match self.shared.writer.send(request) {
+        let committed = lock(&self.shared.memory).committed_unsent.take();
+        match self.shared.writer.send((request, committed)) {
             true => Ok(()),
             false => Err(io::Error::other("the log's writer has ended")),
         }
@@ -381,18 +384,5 @@ fn load(database: &Database) -> io::Result<Memory> {
     };
     let about = get("snapshot_meta")?.map(|bytes| read::<SnapshotMeta>(&bytes)).transpose()?;
     let snapshot = about.and_then(|about| about.last_log_id);
-    let (tail, written) = (BTreeMap::new(), last);
-    Ok(Memory {
-        vote,
-        committed,
-        purged,
-        last,
-        tail,
-        written,
-        snapshot,
-        history: None,
-        voters_at: 0,
-        commits: (0, 0),
-        writes: Histogram::default(),
-    })
+    Ok(Memory { vote, committed, purged, last, written: last, snapshot, ..Memory::default() })
 }

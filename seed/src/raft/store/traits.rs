@@ -51,11 +51,9 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        lock(&self.shared.memory).committed = committed;
-        match committed {
-            Some(committed) => self.send(Write::Committed(to_bytes(&committed))),
-            None => Ok(()),
-        }
+        let mut memory = lock(&self.shared.memory);
+        (memory.committed, memory.committed_unsent) = (committed, committed);
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {

@@ -28,8 +28,6 @@ pub(super) enum Write {
         vote: Vec<u8>,
         done: Done,
     },
-    /// Never worth a commit of its own: it goes with the next.
-    Committed(Vec<u8>),
     KnownDirectories {
         known: Vec<u8>,
         done: Done,
@@ -60,29 +58,22 @@ pub(super) struct BatchWriter {
     memory: Arc<Mutex<Memory>>,
     clock: Clock,
     failed: Option<String>,
-    /// How far the log is committed, which goes with the next commit.
-    committed: Option<Vec<u8>>,
 }
 
 impl BatchWriter {
     pub(super) fn new(database: Arc<Database>, memory: Arc<Mutex<Memory>>) -> Self {
-        BatchWriter { database, memory, clock: Clock::start(), failed: None, committed: None }
+        BatchWriter { database, memory, clock: Clock::start(), failed: None }
     }
 
-    /// Writes a batch with one durable commit, and tells who waits.
-    pub(super) fn write(&mut self, batch: Vec<Write>) {
-        for request in &batch {
-            if let Write::Committed(bytes) = request {
-                self.committed = Some(bytes.clone());
-            }
-        }
-        if batch.iter().all(|request| matches!(request, Write::Committed(_))) {
-            return;
-        }
+    /// Writes a batch with one durable commit, and tells who waits. With a request comes how far the log was committed
+    /// then, if that is news.
+    pub(super) fn write(&mut self, batch: Vec<(Write, Option<LogId>)>) {
+        let committed = batch.iter().filter_map(|(_, committed)| *committed).max();
+        let batch: Vec<Write> = batch.into_iter().map(|(request, _)| request).collect();
         if self.failed.is_none() {
             lock(&self.memory).commits.0 += 1;
             let began = self.clock.now();
-            match commit(&self.database, &batch, self.committed.take().as_deref()) {
+            match commit(&self.database, &batch, committed) {
                 Ok(()) => note_written(&mut lock(&self.memory), &batch),
                 Err(error) => self.failed = Some(error.to_string()),
             }
@@ -96,9 +87,10 @@ impl BatchWriter {
 
 impl Drop for BatchWriter {
     fn drop(&mut self) {
-        if let (Some(bytes), None) = (&self.committed, &self.failed) {
+        let committed = lock(&self.memory).committed_unsent;
+        if committed.is_some() && self.failed.is_none() {
             // Only saves the next start some work; what it could lose is found again from the other seeds.
-            let _ = commit(&self.database, &[], Some(bytes));
+            let _ = commit(&self.database, &[], committed);
         }
     }
 }
@@ -109,7 +101,7 @@ fn kept_snapshot(meta: &redb::Table<'_, &str, &[u8]>) -> Result<Option<LogId>, r
     Ok(about.map_err(redb::Error::Io)?.and_then(|about| about.last_log_id))
 }
 
-fn commit(database: &Database, batch: &[Write], committed: Option<&[u8]>) -> Result<(), redb::Error> {
+fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_durability(Durability::Immediate)?;
     {
@@ -139,11 +131,10 @@ fn commit(database: &Database, batch: &[Write], committed: Option<&[u8]>) -> Res
                     meta.insert("snapshot_meta", about.as_slice())?;
                     meta.insert("snapshot", data.as_slice())?;
                 }
-                Write::Committed(_) => {}
             }
         }
-        if let Some(bytes) = committed {
-            meta.insert("committed", bytes)?;
+        if let Some(committed) = committed {
+            meta.insert("committed", to_bytes(&committed).as_slice())?;
         }
     }
     write.commit()?;
@@ -162,8 +153,7 @@ fn note_written(memory: &mut Memory, batch: &[Write]) {
             Write::Truncate { .. }
             | Write::Purge { .. }
             | Write::Vote { .. }
-            | Write::KnownDirectories { .. }
-            | Write::Committed(_) => {}
+            | Write::KnownDirectories { .. } => {}
         }
     }
     let written_to = memory.written_to();
@@ -185,6 +175,5 @@ fn tell(request: Write, failed: Option<&str>) {
         | Write::Snapshot { done, .. } => {
             let _ = done.send(result());
         }
-        Write::Committed(_) => {}
     }
 }
