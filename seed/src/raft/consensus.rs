@@ -21,7 +21,7 @@ use super::network::{Carrier, RaftNetwork, Server, ask_read_index};
 use super::options::Options;
 use super::runtime::scope;
 use super::store::Store;
-use super::{LogId, Types, pulse};
+use super::{LogId, Raft, Types, pulse, ticks};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
 
@@ -63,8 +63,6 @@ pub enum Notice {
     Fatal(String),
 }
 
-type Raft = openraft::Raft<Types, Machine>;
-
 /// The running log.
 #[derive(Clone)]
 pub struct Consensus {
@@ -93,7 +91,7 @@ impl Consensus {
     ) -> io::Result<Self> {
         let machine = Machine::new(owner, store.clone())?;
         let network = RaftNetwork { me, carrier: Arc::clone(&carrier) };
-        let raft = Raft::new(me.0, options.config()?, network, store, machine);
+        let raft = Raft::new(me.0, options.config()?, network, store.clone(), machine);
         let raft = scope(raft).await.map_err(io::Error::other)?;
         if let Some(seeds) = form {
             let seeds: BTreeMap<u64, ()> = seeds.into_iter().map(|seed| (seed.0, ())).collect();
@@ -107,8 +105,9 @@ impl Consensus {
         let server = Server::new(raft.clone());
         tokio::spawn(tell_of_leaders(me, raft.clone(), server.led_in(), notices.clone()));
         tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
+        tokio::spawn(ticks::keep(raft.clone(), options.clone(), server.followed()));
         let consensus = Consensus { me, server, raft, carrier, proposals };
-        tokio::spawn(pulse::watch(consensus.clone(), notices));
+        tokio::spawn(pulse::watch(consensus.clone(), store, options.heartbeat, notices));
         Ok(consensus)
     }
 
@@ -182,6 +181,9 @@ impl Consensus {
 
     /// For how long no majority has acknowledged that this seed leads. Nothing, if it does not, or has the only vote.
     pub fn unacknowledged_for(&self) -> Option<Duration> {
+        if !self.leads() {
+            return None;
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let acknowledged = metrics.last_quorum_acked?;
@@ -206,6 +208,13 @@ impl Consensus {
     /// Takes a snapshot now.
     pub async fn snapshot(&self) {
         let _ = self.raft.trigger().snapshot().await;
+    }
+
+    /// Whether this seed leads, and has heard of no later leader.
+    pub(super) fn leads(&self) -> bool {
+        let (metrics, heard) = (self.raft.metrics(), *self.server.led_in().borrow());
+        let metrics = metrics.borrow_watched();
+        metrics.current_leader == Some(self.me.0) && heard.is_none_or(|(term, _)| term < metrics.current_term)
     }
 
     /// Waits until this seed leads, or leads no more; false, if the log has ended.
@@ -239,10 +248,10 @@ impl Consensus {
     /// The follower that has the most of the log, which is mostly one that is alive: handing over to a dead one would
     /// leave the cluster without a leader for longer than a plain failover.
     fn transfer_target(&self, lag_max: u64) -> Option<u64> {
-        let metrics = self.metrics();
-        if metrics.current_leader != Some(self.me.0) {
+        if !self.leads() {
             return None;
         }
+        let metrics = self.metrics();
         let replication = metrics.replication?;
         let others = replication.into_iter().filter(|(id, _)| *id != self.me.0);
         let (transfer_target, matched) = others.max_by_key(|(_, matched)| matched.map(|id| id.index))?;
@@ -257,7 +266,7 @@ impl Consensus {
 async fn tell_of_leaders(
     me: SeedId,
     raft: Raft,
-    mut led_in: watch::Receiver<u64>,
+    mut led_in: watch::Receiver<Option<(u64, SeedId)>>,
     notices: mpsc::Sender<Notice>,
 ) {
     let mut metrics = raft.metrics();
@@ -266,12 +275,13 @@ async fn tell_of_leaders(
         let (leader, term, fatal) = {
             let now = metrics.borrow_watched();
             let fatal = now.running_state.as_ref().err().map(ToString::to_string);
-            let leader = now.current_leader.map(SeedId);
-            // Of another term, it was somebody else: the metrics have not come as far as what was heard.
-            let has_spoken = *led_in.borrow_and_update() == now.current_term;
             let is_caught_up = now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term);
-            let counts = |leader: &SeedId| if *leader == me { is_caught_up } else { has_spoken };
-            (leader.filter(counts), now.current_term, fatal)
+            let leads = now.current_leader == Some(me.0) && is_caught_up;
+            match *led_in.borrow_and_update() {
+                // The metrics tell of a term when it is written down. Where the disk hangs they stay at "I lead".
+                Some((term, leader)) if term >= now.current_term => (Some(leader), term, fatal),
+                Some(_) | None => (leads.then_some(me), now.current_term, fatal),
+            }
         };
         if let Some(fatal) = fatal {
             let _ = notices.send(Notice::Fatal(fatal)).await;

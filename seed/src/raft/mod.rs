@@ -5,6 +5,7 @@
 //! seeds' mesh, and [`Consensus`] is what the shell sees of it all. No type of openraft leaves this module.
 
 mod consensus;
+mod hung_disk;
 pub mod machine;
 pub mod network;
 mod options;
@@ -12,6 +13,7 @@ mod patient;
 mod pulse;
 mod runtime;
 pub mod store;
+mod ticks;
 
 use crate::core::Entry;
 
@@ -33,6 +35,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = patient::Patient<runtime::Runtime>,
 );
 
+type Raft = openraft::Raft<Types, machine::Machine>;
 type LogId = openraft::alias::LogIdOf<Types>;
 type Vote = openraft::alias::VoteOf<Types>;
 type LogEntry = openraft::alias::EntryOf<Types>;

@@ -22,9 +22,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use super::machine::Machine;
 use super::patient::VOTE_TIME_MAX;
-use super::{Snapshot, SnapshotMeta, Types, Vote};
+use super::{Raft, Snapshot, SnapshotMeta, Types, Vote};
 
 /// How long an append of entries may take: openraft's own limit, one heartbeat, is shorter than a busy disk's fsync.
 /// The answer to a heartbeat still has to come within one heartbeat: openraft waits no longer.
@@ -67,24 +66,24 @@ enum Reply {
     Failed(String),
 }
 
-type Raft = openraft::Raft<Types, Machine>;
-
 /// Answers what other seeds' logs ask of this one's.
 #[derive(Clone)]
 pub(super) struct Server {
     raft: Raft,
     /// Snapshots that are arriving, by the vote of who sends them.
     arriving: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
-    /// The latest term whose leader has spoken to this seed since it started.
-    led_in: Arc<watch::Sender<u64>>,
+    /// The latest term whose leader has spoken to this seed since it started, and that leader.
+    led_in: watch::Sender<Option<(u64, SeedId)>>,
+    /// Changes whenever the log has taken a leader's word.
+    followed: watch::Sender<()>,
     /// The term whose leader is known to be gone; 0 while none is.
     gone_in: Arc<AtomicU64>,
 }
 
 impl Server {
     pub(super) fn new(raft: Raft) -> Self {
-        let (led_in, gone_in) = (Arc::new(watch::Sender::new(0)), Arc::default());
-        Server { raft, arriving: Arc::default(), led_in, gone_in }
+        let (led_in, followed) = (watch::Sender::new(None), watch::Sender::new(()));
+        Server { raft, arriving: Arc::default(), led_in, followed, gone_in: Arc::default() }
     }
 
     /// The leader of that term is gone: whoever stands for election may be voted for at once.
@@ -92,9 +91,14 @@ impl Server {
         self.gone_in.store(term, Ordering::Relaxed);
     }
 
-    /// The latest term whose leader has spoken to this seed since it started, and its changes.
-    pub(super) fn led_in(&self) -> watch::Receiver<u64> {
+    /// The latest term whose leader has spoken to this seed since it started, and that leader.
+    pub(super) fn led_in(&self) -> watch::Receiver<Option<(u64, SeedId)>> {
         self.led_in.subscribe()
+    }
+
+    /// Changes whenever the log has taken a leader's word.
+    pub(super) fn followed(&self) -> watch::Receiver<()> {
+        self.followed.subscribe()
     }
 
     /// A leader of `term` has spoken.
@@ -105,8 +109,10 @@ impl Server {
             self.gone_in.store(0, Ordering::Relaxed);
         }
         self.led_in.send_if_modified(|latest| {
-            let newer = term > *latest;
-            *latest = term.max(*latest);
+            let newer = latest.is_none_or(|(latest, _)| term > latest);
+            if newer {
+                *latest = Some((term, SeedId(vote.leader_id.voted_for)));
+            }
             newer
         });
     }
@@ -124,7 +130,11 @@ impl Server {
         match request {
             Request::Append(request) => {
                 self.note_leader(&request.vote);
-                raft.append_entries(request).await.map(Reply::Append).map_err(text)
+                let response = raft.append_entries(request).await.map_err(text)?;
+                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                    self.followed.send_replace(());
+                }
+                Ok(Reply::Append(response))
             }
             Request::Vote(mut request) => {
                 // A voter that has heard a leader lately votes for no other, unless that leader wants it; nor for as

@@ -20,7 +20,7 @@ pub struct Options {
 }
 
 /// Time between heartbeats, where nothing else is said. It is enough for seeds within some thousand kilometres. Half of
-/// it finds a silent leader no sooner, and a quiet seed would work twice as much: openraft wakes five times in each.
+/// it finds a silent leader no sooner, and a quiet seed would work twice as much.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
 impl Options {

@@ -1,4 +1,4 @@
-//! Feels the pulse of the core while this seed leads.
+//! Feels the pulse of the core, and of the disk, while this seed leads.
 //!
 //! The log has a thread of its own, whose heartbeats would keep in office a leader that decides nothing any more.
 
@@ -8,11 +8,13 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::consensus::{Consensus, Notice};
+use super::hung_disk::HungDisk;
+use super::store::Store;
 
-/// Between two questions (a guess).
+/// Between two questions (a guess); two heartbeats, where that is longer.
 const EVERY: Duration = Duration::from_millis(200);
 
 /// So many times, one after the other, the core has for its answer: longer than it ever works at one thing (a guess).
@@ -24,18 +26,30 @@ const TIMES: (usize, Duration) = (10, Duration::from_millis(50));
 const CALM_AFTER: Duration = Duration::from_secs(60);
 const LENIENT_MOST: usize = 8;
 
-/// Hands over whenever the core does not answer, until the log ends.
-pub(super) async fn watch(consensus: Consensus, notices: mpsc::Sender<Notice>) {
+/// Hands over whenever the core or the disk does not answer, until the log ends.
+pub(super) async fn watch(
+    consensus: Consensus,
+    store: Store,
+    heartbeat: Duration,
+    notices: mpsc::Sender<Notice>,
+) {
     let (clock, mut lenient, mut late_at) = (Clock::start(), 1, None::<Instant>);
+    let (mut looks, mut disk) = (interval(EVERY.max(2 * heartbeat)), HungDisk::default());
+    // So they are counted from the election, as heartbeats are, and one wake serves both.
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !notices.is_closed() && consensus.until(true).await {
-        sleep(EVERY).await;
+        looks.tick().await;
+        if disk.look(clock.now(), store.first_unwritten_commit()) && consensus.leads() {
+            tracing::warn!("this seed leads, and its disk does not answer: it hands over to another");
+            consensus.hand_over(u64::MAX).await;
+        }
         let answered = async {
             let (pulse, felt) = oneshot::channel();
             // There may be no room left among what the core should have taken.
             notices.send(Notice::Pulse(pulse)).await.ok()?;
             felt.await.ok()
         };
-        if !answers(answered, TIMES.0 * lenient).await {
+        if !answers(answered, TIMES.0 * lenient).await && consensus.leads() {
             let is_again = late_at.replace(clock.now()).is_some_and(|at| clock.now().since(at) < CALM_AFTER);
             lenient = if is_again { (lenient * 2).min(LENIENT_MOST) } else { 1 };
             tracing::warn!("this seed leads, and is too busy to decide anything: it hands over to another");

@@ -52,6 +52,12 @@ impl Store {
         DirectoryState { run, process, term, committed, last: position(last) }
     }
 
+    /// The index of the first entry that is committed, by the disks of others, and not on this one.
+    pub(in crate::raft) fn first_unwritten_commit(&self) -> Option<u64> {
+        let memory = lock(&self.shared.memory);
+        Some(memory.written_to()).filter(|next| memory.committed.is_some_and(|last| last.index >= *next))
+    }
+
     /// Notes that another seed has found this directory to be a copy. It stays one: who starts on it again would count
     /// one start more than the original, and pass for it.
     pub fn mark_as_copy(&self, doubt: &str) -> io::Result<()> {
