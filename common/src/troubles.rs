@@ -23,6 +23,8 @@ pub struct Troubles {
 struct Trouble {
     why: String,
     since: Instant,
+    /// Whether it is told at once, and not again while it lasts.
+    is_urgent: bool,
     /// When it was told last, and with which reason.
     told: Option<(Instant, String)>,
     /// When it was over, if it is.
@@ -37,10 +39,18 @@ impl Troubles {
             (Some(trouble), Some(why)) => (trouble.why, trouble.over) = (why, None),
             (Some(trouble), None) => drop(trouble.over.get_or_insert(now)),
             (None, Some(why)) if has_room => {
-                let trouble = Trouble { why, since: now, told: None, over: None };
+                let trouble = Trouble { why, since: now, is_urgent: false, told: None, over: None };
                 self.all.insert(what.to_owned(), trouble);
             }
             (None, _) => {}
+        }
+    }
+
+    /// The same for what has lasted long enough when it is noted: it is told at once, and not again while it lasts.
+    pub fn note_urgent(&mut self, now: Instant, what: &str, why: Option<String>) {
+        self.note(now, what, why);
+        if let Some(trouble) = self.all.get_mut(what) {
+            trouble.is_urgent = true;
         }
     }
 
@@ -85,9 +95,10 @@ impl Trouble {
     /// When it is to be told, or told that it is over.
     fn due(&self) -> Instant {
         match (&self.told, self.over) {
+            (None, None) if self.is_urgent => self.since,
             (None, None) => self.since + TOLD_AFTER.get(),
             (_, Some(over)) => over + SETTLES.get(),
-            (Some((at, why)), None) if *why != self.why => *at + TOLD_AGAIN_AFTER.get(),
+            (Some((at, why)), None) if *why != self.why && !self.is_urgent => *at + TOLD_AGAIN_AFTER.get(),
             (Some(_), None) => Instant::NEVER,
         }
     }

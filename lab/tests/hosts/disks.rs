@@ -46,8 +46,9 @@ fn a_death_and_a_return_are_known(hosts: &mut Hosts, but: usize) {
     assert!(took.is_some_and(|took| took < BACK_WITHIN), "it was back after {took:?}");
 }
 
-/// The disk of that seed hangs, and comes back: nobody but the seed itself takes notice.
-fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) {
+/// The disk of that seed hangs, and comes back: nobody waits for it. Returns how long after
+/// the first write that hung each of the seeds heard of another leader.
+fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) -> Vec<Duration> {
     let (mark, hung) = (hosts.mark(), wall());
     hosts.lab.freeze_disk(seed).unwrap();
     a_death_and_a_return_are_known(hosts, seed);
@@ -55,27 +56,36 @@ fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) {
     wait_until("it is not ready", || !hosts.run_on(seed, &["seed", "--check", &address]).status.success());
     hosts.live_through(HANGS_FOR.saturating_sub(wall().since(hung)));
     let said = hosts.lab.stderr(seed);
-    assert!(said.contains("the disk is slow: a write has had no answer for"), "{said}");
+    let lines: Vec<&str> = said.lines().filter(|line| line.ends_with(" s without an answer")).collect();
+    assert!(lines.len() == 1 && lines[0].contains("disk: 1."), "once, in its second second: {said}");
     let thawed = wall();
     hosts.lab.thaw_disk(seed).unwrap();
     hosts.wait_for_one_view(&hosts.all_but(&[]), 4, thawed);
     wait_until("it is ready", || hosts.run_on(seed, &["seed", "--check", &address]).status.success());
     assert_eq!(hosts.count(mark, "DECLARED_DEAD"), 0, "nobody who lives was removed");
-    assert_eq!(hosts.count(mark, "LEADER"), 0, "and nobody was elected");
+    let times = |event| {
+        hosts.seen()[mark..].iter().filter(move |(_, e)| e.event == event).map(|(_, e)| e.after(hung))
+    };
+    assert_eq!(times("DEAD_CONFIRMED").count(), 6, "once at each of three seeds and three peers");
+    let written = times("DEAD_CONFIRMED").min().unwrap();
+    times("LEADER").map(|at| at.saturating_sub(written)).collect()
 }
 
 pub(crate) fn a_follower_whose_disk_hangs_is_missed_by_nobody(material: Material) {
     let mut hosts = on_real_disks(material);
     let leader = hosts.leader();
     let follower = hosts.seeds().into_iter().find(|seed| *seed != leader).expect("three seeds");
-    nobody_misses_the_disk_of(&mut hosts, follower);
+    assert_eq!(nobody_misses_the_disk_of(&mut hosts, follower), [], "nobody was elected");
 }
 
-/// What it decides rests on the disks of the others.
+/// What it decides rests on the disks of the others, until it has handed over. It cannot write down who leads then,
+/// and knows it all the same.
 pub(crate) fn a_leader_whose_disk_hangs_is_missed_by_nobody(material: Material) {
     let mut hosts = on_real_disks(material);
     let leader = hosts.leader();
-    nobody_misses_the_disk_of(&mut hosts, leader);
+    let elected = nobody_misses_the_disk_of(&mut hosts, leader);
+    assert!(elected.len() == 3 && elected.iter().all(|after| *after < WORKS_WITHIN), "{elected:?}");
+    assert_ne!(hosts.leader(), leader);
 }
 
 /// Its process cannot even end, and its connections stay open: it is replaced because it is silent. What it had decided
@@ -84,13 +94,18 @@ pub(crate) fn a_leader_that_is_killed_while_its_disk_hangs_comes_back(material: 
     let mut hosts = on_real_disks(material);
     let leader = hosts.leader();
     let rest: Vec<usize> = hosts.seeds().into_iter().filter(|seed| *seed != leader).collect();
+    let (mark, victim) = (hosts.mark(), hosts.peers()[1]);
     hosts.lab.freeze_disk(leader).unwrap();
-    a_death_and_a_return_are_known(&mut hosts, leader);
-    let (mark, killed) = (hosts.mark(), hosts.kill(leader));
+    // One entry and no more, for soon it would hand over. The time counts from before either can happen.
+    let killed = hosts.kill(victim);
+    hosts.wait_for_death(mark, hosts.address(victim), &rest);
+    hosts.kill(leader);
+    hosts.start(victim);
     let is_new = |e: &LogEvent| e.event == "LEADER" && e.get("leader") != "none";
     hosts.wait_for("another leader", mark, &rest, |_, e| is_new(e));
     let elected = hosts.seen()[mark..].iter().find(|(_, e)| is_new(e)).map(|(_, e)| e.after(killed));
     assert!(elected.is_some_and(|took| took < WORKS_WITHIN), "another led after {elected:?}");
+    hosts.wait_for("its return", mark, &[victim], |_, e| e.event == "JOINED");
     a_death_and_a_return_are_known(&mut hosts, leader);
     hosts.lab.thaw_disk(leader).unwrap();
     hosts.kill(leader);

@@ -105,6 +105,11 @@ impl Context {
         self.troubles.note(self.now, what, why);
     }
 
+    /// The same for what has lasted long enough when it is noted.
+    pub(crate) fn urgent_trouble(&mut self, what: &str, why: Option<String>) {
+        self.troubles.note_urgent(self.now, what, why);
+    }
+
     /// Emits the warnings about troubles that are due.
     pub(crate) fn say_troubles(&mut self) {
         for text in self.troubles.news(self.now) {

@@ -247,9 +247,13 @@ impl Seed {
         self.log_end = last;
     }
 
-    /// Whether a write to disk has had no answer for long.
-    pub fn note_disk(&mut self, hangs: bool) {
-        self.disk_hangs = hangs;
+    /// For how long a write to disk has had no answer, if that is long.
+    pub fn note_disk(&mut self, hangs: Option<Duration>) {
+        self.disk_hangs = hangs.is_some();
+        self.cx.urgent_trouble(
+            "disk",
+            hangs.map(|time| format!("{:.1} s without an answer", time.as_secs_f64())),
+        );
     }
 
     /// For how long no majority has acknowledged that this seed leads; none, where that is not needed.

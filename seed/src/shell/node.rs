@@ -30,7 +30,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::tcp::{self, Bound};
-use coterie_common::net::{Guard, Journal, JournalOptions, Prober, Stream, listener};
+use coterie_common::net::{Guard, Journal, JournalOptions, Prober, Stream, Timer, listener};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{
     Address, Finding, HostEvidence, Instant, Line, Patience, ProbeOrder, Role, SeedKey, majority,
@@ -217,6 +217,8 @@ struct Node {
 struct NodeLog {
     store: Store,
     disk: DiskWatch,
+    /// When the disk, and whatever else may be wrong below the core, is looked at next.
+    next_look: Instant,
     thread: LogThread,
     /// Once it has begun.
     consensus: watch::Sender<Option<Consensus>>,
@@ -327,8 +329,8 @@ impl Node {
 
     /// Serves until it ends in order; returns why.
     async fn serve(&mut self) -> Result<Reason, Failure> {
+        let mut timer = Timer::new(self.clock);
         loop {
-            let deadline = self.clock.timer(self.core.next_deadline());
             // In this order: what the log has decided before what is asked, for openraft waits until it is applied;
             // other seeds before sessions, for a leader whose heartbeats wait behind thousands of these is voted out;
             // and what has come before the deadline, for what came in time is not late because this loop was.
@@ -340,12 +342,12 @@ impl Node {
                 Some(handover) = self.connections.for_logs.1.recv() => self.answer_log(handover),
                 Some((id, event)) = self.connections.inbox.1.recv() => self.on_event(id, event)?,
                 Some(arrival) = self.arrivals.1.recv() => self.on_arrival(arrival)?,
-                () = tokio::time::sleep_until(deadline) => self.step(Input::Wake),
+                () = timer.until(self.core.next_deadline()) => self.step(Input::Wake),
             }
             self.take_what_waits()?;
             self.propose();
             self.tell_directory();
-            self.look_at_log();
+            self.look_around();
             match self.ending {
                 Shutdown::Stopped(reason) => return Ok(reason),
                 Shutdown::Not | Shutdown::Stopping(_) => {}

@@ -77,7 +77,6 @@ impl Node {
         let (told_at, told) = self.directories.told.unzip();
         let is_over = |pause| told_at.is_none_or(|at| now.since(at) >= pause);
         if is_over(DIRECTORY_TOLD_EVERY.get()) {
-            self.note_shortages();
             let state = self.directory();
             self.core.note_log_end(state.last);
             if told != Some(state) || is_over(DIRECTORY_TOLD_AT_LEAST.get()) {

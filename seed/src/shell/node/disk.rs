@@ -38,15 +38,15 @@ impl DiskWatch {
             self.slow = Some((now, took));
         }
         self.slow = self.slow.filter(|(at, _)| now.since(*at) < STAYS_SLOW);
-        self.slow.map(|(at, took)| match at == now {
-            true => format!("a write has had no answer for {} ms", took.as_millis()),
-            false => format!("a write took {} ms", took.as_millis()),
-        })
+        // One that hangs is told apart.
+        self.slow
+            .filter(|_| self.hangs(now).is_none())
+            .map(|(_, took)| format!("a write took {} ms", took.as_millis()))
     }
 
-    /// Whether the write that is under way has had no answer for long.
-    pub(super) fn hangs(&self, now: Instant) -> bool {
-        self.under_way.is_some_and(|(_, since)| now.since(since) >= HANGS)
+    /// For how long the write that is under way has had no answer, if that is long.
+    pub(super) fn hangs(&self, now: Instant) -> Option<Duration> {
+        self.under_way.map(|(_, since)| now.since(since)).filter(|time| *time >= HANGS)
     }
 }
 
@@ -78,10 +78,9 @@ mod tests {
         assert_eq!(disk.look(at(499), (1, 0)), None);
         assert_eq!(disk.look(at(499), (2, 1)), None, "another one");
         assert_eq!(disk.look(at(998), (2, 1)), None);
-        let hangs = "a write has had no answer for 500 ms";
-        assert_eq!(disk.look(at(999), (2, 1)).as_deref(), Some(hangs));
-        assert_eq!(disk.look(at(1_300), (2, 1)).as_deref(), Some("a write has had no answer for 801 ms"));
-        assert!(!disk.hangs(at(1_498)) && disk.hangs(at(1_499)));
+        assert_eq!(disk.look(at(999), (2, 1)).as_deref(), Some("a write took 500 ms"));
+        assert_eq!(disk.look(at(1_300), (2, 1)).as_deref(), Some("a write took 801 ms"));
+        assert_eq!((disk.hangs(at(1_498)), disk.hangs(at(1_499))), (None, Some(HANGS)));
         assert_eq!(disk.look(at(11_299), (2, 2)).as_deref(), Some("a write took 801 ms"));
         assert_eq!(disk.look(at(11_300), (2, 2)), None);
     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use coterie_common::Instant;
 use coterie_common::codec::VERSION;
 use coterie_common::majority;
 use coterie_common::message::{ClusterId, LogHello, MeshMessage, SeedHello, SeedId};
@@ -29,6 +30,7 @@ impl NodeLog {
         Ok(NodeLog {
             store,
             disk: DiskWatch::default(),
+            next_look: Instant::START,
             thread: LogThread::start().map_err(Failure::running)?,
             consensus: watch::Sender::new(None),
             is_starting: false,
