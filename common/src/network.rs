@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::knob::Knob;
 use crate::patience::{self, Patience};
 
-/// Quiet on a link before it is pinged, usually. So much later one silent death is known than another.
-const PING_INTERVAL: Knob<Duration> = Knob::new("ping_interval", Duration::from_millis(700));
+/// Quiet on a link before it is pinged, usually. So an idle peer sends less than 700 bytes a second.
+const PING_INTERVAL: Knob<Duration> = Knob::new("ping_interval", Duration::from_millis(950));
 
 /// Pings in a row, usually. One may be lost, and its repetition.
 const PING_MISSES: Knob<u32> = Knob::new("ping_misses", 3);
@@ -18,7 +18,7 @@ pub enum NetworkKind {
     /// Hosts within some thousand kilometres
     #[default]
     Default,
-    /// One building: who stands still for 300 ms is removed, for seven times as many pings
+    /// One building: who stands still for 300 ms is removed, for nine times as many pings
     Lan,
     /// Any two continents: each round trip may take 200 ms, and some packets are lost
     Wan,

@@ -57,7 +57,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "KIND", default_value = "default", env = "COTERIE_NETWORK")]
     pub network: NetworkKind,
 
-    /// Quiet on a link before it is pinged [default: 700ms; lan: 100ms]
+    /// Quiet on a link before it is pinged [default: 950ms; lan: 100ms]
     #[arg(long, value_name = "TIME", env = "COTERIE_PING_INTERVAL", value_parser = parse_duration)]
     pub ping_interval: Option<Duration>,
 

@@ -129,11 +129,7 @@ impl Peer {
         };
         let said = if is_member { self.demo.deadline() } else { Instant::NEVER };
         let told = if is_member { self.cx.troubles.deadline() } else { Instant::NEVER };
-        let rooms = self.overlay.deadline(is_member).min(self.failure.deadline(
-            now,
-            self.cx.config.patience,
-            may_report,
-        ));
+        let rooms = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
         own.min(rooms).min(said).min(told)
     }
 

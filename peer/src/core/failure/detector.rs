@@ -38,6 +38,17 @@ pub(super) enum Tick {
     Suspect(Cause),
 }
 
+/// What goes on on a link, as far as it concerns the pings of the others.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum LinkTraffic {
+    /// Every ping was answered, and nothing has come since then.
+    RestsSince(Instant),
+    /// An answer is waited for.
+    Awaited,
+    /// The ping of that time had to be repeated.
+    MissedSince(Instant),
+}
+
 /// A ping that has not been answered.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
@@ -220,12 +231,27 @@ impl Detector {
             self.unanswered = None;
             return Tick::Suspect(Cause::Deaf);
         }
+        Tick::Ping(self.ask(now))
+    }
+
+    /// A ping whose answer is waited for; returns its number.
+    pub(super) fn ask(&mut self, now: Instant) -> u64 {
         self.asked = Some(now);
         self.asked_times += 1;
         let before = self.unanswered.unwrap_or(Unanswered { first: now, last: now, times: 0 });
         self.unanswered = Some(Unanswered { last: now, times: before.times + 1, ..before });
         self.assert_counted();
-        Tick::Ping(self.ping(now))
+        self.ping(now)
+    }
+
+    /// What goes on, on a link with one of our own nodes.
+    pub(super) fn traffic(&self) -> Option<LinkTraffic> {
+        let traffic = match self.unanswered {
+            None if self.asked.is_none() => LinkTraffic::RestsSince(self.quiet_from),
+            Some(Unanswered { first, .. }) if self.asked_times > 1 => LinkTraffic::MissedSince(first),
+            Some(_) | None => LinkTraffic::Awaited,
+        };
+        (self.wire == Wire::Native).then_some(traffic)
     }
 
     /// When as many pings in a row as are allowed have gone unanswered, though other frames came. JSON programs may

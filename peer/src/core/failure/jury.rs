@@ -220,9 +220,9 @@ impl Suspicion {
         self.jurors.len() > self.seats()
     }
 
-    /// Whether `address` was asked.
-    pub(super) fn has_asked(&self, address: Address) -> bool {
-        self.jurors.contains_key(&address)
+    /// Which life was asked at `address`, if any was.
+    pub(super) fn juror_at(&self, address: Address) -> Option<MemberId> {
+        self.jurors.get(&address).map(|juror| juror.id)
     }
 
     /// There is nobody left who could be asked.

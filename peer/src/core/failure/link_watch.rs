@@ -11,6 +11,7 @@ use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, Patience,
 
 use super::detector::{Detector, Tick};
 use super::round_trips::Bounds;
+use super::spacing::early_ping;
 use crate::core::context::Context;
 use crate::core::overlay::{Linked, Overlay};
 
@@ -189,18 +190,25 @@ impl LinkWatch {
                 Tick::Suspect(cause) => suspects.push((link.id, cause)),
             }
         }
+        while let Some((due, id)) = early_ping(&self.detectors, cx.config.ping_interval)
+            && cx.now >= due
+            && let Some(link) = overlay.link_with(id.address)
+        {
+            let nonce = self.detector(id).ask(cx.now);
+            cx.send(link.connection, Message::Ping { nonce });
+        }
         suspects
     }
 
     /// When a link is to be pinged, or was silent for too long.
-    pub(super) fn deadline(&self, now: Instant, patience: Patience) -> Instant {
-        let bounds = self.bounds(now, patience);
+    pub(super) fn deadline(&self, cx: &Context) -> Instant {
+        let bounds = self.bounds(cx.now, cx.config.patience);
         let judged = self.local_health.silence_judged_from();
         let deadline = |detector: &Detector| match detector.is_exhausted() {
             true => detector.deadline(bounds).max(judged),
             false => detector.deadline(bounds),
         };
-        let deadlines = self.detectors.values().map(deadline);
-        deadlines.min().unwrap_or(Instant::NEVER)
+        let early = early_ping(&self.detectors, cx.config.ping_interval).map(|(due, _)| due);
+        self.detectors.values().map(deadline).chain(early).min().unwrap_or(Instant::NEVER)
     }
 }

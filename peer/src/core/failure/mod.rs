@@ -34,6 +34,7 @@ mod pursuit;
 mod question;
 mod reporting;
 mod round_trips;
+mod spacing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,7 +42,7 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::SUSPICIONS_MAX;
 use coterie_common::message::Cause;
-use coterie_common::{Address, Finding, HostEvidence, Instant, Life, Line, MemberId, Patience, Refusal, Why};
+use coterie_common::{Address, Finding, HostEvidence, Instant, Life, Line, MemberId, Refusal, Why};
 use rand::RngExt;
 
 pub(crate) use self::{probes::Asker, pursuit::ForSeeds, question::Question};
@@ -370,9 +371,9 @@ impl FailureDetection {
     // ---- time ----
 
     /// When something is due.
-    pub(crate) fn deadline(&self, now: Instant, patience: Patience, may_report: bool) -> Instant {
-        let cool_down = self.cool_down.deadline(now).unwrap_or(Instant::NEVER);
-        self.links.deadline(now, patience).min(cool_down).min(self.suspicions_deadline(now, may_report))
+    pub(crate) fn deadline(&self, cx: &Context, may_report: bool) -> Instant {
+        let cool_down = self.cool_down.deadline(cx.now).unwrap_or(Instant::NEVER);
+        self.links.deadline(cx).min(cool_down).min(self.suspicions_deadline(cx.now, may_report))
     }
 
     fn suspicions_deadline(&self, now: Instant, may_report: bool) -> Instant {

@@ -114,7 +114,9 @@ impl FailureDetection {
         let suspicion = self.suspicion(id);
         let cause = suspicion.cause;
         let is_free = |other: MemberId| {
-            other.address != cx.me && !suspected.contains(&other) && !suspicion.has_asked(other.address)
+            other.address != cx.me
+                && !suspected.contains(&other)
+                && suspicion.juror_at(other.address).is_none()
         };
         let mut candidates: Vec<(bool, u32, MemberId, Wire)> = members
             .view()
@@ -133,7 +135,8 @@ impl FailureDetection {
         candidates.sort_unstable();
         let has_neighbours = candidates.first().is_some_and(|(is_stranger, ..)| !is_stranger);
         if is_for_neighbours && !has_neighbours {
-            wanted = wanted.min(suspicion.lacks() + 1);
+            // Each costs a connection. If one of them does not answer, all seats are filled a moment later.
+            wanted = wanted.min(suspicion.lacks());
         }
         let broke = cause.is_break();
         // By then a juror knows if the host is gone; one without a vote is replaced. A host that accepts
@@ -166,6 +169,19 @@ impl FailureDetection {
         suspicion.nobody_left();
     }
 
+    /// The suspicion that a juror's answer is about. None where it comes too late: the suspect is suspected no longer,
+    /// or one of the two lives is over.
+    fn answered(
+        &mut self,
+        members: &Membership,
+        juror: Address,
+        suspect: MemberId,
+    ) -> Option<&mut Suspicion> {
+        let suspicion = self.suspicions.get_mut(&members.member_named(suspect)?)?;
+        let has_ended = suspicion.juror_at(juror).is_some_and(|juror| members.view().get(juror).is_none());
+        (!has_ended).then_some(suspicion)
+    }
+
     /// A juror has voted.
     pub(crate) fn voted(
         &mut self,
@@ -175,15 +191,13 @@ impl FailureDetection {
         suspect: MemberId,
         alive: bool,
     ) {
-        // A vote may come when its suspect is a member no longer, or suspected no longer.
-        let Some(id) = members.member_named(suspect) else { return };
-        let Some(suspicion) = self.suspicions.get_mut(&id) else { return };
+        let Some(suspicion) = self.answered(members, juror, suspect) else { return };
         if !suspicion.vote(cx.now, juror, !alive) {
             return cx.count("votes_unasked");
         }
         cx.log(
             Line::new("SUSPECT_RESPONSE")
-                .with("suspect", id.address)
+                .with("suspect", suspect.address)
                 .with("from", juror)
                 .with("alive", alive)
                 .with("dead_votes", suspicion.dead_votes())
@@ -199,8 +213,7 @@ impl FailureDetection {
         juror: Address,
         suspect: MemberId,
     ) {
-        let Some(id) = members.member_named(suspect) else { return };
-        let Some(suspicion) = self.suspicions.get_mut(&id) else { return };
+        let Some(suspicion) = self.answered(members, juror, suspect) else { return };
         cx.count("jurors_undecided");
         let pause = ASK_ANOTHER_AFTER.get().0
             + (ASK_ANOTHER_AFTER.get().1 - ASK_ANOTHER_AFTER.get().0).mul_f64(cx.rng.random());

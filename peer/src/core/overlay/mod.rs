@@ -207,6 +207,7 @@ impl Overlay {
             Purpose::Link(address) => {
                 let id = self.lose_connection(address, ended)?;
                 self.dials.link_broke(cx.now);
+                self.told.link_broke(cx.now);
                 cx.log(Line::new("LINK_DOWN").with("peer", address).with("cause", "connection_lost"));
                 Some(id)
             }
@@ -358,8 +359,7 @@ impl Overlay {
     pub(crate) fn deadline(&self, is_member: bool) -> Instant {
         // What is told for the first time is told in the step that makes it news.
         let told = self.told.due(self.links.keys()).filter(|at| is_member && *at != Instant::START);
-        let told = told.unwrap_or(Instant::NEVER);
-        self.greeters.deadline().min(self.dials.deadline()).min(told)
+        self.greeters.deadline().min(self.dials.deadline()).min(told.unwrap_or(Instant::NEVER))
     }
 
     /// Checks what must hold between steps.

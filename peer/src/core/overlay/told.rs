@@ -12,8 +12,10 @@ pub(super) struct LinksTold {
     links: Vec<Address>,
     /// A seed was told others since, and would keep them: the next tale goes to all, even if it is as the last one.
     is_one_ahead: bool,
-    /// None: nothing was told yet, so the first links are told at once.
-    at: Option<Instant>,
+    /// Not before then; the first links are told at once.
+    next: Instant,
+    /// Whether a broken link has put the next tale off. Once: one after the other would put it off for ever.
+    is_put_off: bool,
 }
 
 impl LinksTold {
@@ -30,12 +32,21 @@ impl LinksTold {
     /// too often.
     pub(super) fn due<'a>(&self, links: impl Iterator<Item = &'a Address>) -> Option<Instant> {
         let is_news = self.is_one_ahead || !self.links.iter().eq(links);
-        is_news.then(|| self.at.map_or(Instant::START, |at| at + SOFT_STATE_EVERY.get()))
+        is_news.then_some(self.next)
+    }
+
+    /// A link broke. The seeds may have a death to decide now, and hear of the link together with the one that replaces
+    /// it.
+    pub(super) fn link_broke(&mut self, now: Instant) {
+        if now >= self.next && !std::mem::replace(&mut self.is_put_off, true) {
+            self.next = now + SOFT_STATE_EVERY.get();
+        }
     }
 
     /// All seeds are told these.
     pub(super) fn told(&mut self, now: Instant, links: &Links) {
-        (self.links, self.at, self.is_one_ahead) = (links.to.clone(), Some(now), false);
+        (self.links, self.is_one_ahead, self.is_put_off) = (links.to.clone(), false, false);
+        self.next = now + SOFT_STATE_EVERY.get();
     }
 }
 
