@@ -18,7 +18,7 @@ fn number(text: &str, line: &str, what: &str) -> f64 {
 fn deaths_are_told_in_multiples_of_what_the_machine_takes_at_least() {
     let program = env!("CARGO_BIN_EXE_coterie");
     let output = Command::new(program)
-        .args(["bench", "detect", "--peers", "5", "--rounds", "5", "--readers", "9"])
+        .args(["bench", "detect", "--peers", "5", "--rounds", "5", "--readers", "9", "--compare", "0"])
         .output();
     let output = output.expect("the program starts");
     let text = String::from_utf8(output.stdout).unwrap();

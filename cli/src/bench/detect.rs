@@ -3,29 +3,27 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Role;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
-use coterie_common::net::options::as_typed;
+use coterie_common::net::options::{as_typed, parse_duration};
 use coterie_common::net::platform::give_way;
 use coterie_common::network::NetworkKind;
 use rand::seq::IndexedRandom;
 
 use super::floor::Floor;
+use super::others::{OthersArgs, serf};
 use super::{Figures, Results, ResultsArgs, in_directory, logs};
 use crate::cluster::process::STOP_TIME_MAX;
 use crate::cluster::{Cluster, Directory, Layout, LogEvent};
 
-/// Between a killed peer's return and the next kill.
-const SETTLE_TIME: Duration = Duration::from_millis(300);
-
-/// The same where they are stopped, in milliseconds. Silence is found by pings, which a quiet link has from time to
-/// time: none of them is to come at the same time after each return.
-const SETTLE_MS: std::ops::Range<u64> = 1_000..2_000;
+/// The pause is so much longer where peers are stopped, in milliseconds. Silence is found by pings, which a quiet link
+/// has from time to time: none of them is to come at the same time after each return.
+const SETTLE_MS: std::ops::Range<u64> = 700..1_700;
 
 /// The options of `coterie bench detect`, as typed.
 #[derive(Args, Clone, Debug)]
@@ -39,6 +37,9 @@ pub(super) struct DetectArgs {
     /// How many are killed, one after the other
     #[arg(long, default_value_t = 50)]
     rounds: usize,
+    /// Between a peer's return and the next death
+    #[arg(long, value_name = "TIME", default_value = "300ms", value_parser = parse_duration)]
+    pause: Duration,
     /// How many read the seeds' events over HTTP meanwhile
     #[arg(long, default_value_t = 0)]
     readers: usize,
@@ -58,10 +59,16 @@ pub(super) struct DetectArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[command(flatten)]
+    others: OthersArgs,
+    #[command(flatten)]
     results: ResultsArgs,
 }
 
 pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
+    if args.peers < 2 || args.rounds < 1 {
+        let problem = format!("--peers {} --rounds {}", args.peers, args.rounds);
+        return Err(Failure::usage(format!("{problem}: two peers and a round at least")));
+    }
     let rounds = in_directory(args.dir.as_deref(), |directory| {
         let mut seed_args = vec!["--network".to_owned(), as_typed(&args.network)];
         let peer_args = [&seed_args[..], &["--messages".to_owned(), "0".to_owned()]].concat();
@@ -73,7 +80,7 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         let layout = Layout { seed_args, peer_args, closed: args.closed, ..layout };
         let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
         let floor = Floor::prepare(directory).map_err(Failure::running)?;
-        let mut bench = Bench { cluster, floor, stops: args.stop };
+        let mut bench = Bench { cluster, floor, stops: args.stop, pause: args.pause };
         let result = bench.measure(args.rounds, args.readers);
         bench.cluster.stop_all();
         result
@@ -98,6 +105,8 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         [0.5, 0.99].map(|share| both.quantile(share).as_secs_f64() / floor.quantile(0.5).as_secs_f64());
     let line = format_args!("in floors      median {median:5.1}   p99 {p99:5.1}");
     results.add("in floors", line, &[("median", median), ("p99", p99)]);
+    let of_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, args.stop, rounds);
+    args.others.compare(&mut results, "serf", &both, of_serf)?;
     results.end();
     Ok(())
 }
@@ -119,6 +128,7 @@ struct Bench {
     floor: Floor,
     /// Whether peers are stopped instead of killed.
     stops: bool,
+    pause: Duration,
 }
 
 /// When the last of each kind knew, and the floor just before.
@@ -147,8 +157,8 @@ impl Bench {
         for _ in 0..rounds {
             // One death must not run into another's repair.
             let settled = match self.stops {
-                true => Duration::from_millis(rand::random_range(SETTLE_MS)),
-                false => SETTLE_TIME,
+                true => self.pause + Duration::from_millis(rand::random_range(SETTLE_MS)),
+                false => self.pause,
             };
             logs::settle(settled, || self.cluster.events());
             let floor = self.floor.measure().map_err(Failure::running)?;

@@ -1,6 +1,6 @@
 //! How long nothing can be decided when the leading seed ends: from its end to the next registration that is committed.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -11,6 +11,7 @@ use coterie_common::net::{Failure, Guard, Stream, Whom};
 use coterie_common::{Address, Life, Message, Role, Wire};
 use tokio::time::timeout;
 
+use super::others::{OthersArgs, etcd};
 use super::stub_peer::StubPeer;
 use super::{Figures, Results, ResultsArgs, in_directory, logs};
 use crate::cluster::process::STOP_TIME_MAX;
@@ -38,6 +39,8 @@ pub(super) struct FailoverArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[command(flatten)]
+    others: OthersArgs,
+    #[command(flatten)]
     results: ResultsArgs,
 }
 
@@ -55,7 +58,10 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
     let title =
         format!("{ends} of the leader -> next registration, {} seeds, {} times", args.seeds, times.len());
     let mut results = Results::of(title, args.results);
-    results.add_series("registered", &Figures::new(times));
+    let times = Figures::new(times);
+    results.add_series("registered", &times);
+    let of_etcd = |directory: &Path, rounds| etcd::failover(directory, args.seeds, args.stop, rounds);
+    args.others.compare(&mut results, "etcd", &times, of_etcd)?;
     results.end();
     Ok(())
 }

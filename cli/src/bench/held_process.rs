@@ -90,9 +90,15 @@ impl HeldProcess {
     }
 
     /// Kills it; how long it took until its connection ended.
-    pub(super) fn kill(mut self) -> io::Result<Duration> {
+    pub(super) fn kill(self) -> io::Result<Duration> {
+        self.kill_after(None)
+    }
+
+    /// The same, right after another one is killed, as when their container is.
+    pub(super) fn kill_after(mut self, mut other: Option<HeldProcess>) -> io::Result<Duration> {
         let Some(mut stream) = self.stream.take() else { return Err(io::ErrorKind::NotConnected.into()) };
         let clock = Clock::start();
+        other.iter_mut().try_for_each(|other| other.child.kill())?;
         self.child.kill()?;
         let read = stream.read(&mut [0]);
         let took = clock.now().since(Instant::START);

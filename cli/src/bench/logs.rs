@@ -19,15 +19,23 @@ pub fn wait(
     mut events: impl FnMut() -> Vec<(usize, LogEvent)>,
     mut done: impl FnMut(usize, &LogEvent) -> bool,
 ) -> Result<(), String> {
-    let clock = Clock::start();
-    loop {
-        std::thread::park_timeout(LOOK_EVERY);
+    until(what, || {
         let mut over = false;
         for (index, event) in events() {
             over |= done(index, &event);
         }
-        if over {
-            return Ok(());
+        over.then_some(())
+    })
+}
+
+/// Looks until something is `found`; an error says for what it was waited in vain.
+pub(super) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> Result<T, String> {
+    let clock = Clock::start();
+    loop {
+        // A thread that has ended may have left a wake behind: then the first look would be at once.
+        settle(LOOK_EVERY, Vec::new);
+        if let Some(it) = found() {
+            return Ok(it);
         }
         if clock.now() >= Instant::START + STEP_TIME_MAX {
             return Err(format!("waited {STEP_TIME_MAX:?} for {what}"));

@@ -1,10 +1,25 @@
 //! How much later the death of a large process is noticed: Linux frees its memory before it closes its connections.
 
+use std::io;
+use std::time::Duration;
+
 use clap::Args;
 use coterie_common::net::Failure;
 
 use super::held_process::HeldProcess;
 use super::{Figures, Results, ResultsArgs};
+
+/// Kills a process of so many MiB, and returns when that was noticed.
+type Killing = fn(usize) -> io::Result<Duration>;
+
+/// As it usually is, and what helps.
+const WAYS: [(&str, Killing); 3] = [
+    ("pages of 4 KiB", |size| HeldProcess::start(size, false)?.kill()),
+    ("pages of 2 MiB", |size| HeldProcess::start(size, true)?.kill()),
+    ("with a sidecar", |size| {
+        HeldProcess::start(0, false)?.kill_after(Some(HeldProcess::start(size, false)?))
+    }),
+];
 
 /// The options of `coterie bench memory`, as typed.
 #[derive(Args, Clone, Debug)]
@@ -22,11 +37,10 @@ pub(super) struct MemoryArgs {
 pub(super) fn run(args: &MemoryArgs) -> Result<(), Failure> {
     let title = format!("kill -9 -> the end of its connection, {} times each", args.rounds);
     let mut results = Results::of(title, args.results);
-    for (huge, pages) in [(false, "4 KiB"), (true, "2 MiB")] {
+    for (way, kill) in WAYS {
         for size in &args.sizes {
-            let times: Result<Vec<_>, _> =
-                (0..args.rounds).map(|_| HeldProcess::start(*size, huge)?.kill()).collect();
-            let name = format!("{size:5} MiB, pages of {pages}");
+            let times: Result<Vec<_>, _> = (0..args.rounds).map(|_| kill(*size)).collect();
+            let name = format!("{size:5} MiB, {way}");
             results.add_series(&name, &Figures::new(times.map_err(Failure::running)?));
         }
     }

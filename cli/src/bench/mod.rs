@@ -12,6 +12,7 @@ mod idle;
 mod instructions;
 pub mod logs;
 mod memory;
+mod others;
 mod processes;
 mod register;
 mod results;
@@ -38,9 +39,9 @@ pub struct BenchArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum Benchmark {
-    /// From kill -9 of a peer to DEAD_CONFIRMED at the last survivor and the last seed
+    /// From kill -9 of a peer to DEAD_CONFIRMED at the last survivor and the last seed; compared with serf
     Detect(detect::DetectArgs),
-    /// From the end of the leading seed to the next registration that is committed
+    /// From the end of the leading seed to the next registration that is committed; compared with etcd
     Failover(failover::FailoverArgs),
     /// A crowd of peers on this machine: how it forms, and what it does when the machine is taken away from it
     Crowd(crowd::CrowdArgs),

@@ -72,9 +72,7 @@ impl Command {
         let stderr = File::options().create(true).append(true).open(&self.stderr);
         let stderr =
             stderr.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.stderr.display())))?;
-        let mut child = self.command.stderr(stderr).spawn()?;
-        let console = child.stdin.take();
-        Ok(NodeProcess { child, console })
+        NodeProcess::spawn(self.command.stderr(stderr))
     }
 }
 
@@ -86,6 +84,13 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
+    /// Starts any program. It is killed when this is dropped.
+    pub fn spawn(command: &mut std::process::Command) -> io::Result<Self> {
+        let mut child = command.spawn()?;
+        let console = child.stdin.take();
+        Ok(NodeProcess { child, console })
+    }
+
     /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id()

@@ -39,21 +39,34 @@ fn a_crowd_whose_seeds_all_went_is_served_again() {
 /// Where nothing proves that a leader is gone, half a second passes before another is elected.
 #[test]
 fn a_leader_that_is_killed_is_replaced_before_it_would_be_missed() {
-    let text = bench(&["failover", "--rounds", "5"]);
+    let text = bench(&["failover", "--rounds", "5", "--compare", "0"]);
     let median = text.split_once("median").and_then(|(_, rest)| rest.split_whitespace().next());
     assert!(median.unwrap().parse::<f64>().unwrap() < 250.0, "{text}");
+}
+
+/// Both wait for a time-out, of most of a second at least. Where one is not installed, that is said.
+#[test]
+fn serf_and_etcd_are_measured_in_the_same_run() {
+    for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {
+        let text = bench(&[&args[..], &["--rounds", "1", "--compare", "2"]].concat());
+        let line = text.lines().find(|line| line.starts_with(program)).expect(&text);
+        if Command::new(program).arg("--version").output().is_err() {
+            assert_eq!(line, format!("{program} is not on the PATH, so nothing is compared"));
+            continue;
+        }
+        let most = line.split_once("max").and_then(|(_, rest)| rest.split_whitespace().next());
+        assert!(most.expect(&text).parse::<f64>().unwrap() > 500.0, "{text}");
+        assert!(text.contains("times as long, by the median of 2"), "{text}");
+    }
 }
 
 /// More memory takes longer to free; how much longer is the machine's.
 #[test]
 fn the_ends_of_large_processes_are_timed() {
     let text = bench(&["memory", "--sizes", "1,8", "--rounds", "2"]);
-    let sizes: Vec<&str> = text
-        .lines()
-        .filter_map(|line| line.split_once(" MiB, pages of "))
-        .map(|(size, _)| size.trim())
-        .collect();
-    assert_eq!(sizes, ["1", "8", "1", "8"], "{text}");
+    let sizes: Vec<&str> =
+        text.lines().filter_map(|line| line.split_once(" MiB, ")).map(|(size, _)| size.trim()).collect();
+    assert_eq!(sizes, ["1", "8", "1", "8", "1", "8"], "{text}");
 }
 
 /// What it takes is the machine's; that it takes something shows that the right processes are looked at.
@@ -73,7 +86,7 @@ fn what_an_idle_cluster_takes_is_told() {
 #[test]
 fn what_is_found_is_told_as_json() {
     let told = bench_for_programs(&["memory", "--sizes", "1", "--rounds", "2"]);
-    assert_eq!(told.len(), 2, "small pages and large ones: {told:?}");
+    assert_eq!(told.len(), 3, "small pages, large ones, and a sidecar: {told:?}");
     assert!(told.iter().all(|line| line["count"] == 2.0 && line["median_ms"].as_f64() > Some(0.0)));
     let told = bench_for_programs(&["form", "--peers", "20", "--newcomers", "1", "--stopped", "2"]);
     let names: Vec<&Value> = told.iter().map(|line| &line["name"]).collect();
