@@ -1,6 +1,7 @@
 //! How long the death of a host takes to be known by all: killed, standing still, or cut off.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,9 +9,10 @@ use coterie_common::Role;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::as_typed;
+use coterie_common::network::NetworkKind;
 use rand::seq::IndexedRandom;
 
-use coterie_cli::bench::{Figures, logs};
+use coterie_cli::bench::{Figures, Results, ResultsArgs, logs};
 use coterie_cli::cluster::LogEvent;
 
 use crate::{HostFault, HostLayout, Lab, Material, Victim, engine_answers};
@@ -18,9 +20,9 @@ use crate::{HostFault, HostLayout, Lab, Material, Victim, engine_answers};
 /// Hosts of one lab: their addresses differ in one byte.
 const HOSTS_MAX: usize = 100;
 
-/// The options of `lab hosts`, as typed.
+/// Which cluster is measured, as typed.
 #[derive(Args, Clone, Debug)]
-pub struct HostsArgs {
+pub(super) struct ClusterArgs {
     /// The image of the containers, built from the Dockerfile; without it network namespaces, which want root
     #[arg(long)]
     image: Option<String>,
@@ -30,45 +32,75 @@ pub struct HostsArgs {
     /// How many peers
     #[arg(long, default_value_t = 6)]
     peers: usize,
+    /// The network for which its times are: see `coterie peer --help`
+    #[arg(long, value_name = "KIND", default_value = "default")]
+    network: NetworkKind,
+}
+
+impl ClusterArgs {
+    /// Makes its hosts, and waits until all peers are linked.
+    pub(super) fn form(&self) -> Result<HostBench, Failure> {
+        let ClusterArgs { seeds, peers, .. } = *self;
+        if seeds < 1 || peers < 2 || seeds + peers > HOSTS_MAX {
+            let problem = format!("--seeds {seeds} --peers {peers}");
+            return Err(Failure::usage(format!(
+                "{problem}: a seed, two peers, and {HOSTS_MAX} hosts at most"
+            )));
+        }
+        let material = match &self.image {
+            Some(image) if engine_answers() => Material::Containers { image: image.clone() },
+            Some(image) => {
+                return Err(Failure::running(format!("--image {image}: no Docker engine answers")));
+            }
+            None => Material::Namespaces { program: std::env::current_exe()? },
+        };
+        let seed_args = vec!["--network".to_owned(), as_typed(&self.network)];
+        let peer_args = [&seed_args[..], &["--messages".to_owned(), "0".to_owned()]].concat();
+        let mut bench =
+            HostBench::new(Lab::new(material, &HostLayout { seeds, peers, seed_args, peer_args })?);
+        bench.form()?;
+        Ok(bench)
+    }
+}
+
+impl fmt::Display for ClusterArgs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} seeds, {} peers, --network {}", self.seeds, self.peers, as_typed(&self.network))
+    }
+}
+
+/// The options of `lab hosts`, as typed.
+#[derive(Args, Clone, Debug)]
+pub struct HostsArgs {
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// How hosts die, one way after the other
     #[arg(long, value_name = "FAULT", value_delimiter = ',', default_value = "kill,pause,disconnect")]
     ways: Vec<HostFault>,
     /// How many deaths of each kind
     #[arg(long, default_value_t = 20)]
     deaths: usize,
+    #[command(flatten)]
+    results: ResultsArgs,
 }
 
 /// Measures.
 pub fn run(args: &HostsArgs) -> Result<(), Failure> {
-    if args.seeds < 1 || args.peers < 2 || args.seeds + args.peers > HOSTS_MAX {
-        let problem = format!("--seeds {} --peers {}", args.seeds, args.peers);
-        return Err(Failure::usage(format!("{problem}: a seed, two peers, and {HOSTS_MAX} hosts at most")));
-    }
-    let material = match &args.image {
-        Some(image) if engine_answers() => Material::Containers { image: image.clone() },
-        Some(image) => return Err(Failure::running(format!("--image {image}: no Docker engine answers"))),
-        None => Material::Namespaces { program: std::env::current_exe()? },
-    };
-    let plan = HostLayout {
-        seeds: args.seeds,
-        peers: args.peers,
-        seed_args: Vec::new(),
-        peer_args: ["--messages", "0"].map(str::to_owned).into(),
-    };
-    let mut bench = HostBench::new(Lab::new(material, &plan)?);
-    bench.form()?;
-    println!("{} deaths of each kind, {} seeds, {} peers", args.deaths, args.seeds, args.peers);
-    println!("to the last DEAD_CONFIRMED");
+    let mut bench = args.cluster.form()?;
+    let title = format!("{} deaths of each kind -> DEAD_CONFIRMED, {}", args.deaths, args.cluster);
+    let mut results = Results::of(title, args.results);
     for &way in &args.ways {
         let deaths =
             (0..args.deaths).map(|_| bench.die(way)).collect::<Result<Vec<TimedDeath>, Failure>>()?;
-        let row = |from: &str, pick: fn(&TimedDeath) -> Duration| {
+        let mut row = |from: &str, pick: fn(&TimedDeath) -> Duration| {
             let figures = Figures::new(deaths.iter().map(pick).collect());
-            println!("{:<11} from {from:<12} {figures}", as_typed(&way));
+            let name = format!("{} from {from}", as_typed(&way));
+            results.add(&name, format_args!("{name:<28} {figures}"), &figures.values());
         };
         row("the command", |death| death.last);
         row("first doubt", |death| death.last.saturating_sub(death.first_doubt));
     }
+    results.end();
     Ok(())
 }
 
@@ -80,11 +112,11 @@ pub(super) struct HostBench {
 }
 
 /// Moments of one death, after the command was issued.
-struct TimedDeath {
+pub(super) struct TimedDeath {
     /// The first LINK_DOWN or SUSPICION on any node.
     first_doubt: Duration,
     /// The last DEAD_CONFIRMED.
-    last: Duration,
+    pub(super) last: Duration,
 }
 
 impl HostBench {
@@ -104,7 +136,7 @@ impl HostBench {
     }
 
     /// One death of one peer, and its return.
-    fn die(&mut self, way: HostFault) -> Result<TimedDeath, Failure> {
+    pub(super) fn die(&mut self, way: HostFault) -> Result<TimedDeath, Failure> {
         // The clocks of quiet links drift apart meanwhile, so that no death is timed by the last one.
         logs::settle(Duration::from_millis(rand::random_range(1_500..2_500)), || self.lab.events());
         let victim = self.draw(Victim::Peer)?;

@@ -12,6 +12,7 @@ use coterie_common::net::options::parse;
 use coterie_common::net::process::{self, exit};
 use coterie_lab::bench::{self, HostsArgs};
 use coterie_lab::matrix::{self, MatrixArgs};
+use coterie_lab::soak::{self, SoakArgs};
 
 /// Clusters on hosts of their own, containers or network namespaces
 #[derive(Parser, Debug)]
@@ -30,6 +31,9 @@ enum Command {
     /// What each fault of a peer, a follower or a leader costs all others, and what the faulty one knows of it
     /// [example: lab matrix --faults pause,deaf]
     Matrix(MatrixArgs),
+    /// Whether anybody is suspected or removed where packets are lost or late, and how many are sent [example: lab soak
+    /// --network wan --delay 65ms --jitter 20ms --loss 1]
+    Soak(SoakArgs),
     #[command(flatten)]
     Operator(coterie_cli::command::Command),
 }
@@ -47,6 +51,7 @@ fn main() -> ExitCode {
             let result = process::prepare().and_then(|()| matrix::run(&args));
             exit("lab", result)
         }
+        Ok(Command::Soak(args)) => exit("lab", process::prepare().and_then(|()| soak::run(&args))),
         Ok(Command::Operator(command)) => command.execute(),
         Err(failure) => exit("lab", Err(failure)),
     }

@@ -6,7 +6,7 @@ use super::documents::{DOCUMENTS, quoted, tests};
 use super::sources::{read, root};
 
 /// With what a command begins, and where it is run: a test, or words of `.ci/run`. The first that fits counts.
-const RUN: [(&str, &str); 38] = [
+const RUN: [(&str, &str); 39] = [
     (".ci/run", "#!/usr/bin/env bash"),
     ("cargo build", "cargo test --workspace"),
     ("cargo check", "cargo check --locked"),
@@ -17,6 +17,7 @@ const RUN: [(&str, &str); 38] = [
         "cargo run --release -p coterie-lab -- matrix",
         "all_others_go_on_whatever_happens_to_a_leader_or_a_peer",
     ),
+    ("cargo run --release -p coterie-lab -- soak", "nobody_dies_of_the_way_between_two_continents"),
     ("cargo sim --lying-disks", "disks_that_lie_about_what_they_have_synced_are_found"),
     ("cargo sim --scenario", "\"$simulate\" --scenario"),
     ("cargo sim --seeds 1 --from 1 --large", "three_hundred_peers_keep_every_promise"),

@@ -15,6 +15,7 @@ mod hosts;
 mod large_packets;
 mod matrix;
 mod names;
+mod soak;
 mod stories;
 
 use std::io::Write;
@@ -133,6 +134,13 @@ fn on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody() {
 fn all_others_go_on_whatever_happens_to_a_leader_or_a_peer() {
     if namespaces().is_some() {
         matrix::all_others_go_on_whatever_happens_to_a_leader_or_a_peer();
+    }
+}
+
+#[test]
+fn nobody_dies_of_the_way_between_two_continents() {
+    if namespaces().is_some() {
+        soak::nobody_dies_of_the_way_between_two_continents();
     }
 }
 
