@@ -93,11 +93,6 @@ impl SeedSlots {
         up.map(|slot| self.silence(slot)).max().unwrap_or(self.silence)
     }
 
-    /// Of each slot, how long the seed may be silent, and this peer.
-    fn silences(&self) -> Vec<(Duration, Duration)> {
-        self.slots.iter().map(|slot| (self.silence(slot), self.pings_every(slot))).collect()
-    }
-
     /// The time between two pings to a seed: for a lease they are wanted however many sessions it has, and though other
     /// frames come.
     fn pings_every(&self, slot: &Slot) -> Duration {
@@ -262,6 +257,10 @@ impl SeedSlots {
     /// being opened count as busy, so a seed that is slow to accept does not make this peer dial all the others.
     pub(super) fn open_missing(&mut self, now: Instant, wanted: usize) -> Vec<SeedSlot> {
         let mut opened = Vec::new();
+        // In most steps none is missing.
+        if !self.slots.iter().any(|slot| self.may_open(slot) && self.has_room(now, slot, wanted)) {
+            return opened;
+        }
         // Those in force first; among them, and among the former ones, by preference.
         let mut order = self.order.clone();
         order.sort_by_key(|seed| !self.get(*seed).is_in_use);
@@ -284,16 +283,15 @@ impl SeedSlots {
 
     /// The seeds that know this member, in the order of preference. One that names no cluster waits to be let into one,
     /// and takes the place of no other.
-    fn of_use(&self) -> Vec<SeedSlot> {
+    fn of_use(&self) -> impl Iterator<Item = SeedSlot> + '_ {
         let is_known = |state| matches!(state, SessionState::Up { introduced: true, greeted: true, .. });
-        self.that_are(is_known).collect()
+        self.that_are(is_known)
     }
 
     /// A seed to which this peer would rather have a session than to the last of those that it has.
     fn preferred(&self, wanted: usize) -> Option<SeedSlot> {
-        let introduced = self.of_use();
-        let last = introduced.last().filter(|_| introduced.len() >= wanted)?;
-        let better = self.order.iter().take_while(|seed| *seed != last);
+        let (_, last) = self.of_use().enumerate().last().filter(|(place, _)| place + 1 >= wanted)?;
+        let better = self.order.iter().take_while(|seed| **seed != last);
         better.copied().find(|seed| self.get(*seed).is_in_use && self.get(*seed).is_down())
     }
 
@@ -318,16 +316,17 @@ impl SeedSlots {
     /// The sessions beyond those that are wanted, with the seeds that this peer prefers least.
     pub(super) fn surplus(&self, wanted: usize) -> Vec<SeedSlot> {
         // Those of older lists are left for another reason.
-        let introduced = self.of_use().into_iter().filter(|seed| self.get(*seed).is_in_use);
+        let introduced = self.of_use().filter(|seed| self.get(*seed).is_in_use);
         introduced.skip(wanted).collect()
     }
 
     /// The sessions on which somebody was silent for too long, and those to be pinged, which count as pinged.
     pub(super) fn overdue(&mut self, now: Instant) -> Vec<(SeedSlot, Overdue)> {
         let mut overdue = Vec::new();
-        let silences = self.silences();
-        for (place, (slot, (silence, ping_interval))) in self.slots.iter_mut().zip(silences).enumerate() {
-            if let SessionState::Up { heard, pinged, .. } = &mut slot.state {
+        for place in 0..self.slots.len() {
+            let slot = &self.slots[place];
+            let (silence, ping_interval) = (self.silence(slot), self.pings_every(slot));
+            if let SessionState::Up { heard, pinged, .. } = &mut self.slots[place].state {
                 // A session that is given up needs no ping any more.
                 if now >= *heard + silence {
                     overdue.push((SeedSlot(place), Overdue::Seed));
