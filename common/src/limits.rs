@@ -38,6 +38,9 @@ pub const SEEDS_MAX: usize = 64;
 /// that has just started says of nobody that silence is death.
 pub const LEASES: std::ops::RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(60);
 
+/// How often a member that has a lease pings within it: all but one may be lost.
+pub const PINGS_PER_LEASE: u32 = 4;
+
 /// Members of a cluster. Up to 55 bytes each in the message that brings a new member the whole view, which must stay
 /// below [`MESSAGE_BYTES_MAX`] together with all tags and ended lives.
 pub const MEMBERS_MAX: usize = 25_000;

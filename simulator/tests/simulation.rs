@@ -12,6 +12,7 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::run;
 use coterie_simulator::shrink::shrink;
 
@@ -60,6 +61,18 @@ fn runs_300_to_399_keep_every_promise_and_all_of_them_visit_what_is_rare() {
 fn three_hundred_peers_keep_every_promise() {
     let result = run(&Plan::large(1, 300), None);
     assert!(result.is_ok(), "{}", result.unwrap_err());
+}
+
+/// A time-out that is shorter than what it waits for shows at once where nothing is wrong. Among faults it showed in
+/// one of thousands of worlds: leaders doubted each member with a lease between any two of its pings.
+#[test]
+fn where_nothing_is_wrong_nobody_is_doubted_whatever_the_knobs_are() {
+    for number in 0..300 {
+        let lease = Duration::from_secs(number % 2);
+        let swarm = Swarm { chaos: Duration::from_secs(10), draws_knobs: true, lease, ..Swarm::calm(3, 4) };
+        let marks = run(&Plan::of(number, swarm, Vec::new()), None).unwrap().marks;
+        assert_eq!((marks.suspicions(), marks.get("ballots_lost")), (0, 0), "in world {number}");
+    }
 }
 
 /// The same number makes the same run, down to every line; another number makes another.

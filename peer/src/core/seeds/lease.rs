@@ -1,7 +1,6 @@
 //! For how long this peer may take itself for a member: what the seeds have promised it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::LEASES;
@@ -107,13 +106,10 @@ fn both(one: Activity, other: Activity) -> Activity {
     Activity { asked: one.asked.min(other.asked), until: one.until.min(other.until), ..one }
 }
 
-/// How often to ping for a lease: three pings may be lost.
-pub(super) fn pings_every(lease: Duration) -> Duration {
-    lease / 4
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const OWN: Incarnation = Incarnation(7);

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::SEEDS_MAX;
+use coterie_common::limits::{PINGS_PER_LEASE, SEEDS_MAX};
 use coterie_common::{Instant, Line};
 use rand::seq::SliceRandom;
 use rand::{Rng, RngExt};
 
-use super::lease::pings_every;
 use super::session::{SessionState, Slot};
 use crate::core::config::Config;
 use crate::core::context::Context;
@@ -97,7 +96,7 @@ impl SeedSlots {
     /// frames come.
     fn pings_every(&self, slot: &Slot) -> Duration {
         let usual = self.ping_interval(slot);
-        if slot.lease.is_zero() { usual } else { usual.min(pings_every(slot.lease)) }
+        if slot.lease.is_zero() { usual } else { usual.min(slot.lease / PINGS_PER_LEASE) }
     }
 
     /// How many seeds promise leases with which a session is open.

@@ -11,16 +11,16 @@
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::BALLOTS_MAX;
+use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
 use coterie_common::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
 use coterie_common::{Finding, MemberId, Why, Wire};
 
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 
-/// A member that has a lease pings four times within it. When three pings are missing, after so much of the lease in
-/// percent, the leader has the seeds look: their probes take longer than what is left of it.
-const DOUBTED_AFTER: Knob<u32> = Knob::new("DOUBTED_AFTER", 75);
+/// When so many pings of a member with a lease are due, the leader has the seeds look: their probes take longer than
+/// what is left of the lease. The last of them may be on its way, so with one everybody would be doubted all the time.
+const DOUBTED_AFTER: Knob<u32> = Knob::new("DOUBTED_AFTER", 3).at_least(2);
 
 impl Seed {
     /// How long a lease this seed promises. No longer than the log says: by that, one that starts knows what it may
@@ -109,7 +109,7 @@ impl Seed {
         if lease.is_zero() {
             return;
         }
-        for member in self.voter.lapsing(self.cx.now, lease * DOUBTED_AFTER.get() / 100) {
+        for member in self.voter.lapsing(self.cx.now, lease * DOUBTED_AFTER.get() / PINGS_PER_LEASE) {
             if !self.leader.has_death_open(member) && self.leader.open_deaths() < BALLOTS_MAX.get() {
                 self.cx.count("doubts_by_lease");
                 self.open_death((member, Cause::Lapsing), None);
