@@ -227,9 +227,11 @@ pub const SOFT_STATE_EVERY: Knob<Duration> = Knob::new("SOFT_STATE_EVERY", Durat
 pub const DIRECTORY_TOLD_EVERY: Knob<Duration> =
     Knob::new("DIRECTORY_TOLD_EVERY", Duration::from_millis(100));
 
-/// How often at least: it is the sign that it lives.
-pub const DIRECTORY_TOLD_AT_LEAST: Knob<Duration> =
-    Knob::new("DIRECTORY_TOLD_AT_LEAST", Duration::from_secs(1));
+/// How often at least: it is the sign that it lives. No knob of its own, which a world could draw longer than the
+/// silence that is borne.
+pub fn directory_told_at_least() -> Duration {
+    SEED_SILENCE_MAX.get() / 3
+}
 
 /// Silence after which a connected seed counts as away, for readiness and for changes of seeds: three signs missed.
 pub const SEED_SILENCE_MAX: Knob<Duration> = Knob::new("SEED_SILENCE_MAX", Duration::from_secs(3));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::limits::{DIRECTORY_TOLD_AT_LEAST, DIRECTORY_TOLD_EVERY};
+use coterie_common::limits::{DIRECTORY_TOLD_EVERY, directory_told_at_least};
 use coterie_common::majority;
 use coterie_common::message::{DirectoryState, MeshMessage, SeedId};
 use coterie_common::{Instant, Message};
@@ -70,7 +70,7 @@ impl World {
             let (now, state) = (self.now, seed.directory());
             let is_due = seed.told_directory.is_none_or(|(at, told)| {
                 let pause =
-                    if told == state { DIRECTORY_TOLD_AT_LEAST.get() } else { DIRECTORY_TOLD_EVERY.get() };
+                    if told == state { directory_told_at_least() } else { DIRECTORY_TOLD_EVERY.get() };
                 now.since(at) >= pause
             });
             if !is_due {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::{
-    DIRECTORY_TOLD_AT_LEAST, DIRECTORY_TOLD_EVERY, OLDER_RUN_ANSWER_HOLDS, OLDER_RUN_TIME_MAX,
+    DIRECTORY_TOLD_EVERY, OLDER_RUN_ANSWER_HOLDS, OLDER_RUN_TIME_MAX, directory_told_at_least,
 };
 use coterie_common::message::{CloseReason, DirectoryState, History, MeshMessage, SeedHello, SeedId};
 use coterie_common::net::Failure;
@@ -79,13 +79,13 @@ impl Node {
         if is_over(DIRECTORY_TOLD_EVERY.get()) {
             let state = self.directory();
             self.core.note_log_end(state.last);
-            if told != Some(state) || is_over(DIRECTORY_TOLD_AT_LEAST.get()) {
+            if told != Some(state) || is_over(directory_told_at_least()) {
                 self.directories.told = Some((now, state));
                 self.know_seeds();
                 self.mesh.say_to_all(&MeshMessage::Directory(state));
             }
         }
-        if self.directories.is_news && now.since(self.directories.kept_at) >= DIRECTORY_TOLD_AT_LEAST.get() {
+        if self.directories.is_news && now.since(self.directories.kept_at) >= directory_told_at_least() {
             self.directories.kept_at = now;
             self.keep_known_directories();
         }
