@@ -52,6 +52,14 @@ impl Timer {
     }
 }
 
+impl Drop for Timer {
+    fn drop(&mut self) {
+        if self.alarm.is_some() {
+            IS_TAKEN.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time::{sleep, timeout};
@@ -61,7 +69,9 @@ mod tests {
     #[tokio::test]
     async fn a_deadline_that_was_given_up_neither_ends_the_next_nor_hides_it() {
         let clock = Clock::start();
+        drop(Timer::new(clock));
         let mut timer = Timer::new(clock);
+        assert_eq!(timer.alarm.is_some(), cfg!(target_os = "linux"), "the one before has given it back");
         for given_up in [clock.now() + 2 * FAR, Instant::NEVER] {
             let _ = timeout(Duration::ZERO, timer.until(given_up)).await;
             sleep(3 * FAR).await;
