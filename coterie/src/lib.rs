@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod changes;
+mod deaths;
 mod error;
 pub mod evidence;
 mod feed;

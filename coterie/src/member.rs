@@ -227,6 +227,11 @@ impl LocalMember {
         while view.changed().await.is_ok() {}
     }
 
+    /// Waits on the member's own runtime: the caller may have none.
+    pub(crate) async fn sleep(&self, time: Duration) -> Result<(), Error> {
+        self.runtime.spawn(async move { tokio::time::sleep(time).await }).await.map_err(|_| Error::Ended)
+    }
+
     fn check_alive(&self) -> Result<(), Error> {
         self.view.has_changed().map(|_| ()).map_err(|_| Error::Ended)
     }

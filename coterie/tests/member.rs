@@ -74,6 +74,21 @@ async fn who_leaves_has_left_and_who_is_dropped_is_dead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_function_is_called_for_who_dies_with_the_evidence_and_not_for_who_leaves() {
+    let cluster = TestCluster::start(3).await.unwrap();
+    let [one, two, three] = three(&cluster).await;
+    let (dead, mut fenced) = (id(&three), Vec::new());
+    let fencing = one.on_death(|life, evidence| {
+        fenced.push((life, evidence.map(|evidence| evidence.dead)));
+        one.clone().leave()
+    });
+    soon("leaving", two.leave()).await;
+    drop(three);
+    soon("a death, and the end of who was told of it", fencing).await;
+    assert_eq!(fenced, [(dead, Some(dead))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn messages_come_once_with_who_said_them_and_their_number() {
     let cluster = TestCluster::start(1).await.unwrap();
     let [one, two, three] = three(&cluster).await;
@@ -82,8 +97,13 @@ async fn messages_come_once_with_who_said_them_and_their_number() {
         soon("saying it", one.broadcast(word)).await.unwrap();
     }
     for messages in &mut heard {
-        for (sequence, word) in [(1, "hello"), (2, "again")] {
-            let message = soon("a message", messages.next()).await.unwrap();
+        let mut both = Vec::new();
+        for _ in 0..2 {
+            both.push(soon("a message", messages.next()).await.unwrap());
+        }
+        // No order is promised: a link that comes up between the two carries the second first.
+        both.sort_by_key(|message| message.sequence);
+        for (message, (sequence, word)) in both.iter().zip([(1, "hello"), (2, "again")]) {
             assert_eq!((message.origin, message.sequence), (id(&one), sequence));
             assert_eq!((&message.content[..], message.missed), (word.as_bytes(), 0));
         }
