@@ -1,7 +1,7 @@
 //! Whether the neighbour at the other end of one link still speaks, and still hears.
 //!
 //! Any frame is a sign of life, so a busy link is never pinged. On a quiet one the lower address pings, and the
-//! other end only when it hears nothing one time-out later: one ping serves both. What the detector says is a
+//! other end only when that ping is overdue: one ping serves both. What the detector says is a
 //! doubt, not a verdict; juries and seeds decide.
 //!
 //! Each ping has its own number, which the PONG repeats. So a late answer still shows how long it took, and a slow
@@ -297,7 +297,7 @@ impl Detector {
             _ if self.suspected => Instant::NEVER,
             Some(asked) => asked + self.timeout(bounds),
             None if self.pings_first => self.quiet_from + self.interval,
-            None => self.quiet_from + self.interval + self.round_trips.timeout(0, bounds),
+            None => self.quiet_from + self.interval + self.round_trips.grace(bounds),
         };
         silent_at.min(self.deaf_at(bounds))
     }

@@ -15,6 +15,9 @@ use coterie_common::knob::Knob;
 /// The least time-out on native links. Below 20 ms a busy scheduler looks like loss (a guess).
 const LEAST: Knob<Duration> = Knob::new("peer/round_trips/LEAST", Duration::from_millis(20));
 
+/// By so much the timer of an idle neighbour may be late (a guess). If it is later, two pings cross, and no more.
+const TIMER_LATE: Duration = Duration::from_millis(5);
+
 /// All time-outs of one silence together, on native links. The least, where packets are lost or this peer is late: TCP
 /// repeats a lost segment after 200 ms, so one loss must not make a suspicion. The most: what a silent death may take
 /// before anybody is asked about it.
@@ -89,12 +92,22 @@ impl RoundTrips {
         self.smoothed
     }
 
+    /// How long to wait for the other end's ping when it is due.
+    pub(super) fn grace(&self, bounds: Bounds) -> Duration {
+        let usual = self.learnt().map_or(Duration::MAX, |learnt| learnt + bounds.least + TIMER_LATE);
+        usual.min(self.timeout(0, bounds))
+    }
+
+    fn learnt(&self) -> Option<Duration> {
+        self.smoothed.map(|smoothed| smoothed + self.deviation * 4)
+    }
+
     /// How long to wait for the answer to a ping, after so many `unanswered` ones.
     ///
     /// The time-out doubles each time, if all of them then fit into one silence. If not, because answers take long
     /// or many pings are sent, all are equal: a time-out below the round trip would expire before every answer.
     pub(super) fn timeout(&self, unanswered: u32, bounds: Bounds) -> Duration {
-        let learnt = self.smoothed.map(|smoothed| smoothed + self.deviation * 4);
+        let learnt = self.learnt();
         if self.wire == Wire::Json {
             let (least, most) = JSON.get();
             let first = learnt.unwrap_or(most).clamp(least, most);
