@@ -12,6 +12,7 @@ mod options;
 mod patient;
 mod pulse;
 mod runtime;
+mod starvation;
 pub mod store;
 mod ticks;
 

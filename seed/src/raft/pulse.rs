@@ -12,6 +12,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::consensus::{Consensus, Notice};
 use super::hung_disk::HungDisk;
+use super::starvation::Starvation;
 use super::store::Store;
 
 /// Between two questions (a guess); two heartbeats, where that is longer.
@@ -26,7 +27,7 @@ const TIMES: (usize, Duration) = (10, Duration::from_millis(50));
 const CALM_AFTER: Duration = Duration::from_secs(60);
 const LENIENT_MOST: usize = 8;
 
-/// Hands over whenever the core or the disk does not answer, until the log ends.
+/// Hands over whenever the core or the disk does not answer, or the process is starved, until the log ends.
 pub(super) async fn watch(
     consensus: Consensus,
     store: Store,
@@ -35,6 +36,7 @@ pub(super) async fn watch(
 ) {
     let (clock, mut lenient, mut late_at) = (Clock::start(), 1, None::<Instant>);
     let (mut looks, mut disk) = (interval(EVERY.max(2 * heartbeat)), HungDisk::default());
+    let mut starvation = Starvation::default();
     // So they are counted from the election, as heartbeats are, and one wake serves both.
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !notices.is_closed() && consensus.until(true).await {
@@ -54,6 +56,10 @@ pub(super) async fn watch(
             lenient = if is_again { (lenient * 2).min(LENIENT_MOST) } else { 1 };
             tracing::warn!("this seed leads, and is too busy to decide anything: it hands over to another");
             // However much that one has of the log: nothing is decided here.
+            consensus.hand_over(u64::MAX).await;
+        }
+        if starvation.look(&clock, store.last_index(), heartbeat).await && consensus.leads() {
+            tracing::warn!("this seed leads, and gets too little processor time: it hands over to another");
             consensus.hand_over(u64::MAX).await;
         }
     }
