@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coterie_cli::bench::{Figures, Results, ResultsArgs, logs};
+use coterie_cli::bench::{Figures, LeaseArgs, Results, ResultsArgs, logs};
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::as_typed;
@@ -49,9 +49,8 @@ pub struct MatrixArgs {
     /// How often each happens to each
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Members have leases: see `coterie seed --help`
-    #[arg(long, value_name = "TIME")]
-    lease: Option<String>,
+    #[command(flatten)]
+    lease: LeaseArgs,
     #[command(flatten)]
     results: ResultsArgs,
 }
@@ -145,7 +144,7 @@ impl Matrix {
         let plan = HostLayout {
             seeds: args.seeds,
             peers: args.peers,
-            seed_args: args.lease.iter().flat_map(|time| ["--lease".to_owned(), time.clone()]).collect(),
+            seed_args: args.lease.for_seeds(),
             peer_args: ["--messages", "0"].map(str::to_owned).into(),
         };
         let mut lab = Lab::new(Material::Namespaces { program: std::env::current_exe()? }, &plan)?;

@@ -92,7 +92,10 @@ impl DeathCommand {
                 Err(_) if known.has_changed().is_err() => return,
                 Err(why) => {
                     if said != why {
-                        tracing::warn!("--on-death {}: {why}", self.command);
+                        tracing::warn!(
+                            "--on-death {}: {why}; it is tried again, and later deaths wait",
+                            self.command
+                        );
                         said = why;
                     }
                     sleep(RETRY_AFTER).await;

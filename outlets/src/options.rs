@@ -42,7 +42,7 @@ pub struct OutletArgs {
 
     /// Run this command of the shell for each death, until it succeeds, with the evidence as JSON on its stdin: to make
     /// sure that the dead do nothing any more
-    #[arg(long, value_name = "CMD", env = "COTERIE_ON_DEATH")]
+    #[arg(long, value_name = "CMD", env = "COTERIE_ON_DEATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     on_death: Option<String>,
 
     /// Keep in this file up to where that is done: else deaths while this node was down are passed over

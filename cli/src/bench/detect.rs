@@ -17,7 +17,7 @@ use rand::seq::IndexedRandom;
 
 use super::floor::Floor;
 use super::others::{OthersArgs, serf};
-use super::{Figures, Results, ResultsArgs, in_directory, logs};
+use super::{Figures, LeaseArgs, Results, ResultsArgs, in_directory, logs};
 use crate::cluster::process::STOP_TIME_MAX;
 use crate::cluster::{Cluster, Directory, Layout, LogEvent};
 
@@ -46,9 +46,8 @@ pub(super) struct DetectArgs {
     /// Stop them, so that nothing speaks against them but their silence, instead of killing them
     #[arg(long)]
     stop: bool,
-    /// Members have leases: see `coterie seed --help`
-    #[arg(long, value_name = "TIME")]
-    lease: Option<String>,
+    #[command(flatten)]
+    lease: LeaseArgs,
     /// The network for which its times are: see `coterie peer --help`
     #[arg(long, value_name = "KIND", default_value = "default")]
     network: NetworkKind,
@@ -75,7 +74,7 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         if args.readers > 0 {
             seed_args.extend(["--http".to_owned(), "0".to_owned()]);
         }
-        seed_args.extend(args.lease.iter().flat_map(|time| ["--lease".to_owned(), time.clone()]));
+        seed_args.extend(args.lease.for_seeds());
         let layout = Layout::of_this_program(args.seeds, args.peers)?;
         let layout = Layout { seed_args, peer_args, closed: args.closed, ..layout };
         let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;

@@ -45,6 +45,12 @@ pub(super) struct FailoverArgs {
 }
 
 pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
+    if args.seeds < 3 || args.rounds < 1 {
+        let problem = format!("--seeds {} --rounds {}", args.seeds, args.rounds);
+        return Err(Failure::usage(format!(
+            "{problem}: a round at least, and three seeds, so that a majority is left"
+        )));
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let times = in_directory(args.dir.as_deref(), |directory| {
         let layout = Layout::of_this_program(args.seeds, 0)?;

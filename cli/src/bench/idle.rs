@@ -10,7 +10,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
 use super::processes::{ProcessorTime, own_memory, resident};
-use super::{Results, ResultsArgs, in_directory, logs};
+use super::{LeaseArgs, Results, ResultsArgs, in_directory, logs};
 use crate::cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess};
 
 /// After the last has joined: links are still being made, and what was allocated for that is freed.
@@ -28,9 +28,8 @@ pub(super) struct IdleArgs {
     /// For how long it is looked at
     #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     time: Duration,
-    /// Members have leases: see `coterie seed --help`
-    #[arg(long, value_name = "TIME")]
-    lease: Option<String>,
+    #[command(flatten)]
+    lease: LeaseArgs,
     /// Where logs and data are kept; a temporary directory otherwise
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -40,9 +39,8 @@ pub(super) struct IdleArgs {
 
 pub(super) fn run(args: &IdleArgs) -> Result<(), Failure> {
     in_directory(args.dir.as_deref(), |directory| {
-        let lease = args.lease.iter().flat_map(|time| ["--lease".to_owned(), time.clone()]);
         let layout = Layout {
-            seed_args: lease.collect(),
+            seed_args: args.lease.for_seeds(),
             peer_args: vec!["--messages".to_owned(), "0".to_owned()],
             ..Layout::of_this_program(args.seeds, args.peers)?
         };

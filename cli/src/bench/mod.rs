@@ -10,6 +10,7 @@ mod form;
 mod held_process;
 mod idle;
 mod instructions;
+mod lease;
 pub mod logs;
 mod memory;
 mod others;
@@ -28,6 +29,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::process::{self};
 
 pub use figures::Figures;
+pub use lease::LeaseArgs;
 pub use results::{Results, ResultsArgs};
 
 /// What is to be measured.
@@ -40,6 +42,8 @@ pub struct BenchArgs {
 #[derive(Subcommand, Clone, Debug)]
 enum Benchmark {
     /// From kill -9 of a peer to DEAD_CONFIRMED at the last survivor and the last seed; compared with serf
+    ///
+    /// The floor is what this machine takes at least: to end a process, for six round trips, and for two syncs.
     Detect(detect::DetectArgs),
     /// From the end of the leading seed to the next registration that is committed; compared with etcd
     Failover(failover::FailoverArgs),

@@ -115,3 +115,16 @@ fn instructions_are_counted_by_valgrind_or_it_is_missed() {
     let told: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!((&told["complete"], &told["results"]), (&false.into(), &Vec::<Value>::new().into()));
 }
+
+#[test]
+fn what_cannot_work_is_refused_before_anything_is_started() {
+    for (args, why) in [
+        (["bench", "detect", "--lease=1h"], "must be from 200ms to 60s"),
+        (["bench", "failover", "--seeds=2"], "three seeds"),
+        (["peer", "--on-death=", "6001"], "--on-death"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_coterie")).args(args).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && said.contains(why), "{args:?}: {said}");
+    }
+}

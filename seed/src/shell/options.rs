@@ -78,7 +78,7 @@ pub struct SeedArgs {
     admit: Admits,
 
     /// Promise members not to remove them for so long because they are silent, so that one that is cut off knows by
-    /// itself when it may have been. Say the same to every seed [example: 500ms]
+    /// itself when it may have been. From 200ms to 60s; say the same to every seed [example: 500ms]
     #[arg(long, value_name = "TIME", env = "COTERIE_LEASE", value_parser = parse_lease)]
     lease: Option<Duration>,
 }
