@@ -289,6 +289,9 @@ mod tests {
     fn a_reader_that_stands_still_loses_lines_which_are_counted_later() {
         let (mut reader, sink) = pipe();
         let line = format!("{}\n", "x".repeat(1023));
+        // More than a pipe holds: once a byte has come the thread is stuck, and takes nothing of what follows.
+        sink.take(format!("{}\n", "-".repeat(2 << 20)).as_bytes());
+        io::Read::read_exact(&mut reader, &mut [0]).unwrap();
         let lines = 2 * BUFFER_BYTES_MAX / line.len();
         (0..lines).for_each(|_| sink.take(line.as_bytes()));
         assert!(sink.lock().lost > 0, "the buffer is full and the pipe too");
