@@ -368,6 +368,11 @@ mod tests {
     #[test]
     fn the_higher_address_pings_only_when_the_lower_one_did_not() {
         assert_eq!(in_silence(detector(false))[0], (1285, Tick::Ping(1)));
+        // An answer after 2 ms: the next is expected within 6, and a timer may be 5 late.
+        let mut near = detector(false);
+        near.greeted(at(0));
+        near.greeting_answered(at(2));
+        assert_eq!(in_silence(near)[0], (1011, Tick::Ping(1)));
     }
 
     /// A machine that has become slow answers the first ping when the second is on its way. Were that answer taken for

@@ -88,7 +88,8 @@ mod tests {
         assert_eq!(due(&[0, 1]), Some(501));
         assert_eq!(due(&[0, 1, 2, 250]), Some(500));
         assert_eq!(due(&[0, 1, 2, 3, 4, 5, 6]), Some(206));
-        assert!(due(&[0, 480]) > Some(1_000));
-        assert!(due(&[0, 150, 400, 650]) > Some(1_000));
+        assert_eq!(due(&[0, 480]), Some(1_010));
+        assert_eq!(due(&[0, 300, 600]), Some(1_100));
+        assert_eq!(due(&[0, 150, 400, 650]), Some(1_050));
     }
 }
