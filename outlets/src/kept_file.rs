@@ -80,6 +80,7 @@ fn is_somebody_elses(path: &Path) -> bool {
 /// Whoever reads the file finds the old text or the new one, also after a loss of power.
 pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    #[cfg_attr(not(unix), allow(unused_mut, reason = "permissions are set on Unix only"))]
     let mut builder = tempfile::Builder::new();
     #[cfg(unix)]
     builder.permissions(match std::fs::metadata(path) {

@@ -147,7 +147,7 @@ impl Dials {
 #[cfg(test)]
 mod tests {
     use rand::SeedableRng;
-    use rand::rngs::StdRng;
+    use rand::rngs::ChaCha8Rng;
 
     use super::*;
 
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn who_is_refused_by_many_rests_longer_each_time_until_somebody_takes_it() {
         let at = |ms| Instant::START + Duration::from_millis(ms);
-        let (mut dials, mut rng) = (Dials::default(), StdRng::seed_from_u64(1));
+        let (mut dials, mut rng) = (Dials::default(), ChaCha8Rng::seed_from_u64(1));
         let mut refuse = |dials: &mut Dials, now| {
             for port in 1..=REFUSALS_IN_A_ROW.get() {
                 assert!(!dials.rests(now, &mut rng), "{port}");
