@@ -93,7 +93,7 @@ impl Peer {
             }
             SessionMessage::Say { content, via } => self.say(content, Some(via)),
             SessionMessage::Seeds { since, seeds, .. } => self.seeds.follow_list(&mut self.cx, since, &seeds),
-            SessionMessage::SilenceMax(limit) => self.seeds.bears(seed, limit),
+            SessionMessage::SilenceMax(limit) => self.seeds.bears(&mut self.cx, seed, limit),
             SessionMessage::TagsRefused { tags, refusal } => {
                 // It may wish for others by now.
                 if self.membership.tags_refused(self.cx.now, &tags) {

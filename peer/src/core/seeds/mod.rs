@@ -134,8 +134,8 @@ impl SeedSessions {
     }
 
     /// A seed tells how long a silence it bears.
-    pub(crate) fn bears(&mut self, seed: SeedSlot, limit: Duration) {
-        self.slots.bears(seed, limit);
+    pub(crate) fn bears(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
+        self.slots.bears(cx, seed, limit);
     }
 
     /// A seed has many sessions, and wants no more pings than one in that time.

@@ -53,6 +53,8 @@ pub(super) struct Slot {
     pub(super) is_unanswered: bool,
     /// How long a silence of this peer the seed bears, as it said.
     pub(super) bears: Duration,
+    /// Whether that was ever another time than this peer's own, of which the operator was told.
+    pub(super) has_differed: bool,
     /// How often it wants to be pinged at most: it has many sessions.
     pub(super) ping_every: Duration,
     /// How long the leases are that it promises, as it said on this session; zero: none.
@@ -74,6 +76,7 @@ impl Slot {
             is_in_use: true,
             is_unanswered: false,
             bears: Duration::MAX,
+            has_differed: false,
             ping_every: Duration::ZERO,
             lease: Duration::ZERO,
             leads: false,

@@ -71,9 +71,16 @@ impl SeedSlots {
         SeedSlots { names, listed, since: 0, slots, order, silence, moves_at: None }
     }
 
-    /// A seed bears so long a silence.
-    pub(super) fn bears(&mut self, seed: SeedSlot, limit: Duration) {
+    /// A seed bears so long a silence. Where this peer was started otherwise, that is said once for each seed.
+    pub(super) fn bears(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
         self.get_mut(seed).bears = limit;
+        if limit != self.silence && !std::mem::replace(&mut self.get_mut(seed).has_differed, true) {
+            let (name, own) = (&self.names[seed.0], self.silence);
+            cx.warn(format!(
+                "seed {name} bears {limit:?} of silence, this peer {own:?}: \
+                 start all nodes with the same --network and --patience"
+            ));
+        }
     }
 
     /// A seed wants no more pings than one in that time.
