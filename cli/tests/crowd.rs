@@ -36,6 +36,8 @@ fn crowd(args: &[&str]) -> String {
 fn a_crowd_that_is_starved_suspects_hardly_anybody_and_is_calm_soon_after() {
     let text = crowd(&["--peers", "150", "--idle", "12", "--burst", "8"]);
     assert!(number(&text, "idle", "suspicions") <= 2.0, "ten a minute at most:\n{text}");
+    let all = number(&text, "starved", "suspicions");
+    assert!(number(&text, "starved", "suspicions were false") < all, "one was killed:\n{text}");
     assert!(number(&text, "calm", "s after") <= 10.0, "{text}");
 }
 

@@ -82,7 +82,8 @@ struct Crowd {
 /// What happened in a time.
 #[derive(Debug, Default)]
 struct Happened {
-    suspicions: usize,
+    /// Against whom, for each.
+    suspicions: Vec<String>,
     ballots: BTreeSet<String>,
     /// Members that were removed, and who they were.
     removed: BTreeSet<String>,
@@ -222,7 +223,7 @@ impl Crowd {
         let mut happened = Happened::default();
         for (_, event) in self.events.drain(..) {
             match event.event.as_str() {
-                "SUSPICION" => happened.suspicions += 1,
+                "SUSPICION" => happened.suspicions.push(event.get("suspect").to_owned()),
                 "DEAD_PROPOSAL" => drop(happened.ballots.insert(event.get("ballot").to_owned())),
                 "DEAD_CONFIRMED" => drop(happened.removed.insert(event.get("dead").to_owned())),
                 _ => {}
@@ -239,11 +240,19 @@ impl Happened {
         self.removed.iter().filter(|dead| **dead != victim).cloned().collect()
     }
 
+    /// Those against the living. Of the others there are as many as the victim had links.
+    fn false_suspicions(&self, victim: Option<Address>) -> usize {
+        self.suspicions.iter().filter(|suspect| suspect.parse().ok() != victim).count()
+    }
+
     fn show(&self, connections: Option<u64>, victim: Option<Address>) -> String {
         let connections = connections.map_or_else(|| "?".to_owned(), |count| count.to_string());
-        let (suspicions, ballots, wrong) = (self.suspicions, self.ballots.len(), self.wrong(victim).len());
+        let (suspicions, ballots, wrong) =
+            (self.suspicions.len(), self.ballots.len(), self.wrong(victim).len());
         format!(
-            "{suspicions} suspicions, {ballots} ballots, {connections} connections opened, {wrong} wrongly removed"
+            "{suspicions} suspicions, {ballots} ballots, {connections} connections opened, {wrong} wrongly removed, \
+             {} suspicions were false",
+            self.false_suspicions(victim)
         )
     }
 
@@ -253,10 +262,11 @@ impl Happened {
         seconds: f64,
         connections: Option<u64>,
         victim: Option<Address>,
-    ) -> [(&'static str, Value); 5] {
+    ) -> [(&'static str, Value); 6] {
         [
             ("s", seconds.into()),
-            ("suspicions", self.suspicions.into()),
+            ("suspicions", self.suspicions.len().into()),
+            ("false_suspicions", self.false_suspicions(victim).into()),
             ("ballots", self.ballots.len().into()),
             ("connections_opened", connections.into()),
             ("wrongly_removed", self.wrong(victim).into()),
