@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, ViewEvent};
+use coterie_common::net::ports;
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -85,6 +86,33 @@ async fn a_function_is_called_for_who_dies_with_the_evidence_and_not_for_who_lea
     soon("leaving", two.leave()).await;
     drop(three);
     soon("a death, and the end of who was told of it", fencing).await;
+    assert_eq!(fenced, [(dead, Some(dead))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_death_whose_evidence_cannot_be_had_waits_until_the_seeds_are_back() {
+    let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
+    let data = tempfile::tempdir().unwrap();
+    let start =
+        || soon("a seed", coterie::seed(&address).seeds([&address]).data_dir(data.path()).into_future());
+    let join = || soon("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future());
+    let seed = start().await.unwrap();
+    let (other, one) = (join().await.unwrap(), join().await.unwrap());
+    let (dead, mut changes, mut fenced) = (id(&other), one.changes(), Vec::new());
+    let mut fencing = Box::pin(one.on_death(|life, evidence| {
+        fenced.push((life, evidence.map(|evidence| evidence.dead)));
+        one.clone().leave()
+    }));
+    drop(other);
+    find(&mut changes, "the death", |change| matches!(change.event, ViewEvent::Died(..))).await;
+    seed.stop().await;
+    tokio::select! {
+        biased;
+        () = &mut fencing => panic!("it has given up"),
+        asked = one.evidence(dead) => assert!(matches!(asked, Err(Error::Unsure(_))), "{asked:?}"),
+    }
+    let _seed = start().await.unwrap();
+    soon("the function, and the end of its member", fencing).await;
     assert_eq!(fenced, [(dead, Some(dead))]);
 }
 

@@ -8,3 +8,4 @@ mod common;
 mod peers;
 mod quorum;
 mod seeds;
+mod starved;

@@ -1,0 +1,40 @@
+//! A leader with too little processor time.
+
+use std::time::Duration;
+
+use coterie_cli::cluster::LogEvent;
+use coterie_cli::cluster::directory::stderr_of;
+use coterie_common::Instant;
+use coterie_common::clock::Clock;
+
+use super::common::{DEADLINE, TestCluster, Watched};
+
+/// As under a quota: it runs for a moment between two standstills, each too short for an election.
+#[test]
+fn a_leader_that_hardly_gets_a_turn_hands_over() {
+    const STANDSTILL: Duration = Duration::from_millis(100);
+    const TURN: Duration = Duration::from_millis(5);
+    let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
+    let (peer, clock) = (cluster.peers()[0], Clock::start());
+    // On a busy machine one may be voted out before it notices: whoever leads is starved.
+    let (starved, mark) = 'starving: loop {
+        assert!(clock.now() < Instant::START + DEADLINE, "nobody has handed over: {}", cluster.stderr());
+        let (leader, mark) = (cluster.leader(), cluster.mark());
+        // Something to be decided.
+        cluster.kill(peer);
+        cluster.start(peer);
+        for _ in 0..20 {
+            cluster.pause(leader);
+            std::thread::park_timeout(STANDSTILL);
+            cluster.resume(leader);
+            std::thread::park_timeout(TURN);
+            let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[leader].record)).unwrap();
+            if said.contains("gets too little processor time") {
+                break 'starving (cluster.address(leader).to_string(), mark);
+            }
+        }
+    };
+    // It runs freely now, so nobody has a reason to vote it out.
+    let is_another = |_, e: &LogEvent| e.event == "LEADER" && e.get("leader") != starved;
+    cluster.wait_for("another leader", mark, &cluster.seeds(), is_another);
+}
