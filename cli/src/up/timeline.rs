@@ -139,13 +139,14 @@ impl Timeline {
         self.not_confirmed.is_empty() && confirmed > 0 && (purged == 0 || peers.count() == purged)
     }
 
-    /// The table, with a sum in its last line. For a small screen the first of each kind of step will do.
+    /// The table, with a sum in its last line. For a small screen the first of each kind of step will do, but
+    /// one vote would look as if one seed had decided.
     pub(super) fn lines(&mut self, is_short: bool) -> Vec<String> {
         self.rows.sort();
         let mut kinds = BTreeSet::from(["juror", "purged:"].map(str::to_owned));
         let mut is_wanted = |step: &str| {
             let kind = step.split([' ', ',']).next().unwrap_or_default();
-            !is_short || kinds.insert(kind.to_owned())
+            !is_short || kind == "vote" || kinds.insert(kind.to_owned())
         };
         let mut lines = vec![
             format!("timeline of the death of {}:", self.dead),
