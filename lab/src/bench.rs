@@ -9,11 +9,10 @@ use coterie_common::Role;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::as_typed;
-use coterie_common::network::NetworkKind;
 use rand::seq::IndexedRandom;
 
 use coterie_cli::bench::{Figures, Results, ResultsArgs, logs};
-use coterie_cli::cluster::LogEvent;
+use coterie_cli::cluster::{LogEvent, TimesArgs};
 
 use crate::{HostFault, HostLayout, Lab, Material, Victim, engine_answers};
 
@@ -32,9 +31,8 @@ pub(super) struct ClusterArgs {
     /// How many peers
     #[arg(long, default_value_t = 6)]
     peers: usize,
-    /// The network for which its times are: see `coterie peer --help`
-    #[arg(long, value_name = "KIND", default_value = "default")]
-    network: NetworkKind,
+    #[command(flatten)]
+    times: TimesArgs,
 }
 
 impl ClusterArgs {
@@ -54,8 +52,7 @@ impl ClusterArgs {
             }
             None => Material::Namespaces { program: std::env::current_exe()? },
         };
-        let seed_args = vec!["--network".to_owned(), as_typed(&self.network)];
-        let peer_args = [&seed_args[..], &["--messages".to_owned(), "0".to_owned()]].concat();
+        let (seed_args, peer_args) = (self.times.for_seeds(), self.times.for_quiet_peers());
         let mut bench =
             HostBench::new(Lab::new(material, &HostLayout { seeds, peers, seed_args, peer_args })?);
         bench.form()?;
@@ -65,7 +62,7 @@ impl ClusterArgs {
 
 impl fmt::Display for ClusterArgs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} seeds, {} peers, --network {}", self.seeds, self.peers, as_typed(&self.network))
+        write!(f, "{} seeds, {} peers{}", self.seeds, self.peers, self.times)
     }
 }
 

@@ -4,7 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coterie_cli::bench::{Figures, LeaseArgs, Results, ResultsArgs, logs};
+use coterie_cli::bench::{Figures, Results, ResultsArgs, logs};
+use coterie_cli::cluster::LeaseArgs;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::as_typed;
@@ -64,7 +65,7 @@ pub fn run(args: &MatrixArgs) -> Result<(), Failure> {
     let faults = if args.faults.is_empty() { HostFault::value_variants() } else { &args.faults };
     let victims = if args.victims.is_empty() { Victim::value_variants() } else { &args.victims };
     let mut matrix = Matrix::prepare(args, faults.contains(&HostFault::HungDisk))?;
-    let title = format!("What each fault costs all others, {} times each", args.rounds);
+    let title = format!("What each fault costs all others, {} times each{}", args.rounds, args.lease);
     let mut results = Results::of(title, args.results);
     results.say("\n| fault | of a | everything works again: median, most | removed | what it knew itself |");
     results.say("|---|---|---|---|---|");

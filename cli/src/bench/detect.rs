@@ -10,16 +10,15 @@ use clap::Args;
 use coterie_common::Role;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
-use coterie_common::net::options::{as_typed, parse_duration};
+use coterie_common::net::options::parse_duration;
 use coterie_common::net::platform::give_way;
-use coterie_common::network::NetworkKind;
 use rand::seq::IndexedRandom;
 
 use super::floor::Floor;
 use super::others::{OthersArgs, serf};
-use super::{Figures, LeaseArgs, Results, ResultsArgs, in_directory, logs};
+use super::{Figures, Results, ResultsArgs, in_directory, logs};
 use crate::cluster::process::STOP_TIME_MAX;
-use crate::cluster::{Cluster, Directory, Layout, LogEvent};
+use crate::cluster::{Cluster, Directory, Layout, LogEvent, TimesArgs};
 
 /// The pause is so much longer where peers are stopped, in milliseconds. Silence is found by pings, which a quiet link
 /// has from time to time: none of them is to come at the same time after each return.
@@ -47,10 +46,7 @@ pub(super) struct DetectArgs {
     #[arg(long)]
     stop: bool,
     #[command(flatten)]
-    lease: LeaseArgs,
-    /// The network for which its times are: see `coterie peer --help`
-    #[arg(long, value_name = "KIND", default_value = "default")]
-    network: NetworkKind,
+    times: TimesArgs,
     /// Measure a closed cluster: its connections are encrypted, and its votes signed
     #[arg(long)]
     closed: bool,
@@ -69,12 +65,10 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{problem}: two peers and a round at least")));
     }
     let rounds = in_directory(args.dir.as_deref(), |directory| {
-        let mut seed_args = vec!["--network".to_owned(), as_typed(&args.network)];
-        let peer_args = [&seed_args[..], &["--messages".to_owned(), "0".to_owned()]].concat();
+        let (mut seed_args, peer_args) = (args.times.for_seeds(), args.times.for_quiet_peers());
         if args.readers > 0 {
             seed_args.extend(["--http".to_owned(), "0".to_owned()]);
         }
-        seed_args.extend(args.lease.for_seeds());
         let layout = Layout::of_this_program(args.seeds, args.peers)?;
         let layout = Layout { seed_args, peer_args, closed: args.closed, ..layout };
         let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
@@ -86,10 +80,11 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     })?;
     let what = if args.stop { "SIGSTOP" } else { "kill -9" };
     let title = format!(
-        "{what} -> DEAD_CONFIRMED, {} seeds, {} peers, {} times",
+        "{what} -> DEAD_CONFIRMED, {} seeds, {} peers, {} times{}",
         args.seeds,
         args.peers,
-        rounds.len()
+        rounds.len(),
+        args.times
     );
     let mut results = Results::of(title, args.results);
     let series = |pick: fn(&Round) -> Duration| Figures::new(rounds.iter().map(pick).collect());

@@ -10,8 +10,8 @@ use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
 use super::processes::{ProcessorTime, own_memory, resident};
-use super::{LeaseArgs, Results, ResultsArgs, in_directory, logs};
-use crate::cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess};
+use super::{Results, ResultsArgs, in_directory, logs};
+use crate::cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess, TimesArgs};
 
 /// After the last has joined: links are still being made, and what was allocated for that is freed.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ pub(super) struct IdleArgs {
     #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     time: Duration,
     #[command(flatten)]
-    lease: LeaseArgs,
+    times: TimesArgs,
     /// Where logs and data are kept; a temporary directory otherwise
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -40,8 +40,8 @@ pub(super) struct IdleArgs {
 pub(super) fn run(args: &IdleArgs) -> Result<(), Failure> {
     in_directory(args.dir.as_deref(), |directory| {
         let layout = Layout {
-            seed_args: args.lease.for_seeds(),
-            peer_args: vec!["--messages".to_owned(), "0".to_owned()],
+            seed_args: args.times.for_seeds(),
+            peer_args: args.times.for_quiet_peers(),
             ..Layout::of_this_program(args.seeds, args.peers)?
         };
         let mut cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
@@ -71,7 +71,8 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     let sent = bytes_on_loopback();
     logs::settle(args.time, Vec::new);
     let sent = bytes_on_loopback().saturating_sub(sent);
-    let title = format!("{} seeds and {} peers, {:?} at rest", args.seeds, args.peers, args.time);
+    let title =
+        format!("{} seeds and {} peers, {:?} at rest{}", args.seeds, args.peers, args.time, args.times);
     let mut results = Results::of(title, args.results);
     for (name, mut spent, processes) in roles {
         let spent: Vec<Duration> = spent.spent().iter().map(|spent| spent.in_all).collect();

@@ -10,7 +10,6 @@ mod form;
 mod held_process;
 mod idle;
 mod instructions;
-mod lease;
 pub mod logs;
 mod memory;
 mod others;
@@ -29,7 +28,6 @@ use coterie_common::net::Failure;
 use coterie_common::net::process::{self};
 
 pub use figures::Figures;
-pub use lease::LeaseArgs;
 pub use results::{Results, ResultsArgs};
 
 /// What is to be measured.

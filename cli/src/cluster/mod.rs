@@ -5,6 +5,7 @@ pub mod event;
 pub mod process;
 mod signal;
 pub mod tail;
+mod times;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,6 +20,7 @@ pub use directory::{Directory, NodeRecord};
 pub use event::LogEvent;
 pub use process::{Command, NodeProcess};
 pub use tail::Tail;
+pub use times::{LeaseArgs, TimesArgs};
 
 /// What a cluster is made of.
 #[derive(Clone, Debug)]

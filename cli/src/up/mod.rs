@@ -41,8 +41,14 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     args.check_against(&directory)?;
     let resumed = !directory.nodes().is_empty();
     let (seeds, peers) = args.counts();
-    let layout = Layout::of_this_program(usize::from(seeds), usize::from(peers))?;
-    let layout = Layout { base_port: args.base_port, closed: args.closed, watched: true, ..layout };
+    let layout = Layout {
+        base_port: args.base_port,
+        seed_args: args.times.for_seeds(),
+        peer_args: args.times.for_peers(),
+        closed: args.closed,
+        watched: true,
+        ..Layout::of_this_program(usize::from(seeds), usize::from(peers))?
+    };
     let mut cluster = Cluster::prepare(directory, layout)?;
     let names = cluster.nodes.iter().map(|node| format!("{} {}\n", node.name, node.record.address));
     let orders = Orders::take(&cluster.directory.orders(), names.collect()).await?;

@@ -8,7 +8,7 @@ use coterie_common::Role;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
-use crate::cluster::Directory;
+use crate::cluster::{Directory, TimesArgs};
 
 /// Seeds and peers of a new cluster, where nothing else is wished.
 const SEEDS: u16 = 3;
@@ -35,6 +35,8 @@ pub struct UpArgs {
     /// Kill one peer after this time, and show how it was found out [example: 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(super) kill_after: Option<Duration>,
+    #[command(flatten)]
+    pub(super) times: TimesArgs,
     /// Make keys for the seeds: none of them is believed to have voted that has not signed
     #[arg(long)]
     pub(super) closed: bool,

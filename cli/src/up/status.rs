@@ -158,6 +158,8 @@ pub(super) fn is_news(event: &LogEvent) -> bool {
             | "DEAD_REJECTED"
             | "SUSPICION_DROPPED"
             | "DECLARED_DEAD"
+            | "ACTIVE"
+            | "INACTIVE"
             | "LEFT"
             | "SHUTTING_DOWN"
             | "SEED_LOST"

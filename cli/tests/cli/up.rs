@@ -17,9 +17,10 @@ fn signal(pid: u64, signal: Signal) {
 }
 
 /// With two peers, and what it says. It ends after a minute, so that nobody waits for a line that does not come.
-fn start(place: &Path) -> (Child, impl Iterator<Item = String>) {
+fn start(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String>) {
     let mut up = command()
         .args(["up", "--peers", "2", "--for", "60s", "--dir", place.to_str().unwrap()])
+        .args(options)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
@@ -30,7 +31,7 @@ fn start(place: &Path) -> (Child, impl Iterator<Item = String>) {
 
 /// The same, once its cluster has formed.
 fn form(place: &Path) -> (Child, impl Iterator<Item = String>) {
-    let (up, mut lines) = start(place);
+    let (up, mut lines) = start(place, &[]);
     assert!(lines.any(|line| line.starts_with("formed in ")));
     (up, lines)
 }
@@ -234,7 +235,7 @@ fn order(place: &Path, line: &str) -> String {
 fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join("run");
-    let (up, mut lines) = start(&place);
+    let (up, mut lines) = start(&place, &[]);
     assert!(lines.next().unwrap().starts_with("starting 3 seeds and 2 peers"));
     assert_eq!(order(&place, "kill p1"), "done\n");
     assert_eq!(order(&place, "kill p1"), "refused\np1 does not run");
@@ -251,5 +252,17 @@ fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     }
     wait_until("it to serve", || TcpStream::connect(&before).is_ok());
     assert_eq!(http(), before);
+    end(up);
+}
+
+#[test]
+fn up_gives_its_nodes_the_network_and_the_lease() {
+    let place = tempfile::tempdir().unwrap();
+    let (up, mut lines) = start(place.path(), &["--network", "lan", "--lease", "500ms"]);
+    assert!(lines.any(|line| line.contains(" ACTIVE ")));
+    for node in records(&place).as_array().unwrap() {
+        let typed = std::fs::read_to_string(format!("/proc/{}/cmdline", node["pid"])).unwrap();
+        assert!(typed.contains("--network\0lan"), "{typed}");
+    }
     end(up);
 }
