@@ -140,13 +140,14 @@ impl Timeline {
     }
 
     /// The table, with a sum in its last line. For a small screen the first of each kind of step will do, but
-    /// one vote would look as if one seed had decided.
+    /// each seed's vote for the death is there: no seed decides alone.
     pub(super) fn lines(&mut self, is_short: bool) -> Vec<String> {
         self.rows.sort();
         let mut kinds = BTreeSet::from(["juror", "purged:"].map(str::to_owned));
         let mut is_wanted = |step: &str| {
-            let kind = step.split([' ', ',']).next().unwrap_or_default();
-            !is_short || kind == "vote" || kinds.insert(kind.to_owned())
+            let word = step.split([' ', ',']).next().unwrap_or_default();
+            let kind = if step.contains(": dead (") { step } else { word };
+            !is_short || kinds.insert(kind.to_owned())
         };
         let mut lines = vec![
             format!("timeline of the death of {}:", self.dead),
@@ -172,5 +173,27 @@ impl Timeline {
             ),
         });
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_timeline_has_each_vote_for_the_death_and_one_of_the_others() {
+        let (dead, leader) = ("10.0.0.9:6000", "10.0.0.1:5000");
+        let (at, who) = (Timestamp::from_micros(0), (dead.parse().unwrap(), 1));
+        let mut timeline = Timeline::new(Blow::Stop, at, who, Vec::new(), Some(leader.to_owned()));
+        for vote in ["vote=no reason=promised", "vote=yes probe=silent"] {
+            for voter in 1..=3 {
+                let line = format!(
+                    "2026-01-01T00:00:01.000000Z seed {leader} DEAD_VOTE dead={dead} voter={voter} {vote}"
+                );
+                timeline.take(&LogEvent::parse(&line).unwrap());
+            }
+        }
+        let told = timeline.lines(true).join("\n");
+        assert_eq!(["(promised)", "(silent)"].map(|why| told.matches(why).count()), [1, 3], "{told}");
     }
 }
