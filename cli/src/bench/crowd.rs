@@ -240,7 +240,7 @@ impl Happened {
         self.removed.iter().filter(|dead| **dead != victim).cloned().collect()
     }
 
-    /// Those against the living. Of the others there are as many as the victim had links.
+    /// Those against others than the victim. Against that one there are as many as it had links.
     fn false_suspicions(&self, victim: Option<Address>) -> usize {
         self.suspicions.iter().filter(|suspect| suspect.parse().ok() != victim).count()
     }
@@ -339,4 +339,17 @@ fn connections_opened() -> Option<u64> {
 
 fn since(before: Option<u64>) -> Option<u64> {
     Some(connections_opened()? - before?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suspicions_of_others_than_the_victim_are_false() {
+        let suspicions = ["10.0.0.1:6000", "10.0.0.1:6000", "10.0.0.2:6000"].map(str::to_owned).into();
+        let happened = Happened { suspicions, ..Happened::default() };
+        assert_eq!(happened.false_suspicions("10.0.0.1:6000".parse().ok()), 1);
+        assert_eq!(happened.false_suspicions(None), 3);
+    }
 }

@@ -19,7 +19,7 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
     // On a busy machine one may be voted out before it notices: whoever leads is starved.
     let (starved, mark) = 'starving: loop {
         assert!(clock.now() < Instant::START + DEADLINE, "nobody has handed over: {}", cluster.stderr());
-        let (leader, mark) = (cluster.leader(), cluster.mark());
+        let (leader, mut mark) = (cluster.leader(), cluster.mark());
         // Something to be decided.
         cluster.kill(peer);
         cluster.start(peer);
@@ -28,10 +28,13 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
             std::thread::park_timeout(STANDSTILL);
             cluster.resume(leader);
             std::thread::park_timeout(TURN);
+            let before_reading = cluster.mark();
             let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[leader].record)).unwrap();
             if said.contains("gets too little processor time") {
                 break 'starving (cluster.address(leader).to_string(), mark);
             }
+            // Whoever was elected so far was not handed anything.
+            mark = before_reading;
         }
     };
     // It runs freely now, so nobody has a reason to vote it out.
