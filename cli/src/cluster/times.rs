@@ -19,6 +19,11 @@ pub struct TimesArgs {
 }
 
 impl TimesArgs {
+    /// How long a lease lasts; zero without one.
+    pub fn lease(self) -> Duration {
+        self.lease.lease.unwrap_or_default()
+    }
+
     /// What the seeds are started with.
     pub fn for_seeds(self) -> Vec<String> {
         [self.for_peers(), self.lease.for_seeds()].concat()

@@ -31,7 +31,7 @@ use timeline::{Blow, Timeline};
 /// How often the logs are read.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long a death may take before its timeline is printed as it is.
+/// How long a death may take, beyond a lease, before its timeline is printed as it is.
 const DEATH_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Runs a cluster until its time is over or somebody stops it.
@@ -230,7 +230,7 @@ impl Up {
 
     fn look_at_death(&mut self, now: Instant) -> Result<(), Failure> {
         let over = |(since, timeline): &(Instant, Timeline)| {
-            timeline.is_complete() || now >= *since + DEATH_TIME_MAX
+            timeline.is_complete() || now >= *since + self.args.times.lease() + DEATH_TIME_MAX
         };
         if !self.death.as_ref().is_some_and(over) {
             return Ok(());
