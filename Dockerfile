@@ -4,8 +4,8 @@ ARG RUST_IMAGE=rust:1-slim-bookworm
 FROM ${RUST_IMAGE} AS build
 WORKDIR /build
 # A target must be named, or macros would be linked statically too and could not be loaded. Optimized as a whole, the program is
-# a sixth smaller.
-ENV RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=symbols CARGO_PROFILE_RELEASE_LTO=fat
+# a sixth smaller. Symbols go by a flag: the profile's setting does not reach a package that has settings of its own.
+ENV RUSTFLAGS="-C target-feature=+crt-static -C strip=symbols" CARGO_PROFILE_RELEASE_LTO=fat
 # First the libraries alone, behind empty crates of our own: this layer stays until their list changes.
 COPY Cargo.toml Cargo.lock ./
 COPY common/Cargo.toml common/
