@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
-use coterie_common::limits::LEASES;
 use coterie_common::{Address, Instant};
 
 use crate::cluster::LogEvent;
@@ -11,8 +10,8 @@ use crate::cluster::LogEvent;
 /// How often the logs are read: seldom, and not at once, so that measuring takes nothing from what is measured.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long a step may take before the measurement is given up. A silent death waits for the end of a lease.
-const STEP_TIME_MAX: Duration = LEASES.end().saturating_add(Duration::from_secs(10));
+/// How long a step may take before the measurement is given up.
+const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Reads `events` until `done` says so; an error says for what it was waited in vain.
 pub fn wait(
