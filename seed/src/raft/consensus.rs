@@ -325,7 +325,9 @@ async fn propose_loop(
 /// together; whoever proposed the others is told that they failed.
 async fn follow(raft: Raft, mut entries: Vec<Entry>, mut written: Written, notices: mpsc::Sender<Notice>) {
     let mut tries = 0;
-    while let Ok(mut results) = written {
+    while let Ok(results) = written {
+        // They end after the first entry that gets no answer, however many follow.
+        let mut results = results.fuse();
         let (mut refused, mut lost) = (Vec::new(), Vec::new());
         for entry in entries {
             match results.next().await {

@@ -32,6 +32,12 @@ fn runs_40_to_79_keep_every_promise() {
     keep_every_promise(40, 40);
 }
 
+/// In this run the results of a batch end before its entries do.
+#[test]
+fn a_batch_that_gets_no_answer_is_lost_without_a_panic() {
+    keep_every_promise(99_776_933, 1);
+}
+
 /// All but the last line, which tells how long it took.
 fn story(number: u64) -> Vec<String> {
     let ran = simulate(&["--seeds", "1", "--tell", "--from", &number.to_string()]);
