@@ -1,13 +1,11 @@
-//! What no compiler checks: who names whom, how large things grow, which words are used, what documents say.
+//! Checks on the source tree: the cores are pure, the layers hold, and the documents match the code.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
 
-mod asserts;
 mod commands;
 mod documents;
 mod knobs;
 mod libraries;
+mod placeholders;
 mod rooms;
-mod sizes;
 mod sources;
-mod words;

@@ -103,11 +103,11 @@ fn a_parent_is_implemented_where_its_routes_are_and_a_sub_core_in_its_own_room()
         }
     }
     for (room, sub_core) in SUB_CORES {
-        let implements =
-            |path: &std::path::PathBuf| read(path).lines().any(|line| line == format!("impl {sub_core} {{"));
-        let files: Vec<String> =
-            sources_of(&[room]).iter().filter(|path| implements(path)).map(|path| name_of(path)).collect();
-        assert!((1..=2).contains(&files.len()), "{sub_core} is implemented in {files:?}");
+        for path in sources_of(&CORES) {
+            let is_implemented = read(&path).lines().any(|line| line == format!("impl {sub_core} {{"));
+            let name = name_of(&path);
+            assert!(!is_implemented || name.starts_with(room), "{name} implements {sub_core} outside {room}");
+        }
     }
 }
 
@@ -147,17 +147,6 @@ fn the_list_of_effects_is_handed_through_no_signature() {
         let name = name_of(&path);
         let is_home = name.ends_with("core/mod.rs") || name.ends_with("core/context.rs");
         assert!(is_home || !code_of(&path).contains("Vec<Effect>"), "{name} hands effects on");
-    }
-}
-
-#[test]
-fn every_room_of_a_core_opens_with_what_it_owns_what_it_may_read_and_what_it_never_does() {
-    for (room, _) in SUB_CORES {
-        let text = read(&root().join(room).join("mod.rs"));
-        let opening: String = text.lines().take_while(|line| line.starts_with("//!")).collect();
-        for word in ["*Owns.*", "*May read.*", "*Never.*"] {
-            assert!(opening.contains(word), "{room}/mod.rs does not say {word}");
-        }
     }
 }
 

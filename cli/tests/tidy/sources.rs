@@ -48,11 +48,6 @@ pub(crate) fn scripts() -> Vec<PathBuf> {
     ["peer/tests/scripts", "seed/tests/scripts"].into_iter().flat_map(of).collect()
 }
 
-/// Whether a file holds tests and nothing else: one of a crate's `tests`, or the `tests.rs` of a room.
-pub(crate) fn is_of_tests(path: &Path) -> bool {
-    name_of(path).contains("/tests/") || path.ends_with("tests.rs")
-}
-
 /// The lines of a file before its tests; none of a room's `tests.rs`.
 pub(crate) fn before_tests(path: &Path) -> Vec<String> {
     if path.ends_with("tests.rs") {
