@@ -90,6 +90,7 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
         }
     };
     timeout(TIME_MAX, first).await.map_err(|_| Failure::running("the seeds take nobody in"))?;
+    wait_until_serving(seeds[0]).await?;
     let before = resident(processes[0]);
     let mut sessions = IdleSessions::open(seeds[0], args.sessions).await?;
     sessions.wait_for_views(1).await?;
@@ -128,6 +129,28 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
     results.add("for each join", line, &[("seeds_busy_ms", in_all), ("seeds_kernel_ms", in_kernel)]);
     results.end();
     Ok(())
+}
+
+/// Waits until `seed` serves a view that contains the first member.
+///
+/// The other two seeds are a majority, so they can admit that member before this one has heard of a leader. Until then
+/// it rejects observers.
+async fn wait_until_serving(seed: Address) -> Result<(), Failure> {
+    let has_member = |message| match message {
+        SessionMessage::Whole { roster, .. } => Some(!roster.into_inner().members.is_empty()),
+        _ => None,
+    };
+    let is_serving = async || {
+        let mut session = Observer::open(&Guard::default(), &seed.to_string()).await?;
+        session.ask(SessionMessage::Observe { linearizable: false }, has_member).await
+    };
+    let serving = async {
+        while !matches!(is_serving().await, Ok(true)) {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    let late = |_| Failure::running(format!("seed {seed} served no view with a member within {TIME_MAX:?}"));
+    timeout(TIME_MAX, serving).await.map_err(late)
 }
 
 fn shown<T>(all: &[T], show: impl Fn(&T) -> String) -> String {
@@ -197,8 +220,8 @@ impl Joiners {
 
 /// Sessions that say that they are there, and count what they are told.
 struct IdleSessions {
-    /// How many views came on each of them, at least.
-    views: watch::Receiver<usize>,
+    /// The lowest number of views that any session has received, or the reason why a session ended.
+    views: watch::Receiver<Result<usize, String>>,
 }
 
 impl IdleSessions {
@@ -217,37 +240,49 @@ impl IdleSessions {
             outbox.say(&observe, Wire::Native, seed).map_err(Failure::running)?;
             outboxes.push(outbox);
         }
-        let (counted, views) = watch::channel(0);
+        let (counted, views) = watch::channel(Ok(0));
         tokio::spawn(count_views(inbox, count, counted));
         tokio::spawn(say_that_they_live(outboxes, seed));
         Ok(IdleSessions { views })
     }
 
-    /// Until so many views came on each of them.
+    /// Waits until every session has received `views` views. Fails as soon as a session ends.
     async fn wait_for_views(&mut self, views: usize) -> Result<(), Failure> {
-        let came = timeout(TIME_MAX, self.views.wait_for(|seen| *seen >= views)).await.map(drop);
-        came.map_err(|_| Failure::running(format!("some session had not {views} views within {TIME_MAX:?}")))
+        let is_settled = |seen: &Result<usize, String>| seen.as_ref().map_or(true, |seen| *seen >= views);
+        let late =
+            |_| Failure::running(format!("a session did not receive view {views} within {TIME_MAX:?}"));
+        let seen = timeout(TIME_MAX, self.views.wait_for(is_settled)).await.map_err(late)?;
+        let seen = seen.map_err(Failure::running)?.clone();
+        seen.map(drop).map_err(|reason| Failure::running(format!("the seed closed a session: {reason}")))
     }
 }
 
 async fn count_views(
     mut inbox: mpsc::Receiver<(usize, ConnectionEvent)>,
     count: usize,
-    counted: watch::Sender<usize>,
+    counted: watch::Sender<Result<usize, String>>,
 ) {
     // `with[n]`: how many sessions have had `n` views.
     let (mut views, mut with) = (vec![0; count], vec![count]);
     while let Some((session, event)) = inbox.recv().await {
-        if let ConnectionEvent::Message { message: Message::Session(message), .. } = event
-            && matches!(message, SessionMessage::Whole { .. } | SessionMessage::Changes { .. })
-        {
-            with[views[session]] -= 1;
-            views[session] += 1;
-            with.resize(with.len().max(views[session] + 1), 0);
-            with[views[session]] += 1;
-            let least = with.iter().position(|sessions| *sessions > 0).unwrap_or_default();
-            counted.send_if_modified(|views| std::mem::replace(views, least) != least);
-        }
+        let reason = match event {
+            ConnectionEvent::Message {
+                message: Message::Session(SessionMessage::Whole { .. } | SessionMessage::Changes { .. }),
+                ..
+            } => {
+                with[views[session]] -= 1;
+                views[session] += 1;
+                with.resize(with.len().max(views[session] + 1), 0);
+                with[views[session]] += 1;
+                let least = with.iter().position(|sessions| *sessions > 0).unwrap_or_default();
+                counted.send_if_modified(|views| std::mem::replace(views, Ok(least)) != Ok(least));
+                continue;
+            }
+            ConnectionEvent::Message { message: Message::Close(reason), .. } => reason.to_string(),
+            ConnectionEvent::Ended(reason) => reason.unwrap_or_else(|| "no reason given".to_owned()),
+            ConnectionEvent::Message { .. } | ConnectionEvent::Drained => continue,
+        };
+        return drop(counted.send_replace(Err(reason)));
     }
 }
 
@@ -257,8 +292,65 @@ async fn say_that_they_live(outboxes: Vec<Outbox>, me: Address) {
     for part in (0..PARTS).cycle() {
         turns.tick().await;
         for outbox in outboxes.iter().skip(part).step_by(PARTS) {
-            // One that has ended is missed by the views that it does not get.
+            // `count_views` reports a session that has ended.
             let _ = outbox.say(&Message::Ping { nonce: 1 }, Wire::Native, me);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coterie_common::codec::encode;
+    use coterie_common::message::{CloseReason, Roster};
+    use coterie_common::{Epoch, Incarnation, Member, MemberId, Tags};
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::task::JoinHandle;
+
+    use super::*;
+
+    /// A seed that sends one reply on each new connection. The task ends after the last reply.
+    async fn mock_seed(replies: Vec<Message>) -> (Address, JoinHandle<Vec<TcpStream>>) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let address = Address::from(listener.local_addr().unwrap());
+        let task = tokio::spawn(async move {
+            let mut streams = Vec::new();
+            for reply in replies {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream.write_all(&encode(&reply, Wire::Native, address)).await.unwrap();
+                streams.push(stream);
+            }
+            streams
+        });
+        (address, task)
+    }
+
+    fn rejection() -> Message {
+        Message::Close(CloseReason::Refused("no leader yet".to_owned()))
+    }
+
+    fn view(members: usize) -> Message {
+        let id = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(1) };
+        let member = Member { id, life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
+        let roster = Roster { epoch: Epoch(1), members: vec![(Arc::new(member), 0); members] };
+        Message::Session(SessionMessage::Whole { roster: roster.into(), ended: Vec::new() })
+    }
+
+    #[tokio::test]
+    async fn waits_for_a_seed_that_lags_behind_the_majority() {
+        let (seed, replies) = mock_seed(vec![rejection(), view(0), view(1)]).await;
+        wait_until_serving(seed).await.unwrap();
+        assert!(replies.is_finished(), "the wait ended before the seed had the member");
+    }
+
+    #[tokio::test]
+    async fn rejected_session_fails_with_the_seeds_reason() {
+        let (seed, _replies) = mock_seed(vec![view(1), rejection()]).await;
+        let mut sessions = IdleSessions::open(seed, 2).await.unwrap();
+        let failure = sessions.wait_for_views(1).await.unwrap_err().to_string();
+        assert!(failure.starts_with("the seed closed a session: "), "{failure}");
+        assert!(failure.contains("no leader yet"), "{failure}");
     }
 }
