@@ -182,6 +182,11 @@ fn unusable(data: &Path, error: &std::io::Error) -> Failure {
     Failure::running(format!("data directory {}: {error}", data.display()))
 }
 
+/// The failure of a running seed whose disk rejects a write. Raft and the seed itself both write, and either may fail first.
+fn log_stopped(data: &Path, error: &impl std::fmt::Display) -> Failure {
+    Failure::running(format!("data directory {}: the log has stopped: {error}", data.display()))
+}
+
 /// The first three numbers of what was drawn.
 fn three_numbers(chance: &[u8; 32]) -> [u64; 3] {
     let [first, second, third, ..] = chance.as_chunks::<8>().0 else {

@@ -94,10 +94,7 @@ impl Node {
                 let _ = felt.send(());
             }
             Notice::Fatal(_) if self.ending.has_begun() => {}
-            Notice::Fatal(error) => {
-                let data = self.options.data.display();
-                return Err(Failure::running(format!("data directory {data}: the log has stopped: {error}")));
-            }
+            Notice::Fatal(error) => return Err(super::log_stopped(&self.options.data, &error)),
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::connections::{ConnectionKind, Speaker};
 use super::directories::is_a_copy;
 use super::ending::Reason;
 use super::seats::keys_of;
-use super::{Arrival, Node, unusable};
+use super::{Arrival, Node, log_stopped};
 use crate::core::hello::welcome;
 use crate::core::{Input, SessionId};
 use crate::shell::mesh;
@@ -110,7 +110,7 @@ impl Node {
                 }
             }
             // The log would find it out with the next entry, which may be long in coming.
-            Arrival::NotWritten(error) => return Err(unusable(&self.options.data, &error)),
+            Arrival::NotWritten(error) => return Err(log_stopped(&self.options.data, &error)),
             Arrival::Stop => self.stop(Reason::Asked),
             Arrival::Stopped => self.ending.complete(),
         }
