@@ -23,8 +23,11 @@ COPY fuzz/Cargo.toml fuzz/
 RUN for crate in common outlets peer seed coterie cli lab simulator simulator/nodes simulator/wasm; do \
       mkdir "$crate/src" && touch "$crate/src/lib.rs" && echo 'fn main() {}' > "$crate/src/main.rs"; \
     done \
- && rm common/src/main.rs outlets/src/main.rs coterie/src/main.rs && mkdir -p lab/tests/hosts lab/tests/nemesis simulator/tests \
- && touch lab/tests/hosts/main.rs lab/tests/nemesis/main.rs simulator/tests/simulation.rs \
+ && rm common/src/main.rs outlets/src/main.rs coterie/src/main.rs \
+ && for tests in common/tests peer/tests seed/tests coterie/tests cli/tests cli/tests/benchmarks \
+      lab/tests/hosts lab/tests/nemesis simulator/tests simulator/tests/long; do \
+      mkdir -p "$tests" && touch "$tests/main.rs"; \
+    done \
  && mkdir -p fuzz/src/bin && touch fuzz/src/lib.rs fuzz/src/bin/fuzz.rs \
  && cargo build --release --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')"
 COPY . .

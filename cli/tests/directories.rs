@@ -1,12 +1,8 @@
 //! What operators do with data directories: copy, restore, swap. Real processes, real disks.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-mod common;
-
 use std::path::{Path, PathBuf};
 
-use common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
+use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
 use coterie_cli::cluster::directory::{seeds_of, stderr_of};
 
 fn data(cluster: &TestCluster, seed: usize) -> PathBuf {

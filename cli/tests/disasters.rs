@@ -1,13 +1,9 @@
 //! The way back from a majority of the seeds that is lost for good: `--force-new-cluster`, as docs/disasters.md has it.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-mod common;
-
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
+use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_for_success, wait_until};
 use coterie_cli::cluster::directory::{seeds_of, stderr_of};
 
 fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
@@ -72,7 +68,7 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     cluster.wait_for("peers to follow", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
     // They hear of the cluster sooner than the seed leads.
     let seed = cluster.socket(0).to_string();
-    wait_until("the seed to be ready", || run(&["seed", "--check", &seed]).status.success());
+    wait_for_success(&["seed", "--check", &seed]);
     let (after_epoch, after) = members(&cluster, 0);
     assert_eq!(after, before);
     assert!(after_epoch >= epoch + 1_000_000, "{after_epoch} after {epoch}");
@@ -81,8 +77,7 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     // It decides, and it is green; what it does not know any more it hears from those who are there.
     cluster.kill(peers[0]);
     cluster.wait_for_death(mark, cluster.address(peers[0]), &[0, peers[1], peers[2]]);
-    let own = cluster.socket(0).to_string();
-    assert!(run(&["seed", "--check", &own]).status.success());
+    wait_for_success(&["seed", "--check", &seed]);
     // Empty seeds at the old addresses are let in at the operator's word.
     let list = seeds_of(cluster.path()).display().to_string();
     let second = cluster.address(1).to_string();

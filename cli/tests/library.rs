@@ -1,14 +1,9 @@
 //! A peer within this process, as a program has it that uses the library.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-#[path = "common/mod.rs"]
-mod common;
-
 use std::path::Path;
 use std::time::Duration;
 
-use common::{DEADLINE, TestCluster, Watched};
+use crate::common::{DEADLINE, LOOK_EVERY, TestCluster, Watched};
 use coterie_common::Address;
 use coterie_common::limits::CONTENT_BYTES_MAX;
 use coterie_common::net::journal::{Events, Format};
@@ -53,7 +48,7 @@ async fn whoever_says_much_at_once_waits_for_its_neighbours_and_nobody_is_suspec
     let speaker = start(&cluster, &log);
     let linked = async {
         while speaker.look().await.is_none_or(|look| look.neighbours.is_empty()) {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(LOOK_EVERY).await;
         }
     };
     timeout(DEADLINE, linked).await.expect("the two are neighbours");

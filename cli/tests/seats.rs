@@ -1,12 +1,8 @@
 //! Seeds that are added, removed and replaced while the cluster runs: real processes, real logs.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-mod common;
-
 use std::process::Stdio;
 
-use common::{DEADLINE, TestCluster, Watched, command, run, status, wait_until};
+use crate::common::{DEADLINE, TestCluster, Watched, command, run, status, wait_until};
 use coterie_cli::cluster::directory::seeds_of;
 use coterie_common::Role;
 
@@ -221,8 +217,9 @@ fn a_change_of_the_seeds_that_nobody_can_decide_is_answered_with_the_reason() {
     // A leader would refuse at once what takes the majority: the one that is asked must be looking for one.
     let leader = cluster.leader();
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|seed| *seed != leader).collect();
-    cluster.kill(leader);
+    // The follower goes first: otherwise the two followers could elect a leader between the kills.
     cluster.kill(others[1]);
+    cluster.kill(leader);
     let (gone, through) = (cluster.address(leader).to_string(), cluster.address(others[0]).to_string());
     let output = run(&["seed-remove", &gone, "--seed", &through]);
     assert_eq!(output.status.code(), Some(1));

@@ -1,9 +1,7 @@
-//! The bytes of every message, as they have been since the version that they name. Nodes of two builds talk to each
-//! other while a cluster is upgraded, so a difference here is another version of the protocol.
+//! The bytes of every message in binary protocol 5, which ca2e877 released.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p coterie-common --test bytes` writes them anew.
-
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
+//! Nodes of two releases talk to each other during an upgrade, so `bytes/messages.txt` is never rewritten. A new
+//! protocol version gets a file of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -413,21 +411,16 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn every_message_has_the_bytes_that_it_had() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages.txt");
-    let mut said = String::new();
-    for message in messages() {
-        let frames = codec::encode(&message, Wire::Native, at(1));
+    let released = std::fs::read_to_string(path).unwrap();
+    assert_eq!(messages().len(), released.lines().count());
+    for (message, line) in messages().iter().zip(released.lines()) {
+        // The name is only a label: renaming a variant does not change the protocol.
+        let (name, released_bytes) = line.split_once(' ').unwrap();
+        let frames = codec::encode(message, Wire::Native, at(1));
+        assert_eq!(hex(&frames[4..]), released_bytes, "the released encoding of {name} has changed");
         let Decoded { wire, message: again } = codec::decode(&frames[4..]).unwrap();
-        assert_eq!((wire, again.as_ref()), (Wire::Native, Some(&message)), "it comes back as it was");
-        writeln!(said, "{} {}", kind(&message), hex(&frames[4..])).unwrap();
+        assert_eq!((wire, again.as_ref()), (Wire::Native, Some(message)), "it comes back as it was");
     }
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &said).unwrap();
-    }
-    let written = std::fs::read_to_string(path).unwrap();
-    for (now, then) in said.lines().zip(written.lines()) {
-        assert_eq!(now, then, "another version of the protocol");
-    }
-    assert_eq!(said.lines().count(), written.lines().count());
 }
 
 /// One kind more, and no bytes of it here, is a version that nobody has looked at.

@@ -1,7 +1,5 @@
 //! Probes over loopback.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +8,7 @@ use coterie_common::net::icmp::Pinger;
 use coterie_common::net::{Guard, Prober};
 use coterie_common::{Address, Effort, Finding, Life, ProbeOrder, Wire};
 
+const DEADLINE: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_millis(300);
 
 fn order(address: Address) -> ProbeOrder {
@@ -35,30 +34,54 @@ fn mute() -> (TcpListener, Address) {
     (listener, address)
 }
 
+/// Probes a mute listener until the finding is `Silent` and `is_expected` accepts the number of connections.
+///
+/// A prober that is scheduled late abstains, and it opens fewer connections, so one attempt does not decide.
+async fn probe_until_silent(patience: Duration, is_expected: impl Fn(usize) -> bool) {
+    let mut attempts = Vec::new();
+    let repeat = async {
+        loop {
+            let (listener, address) = mute();
+            let order = ProbeOrder { patience, open_within: patience, ..order(address) };
+            let (finding, _) = prober(address).probe(order).await;
+            listener.set_nonblocking(true).unwrap();
+            let opened = std::iter::from_fn(|| listener.accept().ok()).count();
+            assert!(matches!(finding, Finding::Silent | Finding::CannotProbe), "{finding}");
+            if finding == Finding::Silent && is_expected(opened) {
+                return;
+            }
+            attempts.push((finding, opened));
+        }
+    };
+    let result = tokio::time::timeout(DEADLINE, repeat).await;
+    assert!(result.is_ok(), "findings and connections within {patience:?}: {attempts:?}");
+}
+
 #[tokio::test]
 async fn who_accepts_and_says_nothing_is_silent() {
-    let (_listener, address) = mute();
-    assert_eq!(prober(address).probe(order(address)).await.0, Finding::Silent);
+    probe_until_silent(PATIENCE, |opened| opened > 0).await;
 }
 
 /// Who is only busy is not given more to do. With so little time that nothing is repeated the number has to do.
 #[tokio::test]
 async fn no_further_connection_is_opened_while_three_are_open_and_silent() {
     for (patience, expected) in [(Duration::from_millis(700), 3), (Duration::from_millis(300), 8)] {
-        let (listener, address) = mute();
-        let order = ProbeOrder { patience, open_within: patience, ..order(address) };
-        assert_eq!(prober(address).probe(order).await.0, Finding::Silent);
-        listener.set_nonblocking(true).unwrap();
-        let opened = std::iter::from_fn(|| listener.accept().ok()).count();
-        assert_eq!(opened, expected, "within {patience:?}");
+        probe_until_silent(patience, |opened| {
+            assert!(opened <= expected, "{opened} connections within {patience:?}");
+            opened == expected
+        })
+        .await;
     }
 }
 
 #[tokio::test]
 async fn where_nobody_listens_the_probe_is_refused() {
-    let (listener, address) = mute();
-    drop(listener);
-    assert_eq!(prober(address).probe(order(address)).await.0, Finding::Refused);
+    // A bound socket that does not listen refuses connections and keeps other tests off the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = Address::from(socket.local_addr().unwrap());
+    let order = ProbeOrder { patience: DEADLINE, open_within: DEADLINE, ..order(address) };
+    assert_eq!(prober(address).probe(order).await.0, Finding::Refused);
 }
 
 /// The prober's only thread stood still until long after its patience was over. An answer may be waiting unread: its

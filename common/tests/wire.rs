@@ -1,7 +1,5 @@
 //! What is said is what is heard, whole or not at all.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -1,7 +1,5 @@
 //! A program as a member of a closed cluster, on real sockets.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::time::Duration;
 
 use coterie::Error;

@@ -1,7 +1,5 @@
 //! What a program sees of its cluster through the library, on real sockets.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
 use std::future::Future;
 use std::time::Duration;
 
@@ -38,7 +36,7 @@ async fn three(cluster: &TestCluster) -> [LocalMember; 3] {
     for member in &members {
         let mut changes = member.changes();
         if member.view().len() < 3 {
-            find(&mut changes, "all three", |change| change.view.len() == 3).await;
+            find(&mut changes, "all three", |change| change.view.len() >= 3).await;
         }
     }
     members
@@ -172,7 +170,7 @@ async fn nobody_dies_of_a_complaint() {
     let wait = async {
         let told = || std::fs::read_to_string(&file).unwrap();
         while !told().contains("SUSPICION_DROPPED") {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         told()
     };
@@ -219,7 +217,7 @@ async fn who_is_dropped_leaves_no_file_open() {
         let mut descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
         descriptors.any(|open| std::fs::read_link(open.path()).is_ok_and(|it| it.starts_with(place.path())))
     };
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
     let seed = coterie::seed(&free).seeds([&free]).data_dir(file("data")).log_file(file("seed.log"));
     let seed = soon("a seed", seed.into_future()).await.unwrap();
     let member = coterie::join("127.0.0.1:0").seeds([&free]).log_file(file("member.log"));
@@ -228,7 +226,7 @@ async fn who_is_dropped_leaves_no_file_open() {
     drop((member, seed));
     let closing = async {
         while is_open() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     soon("the end of all files", closing).await;

@@ -1,7 +1,5 @@
 //! What is too much for a peer is refused or counted, and nothing else suffers.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -1,7 +1,5 @@
 //! Three seeds over real sockets and real disks: elect, write, lose the leader, snapshot, restart.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
@@ -12,7 +10,7 @@ use coterie_common::limits::OLDER_RUN_TIME_MAX;
 use coterie_common::message::{Answer, Candidate, SeedId};
 use coterie_common::net::journal::{Events, Format};
 use coterie_common::net::{Failure, Guard};
-use coterie_common::net::{JournalOptions, tcp};
+use coterie_common::net::{JournalOptions, ports, tcp};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Instant, Life, Patience, Why};
 use coterie_seed::core::Registry;
@@ -51,9 +49,9 @@ impl Drop for Seeds {
 impl Seeds {
     /// Three seeds at ports that were free a moment ago and stay theirs.
     fn start(snapshot_every: u64) -> Self {
-        let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let sockets: Vec<_> = (0..3).map(|_| tcp::bind((ip, 0).into()).unwrap()).collect();
-        let addresses = sockets.iter().map(|socket| Address::from(socket.local_addr().unwrap())).collect();
+        // These ports are below the ephemeral range, so no outgoing connection takes one while its seed is down.
+        let addresses = ports::free(Ipv4Addr::LOCALHOST.into(), 3).unwrap();
+        let sockets: Vec<_> = addresses.iter().map(|address| tcp::bind(address.socket()).unwrap()).collect();
         let directory = tempfile::tempdir().unwrap();
         let mut seeds = Seeds { directory, addresses, running: Vec::new(), snapshot_every };
         for (index, socket) in sockets.into_iter().enumerate() {
@@ -149,12 +147,18 @@ impl Seeds {
         (registry, leader)
     }
 
-    async fn wait(&self, index: usize, what: &str, done: impl Fn(&Registry, Option<SeedId>) -> bool) {
+    /// Returns the first registry and leader of the seed that satisfy `done`.
+    async fn wait(
+        &self,
+        index: usize,
+        what: &str,
+        done: impl Fn(&Registry, Option<SeedId>) -> bool,
+    ) -> (Registry, Option<SeedId>) {
         let clock = Clock::start();
         loop {
             let (registry, leader) = self.registry(index).await;
             if done(&registry, leader) {
-                return;
+                return (registry, leader);
             }
             let (applied, members) = (registry.applied(), registry.members().len());
             assert!(
@@ -181,6 +185,12 @@ impl Seeds {
     /// A copy of a seed's directory that lacks nothing, and has seen one more start than the original.
     async fn copy(&mut self, index: usize) -> PathBuf {
         self.kill(index);
+        // The killed seed may still be writing. The store opens once the seed has released it.
+        let clock = Clock::start();
+        while let Err(error) = Store::open(&self.data(index)) {
+            assert!(clock.now() < Instant::START + DEADLINE, "{error}");
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
         let copy = self.directory.path().join("copy");
         std::fs::create_dir_all(&copy).unwrap();
         std::fs::copy(self.data(index).join("log.redb"), copy.join("log.redb")).unwrap();
@@ -198,9 +208,9 @@ impl Seeds {
     }
 
     async fn leader(&self, index: usize) -> usize {
-        self.wait(index, "a leader", |registry, leader| leader.is_some() && registry.cluster().is_some())
-            .await;
-        let (registry, leader) = self.registry(index).await;
+        let is_led =
+            |registry: &Registry, leader: Option<SeedId>| leader.is_some() && registry.cluster().is_some();
+        let (registry, leader) = self.wait(index, "a leader", is_led).await;
         let name = registry.seeds()[&leader.unwrap()].address.clone();
         self.addresses.iter().position(|address| address.to_string() == name).unwrap()
     }
@@ -209,10 +219,7 @@ impl Seeds {
 /// Two seeds that were never started, in the order of their names, and the options of the second for a list that names
 /// no other.
 fn never_started() -> (Seeds, Options) {
-    let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    let sockets: Vec<_> = (0..2).map(|_| tcp::bind((ip, 0).into()).unwrap()).collect();
-    let mut addresses: Vec<_> =
-        sockets.iter().map(|socket| Address::from(socket.local_addr().unwrap())).collect();
+    let mut addresses = ports::free(Ipv4Addr::LOCALHOST.into(), 2).unwrap();
     addresses.sort_by_key(ToString::to_string);
     let (directory, running) = (tempfile::tempdir().unwrap(), vec![None, None]);
     let seeds = Seeds { directory, addresses, running, snapshot_every: 5_000 };
@@ -355,18 +362,25 @@ async fn a_lagging_seed_is_brought_up_to_date_by_a_snapshot() {
     assert_eq!(seeds.registry(late).await.0.view(), seeds.registry(leader).await.0.view());
 }
 
+/// `.ci/full benchmarks` repeats this with 10,000 members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_members_restart_from_a_snapshot() {
-    let mut seeds = Seeds::start(2_000);
+async fn many_members_restart_from_a_snapshot() {
+    const CLIENTS: u16 = 50;
+    let members: u16 = std::env::var("COTERIE_TEST_MEMBERS").map_or(500, |text| text.parse().unwrap());
+    let (per_client, all) = (members / CLIENTS, usize::from(members));
+    let mut seeds = Seeds::start(u64::from(members / 5));
     seeds.leader(0).await;
     let mut registering = tokio::task::JoinSet::new();
-    for block in 0..50_u16 {
+    for block in 0..CLIENTS {
         let handle = seeds.handle(usize::from(block) % 3).clone();
         registering.spawn(async move {
-            for number in 0..200_u16 {
-                let address = Address::new([127, 1, 0, 1].into(), block * 200 + number + 1);
+            for number in 0..per_client {
+                let address = Address::new([127, 1, 0, 1].into(), block * per_client + number + 1);
                 let candidate = Candidate::new(address, Life(1));
-                while !matches!(handle.register(candidate.clone()).await, Some(Answer::Admitted { .. })) {}
+                let clock = Clock::start();
+                while !matches!(handle.register(candidate.clone()).await, Some(Answer::Admitted { .. })) {
+                    assert!(clock.now() < Instant::START + DEADLINE, "{address} is not admitted");
+                }
             }
         });
     }
@@ -374,7 +388,7 @@ async fn ten_thousand_members_restart_from_a_snapshot() {
         done.unwrap();
     }
     for index in 0..3 {
-        seeds.wait(index, "ten thousand members", |registry, _| registry.members().len() == 10_000).await;
+        seeds.wait(index, "all registrations", |registry, _| registry.members().len() == all).await;
     }
     for index in 0..3 {
         seeds.kill(index);
@@ -384,8 +398,8 @@ async fn ten_thousand_members_restart_from_a_snapshot() {
     }
     // The greatest part comes from the snapshot, at once; the rest with the first commit of the new leader.
     for index in 0..3 {
-        assert!(seeds.registry(index).await.0.members().len() > 5_000, "most are in the snapshot");
-        seeds.wait(index, "all members", |registry, _| registry.members().len() == 10_000).await;
+        assert!(seeds.registry(index).await.0.members().len() > all / 2, "most are in the snapshot");
+        seeds.wait(index, "all members", |registry, _| registry.members().len() == all).await;
     }
 }
 

@@ -1,7 +1,5 @@
 //! As many members as a cluster may have.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 

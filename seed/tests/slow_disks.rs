@@ -1,15 +1,12 @@
 //! Three logs on disks that take long for each write, as where they share a storage that is overloaded.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-mod registry_owner;
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::registry_owner::own_registry;
 use bytes::Bytes;
 use coterie_common::message::{OwnRequest, OwnWish, SeedId};
 use coterie_common::{Address, Incarnation, MemberId, SecretKey};
@@ -18,7 +15,6 @@ use coterie_seed::core::entry::Body;
 use coterie_seed::raft::network::Carrier;
 use coterie_seed::raft::{Consensus, Notice, Options, Store};
 use redb::backends::InMemoryBackend;
-use registry_owner::own_registry;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

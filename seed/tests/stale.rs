@@ -1,8 +1,6 @@
 //! Carried deaths whose evidence has grown too old are voted on again, after a pause. That may decide one of them
 //! before the next is asked about.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::time::Duration;
 
 use coterie_common::message::{

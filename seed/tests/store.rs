@@ -1,14 +1,11 @@
 //! The log store: openraft's own conformance suite, and disks that fail.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-mod registry_owner;
-
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use crate::registry_owner::own_registry;
 use coterie_common::message::SeedId;
 use coterie_seed::core::Registry;
 use coterie_seed::raft::machine::Machine;
@@ -16,7 +13,6 @@ use coterie_seed::raft::store::Identity;
 use coterie_seed::raft::{Store, Types};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use registry_owner::own_registry;
 
 struct Builder;
 

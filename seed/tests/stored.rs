@@ -1,16 +1,14 @@
 //! What is on disks: the bytes of every entry, and a store of each format, as they have been since.
 //!
-//! A log outlives the program that wrote it. A difference here is another format: it gets the next number, and a store
-//! of it is added. `UPDATE_GOLDEN=1 cargo test -p coterie-seed --test stored` writes the bytes anew.
-
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
+//! A log outlives the program that wrote it, so the files in `stored/` are never rewritten. A new format gets the next
+//! number and files of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use coterie_common::codec::{from_own_bytes, to_bytes};
+use coterie_common::line::hex;
 use coterie_common::message::{
     BallotId, Candidate, Cause, ClusterId, JurorVote, OwnRequest, OwnWish, Revocation, Revoked, Seat, SeedId,
     Stages, Subject, TagUpdate, Vote,
@@ -104,24 +102,20 @@ fn entries() -> Vec<Entry> {
 #[test]
 fn every_entry_has_the_bytes_that_it_had() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/entries.txt");
-    let mut said = String::new();
-    for entry in entries() {
-        let bytes = to_bytes(&entry);
-        assert_eq!(from_own_bytes::<Entry>(&bytes).unwrap(), entry, "it comes back as it was");
-        let hex = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let kind = format!("{:?}", entry.body);
-        let kind = kind.split(|c: char| !c.is_alphanumeric()).next().unwrap();
-        writeln!(said, "{kind} {hex}").unwrap();
+    let released = std::fs::read_to_string(path).unwrap();
+    assert_eq!(entries().len(), released.lines().count());
+    for (entry, line) in entries().iter().zip(released.lines()) {
+        // The name is only a label: renaming a variant does not change the format.
+        let (name, released_bytes) = line.split_once(' ').unwrap();
+        let bytes = to_bytes(entry);
+        assert_eq!(hex(&bytes), released_bytes, "the released encoding of {name} has changed");
+        assert_eq!(&from_own_bytes::<Entry>(&bytes).unwrap(), entry, "it comes back as it was");
     }
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &said).unwrap();
-    }
-    assert_eq!(said, std::fs::read_to_string(path).unwrap(), "another format");
     // One kind more, and no bytes of it here, is a format that nobody has looked at.
     let unknown = from_own_bytes::<Entry>(&[1, 0, 250]).unwrap_err().to_string();
     let (_, count) = unknown.rsplit_once("i < ").unwrap();
     let count: usize = count.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap();
-    let kinds: BTreeSet<&str> = said.lines().filter_map(|line| line.split(' ').next()).collect();
+    let kinds: BTreeSet<&str> = released.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(kinds.len(), count);
 }
 
@@ -178,15 +172,8 @@ fn a_snapshot_has_the_bytes_that_it_had() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/registry.txt");
     let bytes = to_bytes(&registry());
     assert_eq!(from_own_bytes::<Registry>(&bytes).unwrap(), registry(), "it comes back as it was");
-    let mut said = String::new();
-    for line in bytes.chunks(32) {
-        line.iter().for_each(|byte| write!(said, "{byte:02x}").unwrap());
-        said.push('\n');
-    }
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &said).unwrap();
-    }
-    assert_eq!(said, std::fs::read_to_string(path).unwrap(), "another format");
+    let released = std::fs::read_to_string(path).unwrap().replace('\n', "");
+    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
 
 fn copy_of(name: &str) -> tempfile::TempDir {

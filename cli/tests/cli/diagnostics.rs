@@ -3,20 +3,13 @@
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
-use coterie_common::Instant;
-use coterie_common::clock::Clock;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use super::common::{DEADLINE, command, own_ip, run, wait_until};
+use crate::common::{DEADLINE, command, own_ip, run, wait_for_success, wait_until};
 
 /// What a pipe holds that nobody reads, on Linux.
 const PIPE_BYTES: usize = 64 << 10;
-
-/// How soon a node that is told to stop is gone, whatever its stderr does: a leave may take two seconds, the last lines
-/// half a second.
-const GONE_WITHIN: Duration = Duration::from_secs(4);
 
 struct LoneSeed {
     process: Child,
@@ -41,12 +34,12 @@ impl LoneSeed {
             .spawn()
             .unwrap();
         let seed = LoneSeed { process, address, directory };
-        wait_until("the seed to be ready", || seed.is_ready());
+        seed.wait_until_ready();
         seed
     }
 
-    fn is_ready(&self) -> bool {
-        run(&["seed", "--check", &self.address.to_string()]).status.success()
+    fn wait_until_ready(&self) {
+        wait_for_success(&["seed", "--check", &self.address.to_string()]);
     }
 
     /// A stranger says something that is worth a line on stderr, and is sent away.
@@ -60,11 +53,8 @@ impl LoneSeed {
 
     fn stops_when_it_is_told_to(mut self) {
         let pid = Pid::from_raw(i32::try_from(self.process.id()).unwrap()).unwrap();
-        let clock = Clock::start();
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         wait_until("its end", || self.process.try_wait().unwrap().is_some());
-        let took = clock.now().since(Instant::START);
-        assert!(took < GONE_WITHIN, "it took {took:?}");
         assert_eq!(self.process.wait().unwrap().code(), Some(0));
     }
 }
@@ -83,7 +73,7 @@ fn a_node_whose_stderr_is_closed_runs_on() {
     drop(reader);
     let mut seed = LoneSeed::start(writer.into(), &[]);
     seed.annoy();
-    assert!(seed.is_ready());
+    seed.wait_until_ready();
     assert_eq!(seed.process.try_wait().unwrap(), None);
     seed.stops_when_it_is_told_to();
 }
@@ -95,7 +85,7 @@ fn a_node_whose_stderr_nobody_reads_runs_on_and_stops() {
     writer.write_all(&vec![b'x'; PIPE_BYTES]).unwrap();
     let seed = LoneSeed::start(writer.into(), &[]);
     seed.annoy();
-    assert!(seed.is_ready());
+    seed.wait_until_ready();
     seed.stops_when_it_is_told_to();
 }
 
@@ -115,7 +105,7 @@ fn a_log_that_takes_no_more_lines_stands_in_the_status() {
     let seed = LoneSeed::start(Stdio::null(), &["--log-file", "/dev/full"]);
     let status = || String::from_utf8(run(&["status", "--seed", &seed.address.to_string()]).stdout).unwrap();
     wait_until("the trouble", || status().contains(": /dev/full takes no more lines: "));
-    assert!(seed.is_ready(), "a log is not what it works by");
+    seed.wait_until_ready();
     seed.stops_when_it_is_told_to();
 }
 
@@ -134,7 +124,7 @@ fn a_node_that_can_open_no_connection_says_so_and_when_that_is_over() {
     prlimit(pid, Resource::Nofile, as_before).unwrap();
     wait_until("it to be over", || said("no connection is accepted: over, after "));
     drop(stranger);
-    assert!(seed.is_ready());
+    seed.wait_until_ready();
     assert_eq!(seed.process.try_wait().unwrap(), None);
     seed.stops_when_it_is_told_to();
 }

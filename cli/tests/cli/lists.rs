@@ -1,7 +1,7 @@
 //! The seed list that a node starts with, and what is said where it is wrong.
 
-use super::common::{command, run};
 use super::output::stderr;
+use crate::common::{command, run};
 
 /// A seed list with this text, and what a seed at 127.0.0.1:5011 says of it.
 pub(crate) fn with_list(text: &str) -> (Option<i32>, String) {

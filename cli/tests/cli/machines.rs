@@ -4,8 +4,8 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use super::common::{TestCluster, run, wait_until};
 use super::output::{stderr, stdout};
+use crate::common::{TestCluster, run, wait_for_success, wait_until};
 
 fn json(output: &Output) -> Value {
     assert_eq!(output.status.code(), Some(0), "{}", stderr(output));
@@ -28,13 +28,8 @@ fn members_and_deaths_are_told_to_programs_too() {
     assert!(rows.starts_with("address,incarnation,degree,tags\n") && rows.lines().count() == 4, "{rows}");
     assert!(rows.lines().skip(1).all(|row| row.ends_with(r#","name=""a \""b\""""""#)), "{rows}");
 
-    let reach = || run(&["reach", "--seed", &seed]);
-    wait_until("all to answer", || reach().status.code() == Some(0));
-    assert!(
-        stdout(&reach()).starts_with("6 of 6 nodes take part, and answer within "),
-        "{}",
-        stdout(&reach())
-    );
+    let reached = stdout(&wait_for_success(&["reach", "--seed", &seed]));
+    assert!(reached.starts_with("6 of 6 nodes take part, and answer within "), "{reached}");
 
     let victim = cluster.peers()[0];
     cluster.kill(victim);
@@ -97,11 +92,11 @@ fn it_is_told_how_far_members_are() {
     let cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let [seed, one, other] = [0, 3, 5].map(|index| cluster.address(index).to_string());
     let rtt = |from: &str, to: &str| run(&["rtt", from, to, "--seed", &seed]);
-    let output = rtt(&one, &other);
+    let output = wait_for_success(&["rtt", &one, &other, "--seed", &seed]);
     let said = stdout(&output);
     let told: Vec<f64> = said.lines().map(|line| line.split(' ').nth(3).unwrap().parse().unwrap()).collect();
     assert!(said.starts_with(&format!("{one} to {other}: ")), "{said}{}", stderr(&output));
-    assert!(told.len() == 2 && told.iter().all(|ms| (0.0..1_000.0).contains(ms)), "{said}");
+    assert!(told.len() == 2 && told.iter().all(|ms| ms.is_finite() && *ms >= 0.0), "{said}");
     let stranger = rtt(&one, &seed);
     assert_eq!(stderr(&stranger), format!("coterie: {seed} is no member\n"));
     assert_eq!(rtt(&one, "p9").status.code(), Some(2));

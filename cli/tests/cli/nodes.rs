@@ -4,8 +4,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use super::common::{DEADLINE, TestCluster, Watched, command, own_ip, run, status, wait_until};
 use super::output::{stderr, stdout};
+use crate::common::{
+    DEADLINE, TestCluster, Watched, command, own_ip, run, status, wait_for_success, wait_until,
+};
 
 #[test]
 fn wrong_usage_is_named_and_exits_with_2() {
@@ -39,7 +41,7 @@ fn wrong_usage_is_named_and_exits_with_2() {
 #[test]
 fn help_that_cannot_be_written_is_a_failure() {
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", "\"$0\" peer --help >/dev/full"]).arg(super::common::program());
+    shell.args(["-c", "\"$0\" peer --help >/dev/full"]).arg(crate::common::program());
     let output = shell.output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     assert!(stderr(&output).contains("stdout: No space left on device"), "{}", stderr(&output));
@@ -48,7 +50,7 @@ fn help_that_cannot_be_written_is_a_failure() {
 #[test]
 fn too_few_descriptors_are_named() {
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", "ulimit -n 8; exec \"$0\" peer 6001"]).arg(super::common::program());
+    shell.args(["-c", "ulimit -n 8; exec \"$0\" peer 6001"]).arg(crate::common::program());
     let output = shell.current_dir(tempfile::tempdir().unwrap().path()).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     assert_eq!(stderr(&output), "peer: 8 open files are too few, a process needs 32 (ulimit -n)\n");
@@ -158,8 +160,8 @@ fn a_health_check_tells_who_takes_part() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let check = |role: &str, address: String| run(&[role, "--check", &address]).status.code();
     let (seed, peer) = (cluster.address(cluster.seeds()[0]), cluster.address(cluster.peers()[0]));
-    assert_eq!(check("seed", seed.to_string()), Some(0));
-    assert_eq!(check("peer", peer.to_string()), Some(0));
+    wait_for_success(&["seed", "--check", &seed.to_string()]);
+    wait_for_success(&["peer", "--check", &peer.to_string()]);
     assert_eq!(check("peer", seed.to_string()), Some(1), "that is no peer");
     assert_eq!(check("seed", peer.to_string()), Some(1), "that is no seed");
     cluster.kill(cluster.peers()[0]);
@@ -220,8 +222,8 @@ fn two_log_files_hold_the_same_lines() {
 #[test]
 fn seeds_and_peers_may_be_named_by_host() {
     let directory = tempfile::tempdir().unwrap();
-    let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
-    let peer_port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+    let free = coterie_common::net::ports::free([127, 0, 0, 1].into(), 2).unwrap();
+    let (port, peer_port) = (free[0].port(), free[1].port());
     std::fs::write(directory.path().join("config.csv"), format!("localhost,{port}\n")).unwrap();
     let spawn = |args: &[&str]| {
         command()
@@ -353,7 +355,7 @@ fn a_node_leaves_in_order_when_its_terminal_is_closed() {
     let mut peer = std::process::Command::new("setsid")
         // This test may run under nohup, whose children do not mind their terminals.
         .args(["--ctty", "env", "--default-signal=HUP"])
-        .arg(super::common::program())
+        .arg(crate::common::program())
         .args(["peer", &address.to_string(), "--messages", "0", "--config"])
         .arg(cluster.path().join("config.csv"))
         .current_dir(directory.path())

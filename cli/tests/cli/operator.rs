@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 
-use super::common::{TestCluster, Watched, command, run, wait_until};
 use super::output::{stderr, stdout};
+use crate::common::{TestCluster, Watched, command, run, wait_until};
 
 /// `coterie watch` with these options; what it tells, and what it says is wrong.
 fn watching(args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>, Lines<BufReader<ChildStderr>>) {
@@ -49,7 +49,7 @@ fn a_running_cluster_answers_an_operator() {
         heard.filter(|(_, e)| !e.get("via").is_empty()).count() >= 2
     });
     let mut watch =
-        command().args(["watch", "--seed", &seed, "--for", "20s"]).stdout(Stdio::piped()).spawn().unwrap();
+        command().args(["watch", "--seed", &seed, "--for", "60s"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     assert!(lines.next().unwrap().unwrap().ends_with("2 members"));
     let victim = cluster.peers()[0];
@@ -77,12 +77,13 @@ fn a_running_cluster_answers_an_operator() {
     watch.wait().unwrap();
     // And can be asked for later.
     for which in ["last", &cluster.address(victim).to_string()] {
-        let output = run(&["explain", which, "--seed", &seed]);
-        let lines: Vec<String> = stdout(&output).lines().map(str::to_owned).collect();
         // The first line now also says how far the news had come, and the last ones at whom it was.
-        let (found, heard) = lines.split_at(told.len().min(lines.len()));
-        assert_eq!(found[1..], told[1..], "{}", stderr(&output));
-        assert_eq!(heard.iter().filter(|line| line.ends_with(" is told")).count(), 4, "{lines:?}");
+        let mut lines: Vec<String> = Vec::new();
+        wait_until("all four survivors to report the death", || {
+            lines = stdout(&run(&["explain", which, "--seed", &seed])).lines().map(str::to_owned).collect();
+            lines.iter().skip(told.len()).filter(|line| line.ends_with(" is told")).count() == 4
+        });
+        assert_eq!(lines[1..told.len()], told[1..]);
     }
     let output = run(&["explain", "999999", "--seed", &seed]);
     assert_eq!(stderr(&output), format!("coterie: {seed}: remembers no such death\n"));

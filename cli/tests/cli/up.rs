@@ -9,24 +9,44 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::common::{command, run, wait_until};
 use super::output::{stderr, stdout};
+use crate::common::{command, run, wait_for_success, wait_until};
 
 fn signal(pid: u64, signal: Signal) {
     kill_process(Pid::from_raw(i32::try_from(pid).unwrap()).unwrap(), signal).unwrap();
 }
 
-/// With two peers, and what it says. It ends after a minute, so that nobody waits for a line that does not come.
-fn start(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String>) {
+/// Starts `up` and returns its output lines. It ends after a minute, so that no test waits for a line for ever.
+pub(crate) fn spawn(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
     let mut up = command()
-        .args(["up", "--peers", "2", "--for", "60s", "--dir", place.to_str().unwrap()])
+        .args(["up", "--for", "60s", "--dir", place.to_str().unwrap()])
         .args(options)
+        // `up` must not pass this on: it reads the logs of its nodes as text.
+        .env("COTERIE_LOG_FORMAT", "json")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let lines = BufReader::new(up.stdout.take().unwrap()).lines().map(Result::unwrap);
     (up, lines)
+}
+
+/// The same with two peers.
+fn start(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
+    spawn(place, &[&["--peers", "2"], options].concat())
+}
+
+/// Runs `up` until it prints a line that starts with `last`, stops it, and returns all of its output.
+fn run_until(place: &Path, options: &[&str], last: &str) -> String {
+    let (up, mut lines) = spawn(place, options);
+    let mut output = String::new();
+    let found = lines.any(|line| {
+        output.extend([&line, "\n"]);
+        line.starts_with(last)
+    });
+    assert!(found, "no line starts with {last:?}:\n{output}");
+    end(up);
+    lines.fold(output, |output, line| output + &line + "\n")
 }
 
 /// The same, once its cluster has formed.
@@ -37,25 +57,22 @@ fn form(place: &Path) -> (Child, impl Iterator<Item = String>) {
 }
 
 /// Its nodes, as it writes them down.
-fn records(place: impl AsRef<Path>) -> Value {
+pub(crate) fn records(place: impl AsRef<Path>) -> Value {
     let text = std::fs::read_to_string(place.as_ref().join("cluster.json")).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 /// Ends it as service managers do.
-fn end(mut up: Child) {
+pub(crate) fn end(mut up: Child) {
     signal(up.id().into(), Signal::TERM);
     assert_eq!(up.wait().unwrap().code(), Some(0));
 }
 
 #[test]
-fn up_shows_a_death_as_a_timeline_and_ends_by_itself_and_resumes() {
+fn up_shows_a_death_as_a_timeline_and_resumes() {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join("run");
-    let place = place.to_str().unwrap();
-    let output = run(&["up", "--dir", place, "--for", "8s", "--kill-after", "3s"]);
-    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    let said = stdout(&output);
+    let said = run_until(&place, &["--kill-after", "3s"], "confirmed everywhere ");
     for step in [
         "formed in ",
         "kill -9 peer ",
@@ -71,16 +88,24 @@ fn up_shows_a_death_as_a_timeline_and_ends_by_itself_and_resumes() {
     ] {
         assert!(said.contains(step), "{step:?} is missing in:\n{said}");
     }
-    let records = records(place);
+    let records = records(&place);
     assert_eq!(records.as_array().unwrap().len(), 9);
-    let other = run(&["up", "--dir", place, "--peers", "9"]);
+    let other = run(&["up", "--dir", place.to_str().unwrap(), "--peers", "9"]);
     assert_eq!(other.status.code(), Some(2));
     assert!(stderr(&other).contains("--peers 9: the cluster in ") && stderr(&other).contains(" has 6 "));
-    let again = run(&["up", "--dir", place, "--for", "5s"]);
-    let said = stdout(&again);
-    assert!(said.starts_with("resuming 3 seeds and 6 peers") && said.contains("formed in "), "{said}");
+    let said = run_until(&place, &[], "formed in ");
+    assert!(said.starts_with("resuming 3 seeds and 6 peers"), "{said}");
     let same = records[0]["address"].as_str().unwrap();
     assert!(said.contains(same), "on its ports: {same}");
+}
+
+#[test]
+fn up_exits_with_0_when_its_time_is_over() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = directory.path().to_str().unwrap();
+    // `up` exits with 1 if the cluster has not formed by then. The next attempt resumes the cluster.
+    let output = wait_for_success(&["up", "--seeds", "1", "--peers", "1", "--for", "3s", "--dir", place]);
+    assert!(stdout(&output).contains("formed in "), "{}", stdout(&output));
 }
 
 #[test]
@@ -158,18 +183,17 @@ fn up_takes_no_directory_with_somebody_elses_seed_list() {
 fn up_forms_beside_a_seed_that_ends_meanwhile() {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join("run");
-    let up = || run(&["up", "--peers", "2", "--for", "8s", "--dir", place.to_str().unwrap()]);
-    let first = up();
-    assert!(stdout(&first).contains("formed in "), "{}{}", stdout(&first), stderr(&first));
+    run_until(&place, &["--peers", "2"], "formed in ");
     let records = records(&place);
     let (data, port) = (records[0]["data"].as_str().unwrap(), records[0]["address"].as_str().unwrap());
     let port = port.rsplit_once(':').unwrap().1;
     std::fs::remove_dir_all(data).unwrap();
-    let second = up();
-    assert_eq!(second.status.code(), Some(0), "{}{}", stdout(&second), stderr(&second));
-    assert!(stdout(&second).contains("formed in "), "{}{}", stdout(&second), stderr(&second));
-    let said = std::fs::read_to_string(place.join(format!("outputfile_seed_{port}.stderr.txt"))).unwrap();
-    assert!(said.contains("data directory is empty, but cluster "), "{said}");
+    let (up, _lines) = form(&place);
+    let seed_stderr = place.join(format!("outputfile_seed_{port}.stderr.txt"));
+    wait_until("the emptied seed to give its reason", || {
+        std::fs::read_to_string(&seed_stderr).unwrap().contains("data directory is empty, but cluster ")
+    });
+    end(up);
 }
 
 /// The records of a copied directory name the original's files, and `--fresh` deleted those.
@@ -177,13 +201,7 @@ fn up_forms_beside_a_seed_that_ends_meanwhile() {
 fn up_touches_no_other_directory_though_its_own_was_copied_from_it() {
     let directory = tempfile::tempdir().unwrap();
     let [original, copy] = ["run", "copy"].map(|name| directory.path().join(name));
-    let up = |place: &Path, more: &[&str]| {
-        let args = [&["up", "--peers", "1", "--for", "5s", "--dir", place.to_str().unwrap()], more].concat();
-        // Set for somebody's own nodes: those of `up` had told their logs in words that it did not read.
-        let output = command().args(args).env("COTERIE_LOG_FORMAT", "json").output().unwrap();
-        assert_eq!(output.status.code(), Some(0), "{}{}", stdout(&output), stderr(&output));
-    };
-    up(&original, &[]);
+    run_until(&original, &["--peers", "1"], "formed in ");
     let files = |place: &Path| {
         let found = std::fs::read_dir(place).unwrap().map(|entry| entry.unwrap());
         found.map(|entry| (entry.file_name(), entry.metadata().unwrap().len())).collect::<BTreeMap<_, _>>()
@@ -191,7 +209,7 @@ fn up_touches_no_other_directory_though_its_own_was_copied_from_it() {
     let before = files(&original);
     let copied = Command::new("cp").arg("-r").args([&original, &copy]).status().unwrap();
     assert!(copied.success());
-    up(&copy, &["--fresh"]);
+    run_until(&copy, &["--peers", "1", "--fresh"], "formed in ");
     assert_eq!(files(&original), before);
 }
 

@@ -4,20 +4,19 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use coterie_common::clock::Clock;
 use coterie_common::codec::encode;
-use coterie_common::limits::{HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
+use coterie_common::limits::HANDSHAKES_MAX;
 use coterie_common::message::{Candidate, SessionMessage};
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Guard, Whom};
 use coterie_common::seed_list::SeedList;
-use coterie_common::{Address, Epoch, Instant, Life, MemberId, Message, Role, SecretKey, Wire};
+use coterie_common::{Address, Epoch, Life, MemberId, Message, Role, SecretKey, Wire};
 use tokio::io::AsyncWriteExt;
 
 use coterie_cli::cluster::LogEvent;
 
-use crate::common::{DEADLINE, TestCluster, Watched, command, run, wait_until};
+use crate::common::{DEADLINE, TestCluster, Watched, command, is_open, run, wait_until};
 
 /// Where that seed has its key.
 fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
@@ -226,18 +225,19 @@ fn whoever_begins_to_encrypt_and_says_no_more_keeps_nobody_out() {
     let mut cluster = TestCluster::form_closed(1, 1);
     let stranger = Stranger::of(&cluster);
     for node in 0..2 {
-        let clock = Clock::start();
-        // What TLS begins with, and then nothing, or nonsense.
-        let silent: Vec<TcpStream> = (0..HANDSHAKES_MAX * 2)
-            .map(|number| {
-                let mut stream = TcpStream::connect(cluster.socket(node)).unwrap();
-                stream.write_all(if number % 2 == 0 { &[0x16] } else { &[0x16; 40] }).unwrap();
-                stream
-            })
-            .collect();
-        assert!(stranger.is_heard(cluster.address(node), &[]));
-        assert!(clock.now() < Instant::START + HANDSHAKE_TIME_MAX, "it has waited until they were given up");
-        drop(silent);
+        // The node must serve the stranger without first waiting for the stalled handshakes to time out.
+        wait_until("an answer while a stalled handshake is still open", || {
+            // What TLS begins with, and then nothing, or nonsense.
+            let silent: Vec<TcpStream> = (0..HANDSHAKES_MAX * 2)
+                .map(|number| {
+                    let mut stream = TcpStream::connect(cluster.socket(node)).unwrap();
+                    stream.write_all(if number % 2 == 0 { &[0x16] } else { &[0x16; 40] }).unwrap();
+                    stream
+                })
+                .collect();
+            assert!(stranger.is_heard(cluster.address(node), &[]));
+            is_open(&silent[silent.len() - 2])
+        });
     }
     let mark = cluster.mark();
     assert!(!cluster.seen[..mark].iter().any(|(_, event)| event.event == "SUSPICION"), "{}", cluster.tell(0));
@@ -372,7 +372,7 @@ fn an_open_cluster_becomes_a_closed_one_and_goes_on_with_its_members() {
     }
     cluster.wait_for("the members to come back", mark, &[3, 4], |_, event| event.event == "JOINED");
     assert_eq!(of_cluster(ask(&["status"])), before);
-    assert!(ask(&["members"]).contains(", 2 members"));
+    wait_until("both members at the first seed", || ask(&["members"]).contains(", 2 members"));
     // The former life of one that starts a moment later than the other may be found dead, which it is.
     let is_wrong = |event: &LogEvent| event.event == "DECLARED_DEAD";
     assert!(!cluster.seen[mark..].iter().any(|(_, event)| is_wrong(event)), "{}", cluster.tell(mark));

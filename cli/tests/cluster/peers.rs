@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::common::{DEADLINE, TestCluster, Watched, run};
+use crate::common::{TestCluster, Watched, run, wait_until};
 
 #[test]
 fn a_killed_peer_is_confirmed_dead_at_every_node_with_one_epoch() {
@@ -160,31 +160,20 @@ fn the_overlay_is_connected_again_after_its_hub_died() {
     let mut cluster =
         TestCluster::form(3, 6, &["--messages", "0", "--overlay", "random", "--max-neighbours", "1"]);
     let peers = cluster.peers();
-    let clock = coterie_common::clock::Clock::start();
     let mut round = 0;
-    loop {
+    wait_until("one message to reach every peer", || {
         round += 1;
-        let words = format!("round {round}");
-        let mark = cluster.mark();
-        cluster.say(peers[0], &words);
-        cluster.wait_for("the message at its origin", mark, &peers[..1], |_, e| e.get("content") == words);
-        let heard = |cluster: &TestCluster| {
-            peers
-                .iter()
-                .filter(|&&p| cluster.events_of(mark, p).iter().any(|e| e.get("content") == words))
-                .count()
+        let (mark, message) = (cluster.mark(), format!("round {round}"));
+        cluster.say(peers[0], &message);
+        cluster.wait_for("the message at its origin", mark, &peers[..1], |_, e| e.get("content") == message);
+        let received = |peer: usize, message: &str| {
+            cluster.seen.iter().any(|(node, e)| *node == peer && e.get("content") == message)
         };
-        let patience = clock.now() + std::time::Duration::from_millis(500);
-        while heard(&cluster) < peers.len() && clock.now() < patience {
-            std::thread::park_timeout(std::time::Duration::from_millis(10));
-            cluster.look();
-        }
-        if heard(&cluster) == peers.len() {
-            return;
-        }
-        let spent = clock.now().since(coterie_common::Instant::START);
-        assert!(spent < DEADLINE, "the overlay is still in pieces after {spent:?}");
-    }
+        let reached_all = |message: String| peers.iter().all(|peer| received(*peer, &message));
+        // Space the messages out: this loop would otherwise flood the overlay.
+        std::thread::park_timeout(std::time::Duration::from_millis(100));
+        (1..=round).map(|round| format!("round {round}")).any(reached_all)
+    });
 }
 
 #[test]

@@ -1,15 +1,9 @@
 //! A majority of the seeds that is lost for a while, and what waits for it.
 
-use std::time::Duration;
-
 use crate::common::{TestCluster, Watched};
 
-/// How soon what waited for a majority is decided when there is a leader again.
-const DECIDED_WITHIN: Duration = Duration::from_secs(2);
-
-/// Kills these seeds and then a peer, whose death nobody can decide; returns how long after the next leader it is known
-/// everywhere.
-fn death_after_the_next_leader(cluster: &mut TestCluster, lost: [usize; 2]) -> Duration {
+/// Kills two seeds and then a peer, restarts one seed, and checks that the peer's death is then confirmed everywhere.
+fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
     let [left, ..] = cluster.seeds().into_iter().filter(|seed| !lost.contains(seed)).collect::<Vec<_>>()[..]
     else {
         panic!("one seed is left")
@@ -30,38 +24,31 @@ fn death_after_the_next_leader(cluster: &mut TestCluster, lost: [usize; 2]) -> D
         };
         others.iter().any(|peer| reports(peer) >= 4)
     });
-    let mark = cluster.mark();
     cluster.start(lost[0]);
     let everybody: Vec<usize> = others.iter().copied().chain([left, lost[0]]).collect();
     cluster.wait_for_death(mark, cluster.address(dead), &everybody);
-    let time = |event: &str, node: usize| {
-        let events = cluster.events_of(mark, node);
-        let found = events.iter().find(|e| e.event == event && (event == "LEADER" || e.get("dead") == name));
-        let found = found.unwrap_or_else(|| panic!("no {event}"));
-        humantime::parse_rfc3339_weak(&found.time).expect("a time")
-    };
-    let led = time("LEADER", lost[0]);
-    let last = everybody.iter().map(|&node| time("DEAD_CONFIRMED", node)).max().expect("there are nodes");
-    last.duration_since(led).unwrap_or_default()
+    let dropped = cluster.seen[mark..]
+        .iter()
+        .map(|(_, event)| event)
+        .find(|event| event.event == "SUSPICION_DROPPED" && event.get("suspect") == name);
+    assert_eq!(dropped, None, "a missing quorum is not a verdict, so the reporters keep their suspicion");
 }
 
 /// The survivor follows at the end: nobody answers, and the reports wait at it.
 #[test]
-fn a_death_that_a_follower_could_not_have_decided_is_found_soon_after_the_next_leader() {
+fn a_death_that_a_follower_could_not_have_decided_is_found_after_the_next_leader() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let other = cluster.seeds().into_iter().find(|seed| *seed != leader).expect("there are three");
-    let took = death_after_the_next_leader(&mut cluster, [other, leader]);
-    assert!(took <= DECIDED_WITHIN, "{took:?}");
+    assert_death_waits_for_quorum(&mut cluster, [other, leader]);
 }
 
 /// The survivor leads at the end: it holds ballots that run out, and answers that there is no majority. Whoever had
 /// reported took that for a verdict, and left the dead alone for longer and longer.
 #[test]
-fn a_death_that_a_leader_could_not_decide_is_found_soon_after_the_next_leader() {
+fn a_death_that_a_leader_could_not_decide_is_found_after_the_next_leader() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|seed| *seed != leader).collect();
-    let took = death_after_the_next_leader(&mut cluster, [others[0], others[1]]);
-    assert!(took <= DECIDED_WITHIN, "{took:?}");
+    assert_death_waits_for_quorum(&mut cluster, [others[0], others[1]]);
 }

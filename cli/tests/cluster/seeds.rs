@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use coterie_cli::cluster::LogEvent;
 use coterie_cli::cluster::directory::stderr_of;
 
-use super::common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
+use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
 
 #[test]
 fn members_survive_kill_9_of_all_seeds_at_once() {
@@ -197,7 +197,7 @@ fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
         let record = cluster.cluster.nodes[seed].record.clone();
         std::fs::write(&list, edited).unwrap();
         coterie_cli::cluster::Command::new(
-            std::process::Command::new(super::common::program()),
+            std::process::Command::new(crate::common::program()),
             &record,
             cluster.path(),
             &[],

@@ -7,7 +7,7 @@ use coterie_cli::cluster::directory::stderr_of;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 
-use super::common::{DEADLINE, TestCluster, Watched};
+use crate::common::{DEADLINE, TestCluster, Watched};
 
 /// As under a quota: it runs for a moment between two standstills, each too short for an election.
 #[test]

@@ -41,6 +41,14 @@ pub fn run(args: &[&str]) -> Output {
     command().args(args).stdin(std::process::Stdio::null()).output().expect("the program runs")
 }
 
+/// Runs the program until it exits with 0, and returns that run's output. For commands that give a node less than a
+/// second to answer, such as `--check` and `reach`.
+pub fn wait_for_success(args: &[&str]) -> Output {
+    let mut output = None;
+    wait_until(&format!("{args:?} to succeed"), || output.insert(run(args)).status.success());
+    output.expect("it ran at least once")
+}
+
 /// What `coterie status` tells of a seed.
 pub fn status(seed: SocketAddr) -> String {
     let output = run(&["status", "--seed", &seed.to_string()]);
@@ -48,26 +56,40 @@ pub fn status(seed: SocketAddr) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// An address in 127/8 that no other test uses, in this process or another one that runs beside it.
+/// Returns an address in 127/8 that no other test uses, in this process or in another one.
 pub fn own_ip() -> IpAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(1);
-    let [_, _, high, low] = std::process::id().to_be_bytes();
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    // The 24 host bits hold 14 bits that depend on the process ID and 10 bits that count the tests.
     let test = NEXT.fetch_add(1, Ordering::Relaxed);
-    IpAddr::V4(Ipv4Addr::new(
-        127,
-        high,
-        low,
-        u8::try_from(test + 1).expect("fewer than 250 clusters in a file"),
-    ))
+    assert!(test < 1_000, "the tests of one program have 1,000 addresses");
+    let process = std::process::id() % 16_000 + 1;
+    let [_, high, middle, low] = (process << 10 | test).to_be_bytes();
+    IpAddr::V4(Ipv4Addr::new(127, high, middle, low))
+}
+
+/// Polls `condition` until it holds or the deadline passes, and returns whether it held.
+pub fn became_true(mut condition: impl FnMut() -> bool) -> bool {
+    let clock = Clock::start();
+    while !condition() {
+        if clock.now() >= Instant::START + DEADLINE {
+            return false;
+        }
+        std::thread::park_timeout(LOOK_EVERY);
+    }
+    true
 }
 
 /// Waits until `done` says so, looking often; panics with `what` after the deadline.
-pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let clock = Clock::start();
-    while !done() {
-        assert!(clock.now() < Instant::START + DEADLINE, "waited {DEADLINE:?} for {what}");
-        std::thread::park_timeout(LOOK_EVERY);
-    }
+pub fn wait_until(what: &str, done: impl FnMut() -> bool) {
+    assert!(became_true(done), "waited {DEADLINE:?} for {what}");
+}
+
+/// Whether nothing has come on it, not even its end.
+pub fn is_open(stream: &std::net::TcpStream) -> bool {
+    stream.set_nonblocking(true).unwrap();
+    let looked = stream.peek(&mut [0]);
+    stream.set_nonblocking(false).unwrap();
+    looked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
 /// A cluster, its directory, and all that its logs have told so far.

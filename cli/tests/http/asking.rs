@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
 
-use super::common::{DEADLINE, TestCluster};
+use crate::common::{DEADLINE, TestCluster};
 
 /// A cluster of which each node is asked over HTTP, too.
 pub(crate) fn cluster(seeds: usize, peers: usize) -> TestCluster {

@@ -6,8 +6,8 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
-use super::asking::{cluster, http, json, members};
-use super::common::wait_until;
+use super::asking::{cluster, get, http, json, members};
+use crate::common::wait_until;
 
 /// Prometheus, reading these nodes each second.
 struct Reader {
@@ -41,7 +41,9 @@ impl Reader {
         let at = line.split("address=").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
         // It must not wait for a reader.
         std::thread::spawn(move || lines.for_each(drop));
-        Some(Reader { process, at, _files: files })
+        let reader = Reader { process, at, _files: files };
+        wait_until("Prometheus to be ready", || get(at, "/-/ready").0 == 200);
+        Some(reader)
     }
 
     /// Whether a query has any answer.

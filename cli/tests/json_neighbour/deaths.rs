@@ -7,14 +7,14 @@ use std::time::Duration;
 use coterie_cli::cluster::LogEvent;
 use serde_json::json;
 
-use super::common::Watched;
-use super::common::wait_until;
 use super::program::{Connection, Habits, Heard, Kind, Program};
 use super::shared::{
     coterie_address, is_registered, link_with_all, native, none_about, patient, wait_for_gossip,
     wait_for_members,
 };
 use super::wire::{address_in, addresses};
+use crate::common::Watched;
+use crate::common::wait_until;
 
 #[test]
 fn its_vote_counts_in_a_jury_and_it_is_told_the_verdict() {
@@ -112,11 +112,11 @@ fn it_reports_a_death_without_votes_and_the_seeds_find_out_for_themselves() {
     );
     let line = format!("Dead Node:{}:{}:1763617490.250000:{}", dead.ip(), dead.port(), program.me().ip());
     assert_eq!(report.get("report"), line);
-    let position =
-        |wanted: &dyn Fn(usize, &LogEvent) -> bool| cluster.seen.iter().position(|(i, e)| wanted(*i, e));
-    let reported = position(&|i, e| i == 1 && e.event == "DEAD_REPORT");
-    let proposed = position(&|_, e| e.event == "DEAD_PROPOSAL");
-    assert!(reported < proposed, "the report opened the ballot: {reported:?} {proposed:?}");
+    // Positions in `seen` do not order the events of two processes; their timestamps do.
+    let proposals = cluster.seen.iter().filter(|(_, e)| e.event == "DEAD_PROPOSAL");
+    let proposed = proposals.map(|(_, e)| &e.time).min().expect("a ballot was opened");
+    let reported = &report.time;
+    assert!(reported <= proposed, "the report opened the ballot: {reported:?} {proposed:?}");
     let votes: BTreeSet<&str> = cluster.seen[mark..]
         .iter()
         .filter(|(_, e)| e.event == "DEAD_VOTE" && e.get("vote") == "yes")

@@ -5,9 +5,9 @@ use std::net::{TcpListener, TcpStream};
 
 use serde_json::Value;
 
-use super::common::Watched;
 use super::shared::native;
 use super::wire::{connect, read_message, text, write_frame};
+use crate::common::Watched;
 
 const DOCUMENT: &str = include_str!("../../../docs/wire.md");
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::common::wait_until;
-use super::common::{TestCluster, Watched};
 use super::program::{Connection, Habits, Heard, Kind, Program};
 use super::shared::{gossip_lines, native, native_names, none_about, wait_for_gossip, wait_for_members};
 use super::wire::{address_in, sha256_hex, text};
+use crate::common::wait_until;
+use crate::common::{TestCluster, Watched};
 
 #[test]
 fn two_connections_of_one_pair_are_one_link_and_ours_closes_neither() {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_cli::cluster::LogEvent;
 use serde_json::json;
 
-use super::common::{TestCluster, Watched, run, wait_until};
 use super::program::{Heard, Kind, Program};
 use super::shared::{is_registered, native, native_names, none_about, sorted, wait_for_members};
 use super::wire::{address_in, addresses, ask, text};
+use crate::common::{TestCluster, Watched, run, wait_for_success, wait_until};
 
 #[test]
 fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation() {
@@ -46,7 +46,7 @@ fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation()
 
     let listed = run(&["members", "--seed", &seed.to_string()]);
     let listed = String::from_utf8(listed.stdout).expect("text");
-    let reached = run(&["reach", "--seed", &seed.to_string()]);
+    let reached = wait_for_success(&["reach", "--seed", &seed.to_string()]);
     let reached = String::from_utf8(reached.stdout).expect("text");
     assert!(reached.starts_with("8 of 8 nodes take part"), "who speaks JSON is asked so: {reached}");
     let own = |line: &&str| line.split(' ').next() == Some(first.name().as_str());

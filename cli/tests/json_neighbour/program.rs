@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::common::{TestCluster, wait_until};
 use super::wire::*;
+use crate::common::{TestCluster, wait_until};
 
 /// What a connection of the program is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

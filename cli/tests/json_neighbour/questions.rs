@@ -6,11 +6,11 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use coterie_cli::cluster::LogEvent;
 use serde_json::json;
 
-use super::common::Watched;
-use super::common::status;
 use super::program::Program;
 use super::shared::{native, wait_for_gossip, wait_for_members};
 use super::wire::{address_in, ask, connect, read_message, text, write_frame};
+use crate::common::Watched;
+use crate::common::status;
 
 #[test]
 fn questions_are_answered_as_first_frames_and_after_unknown_ones() {

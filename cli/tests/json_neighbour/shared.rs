@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use coterie_cli::cluster::LogEvent;
 
-use super::common::{TestCluster, Watched};
 use super::program::Program;
+use crate::common::{TestCluster, Watched};
 
 pub(crate) fn native_names(cluster: &TestCluster) -> Vec<String> {
     let mut names: Vec<String> =

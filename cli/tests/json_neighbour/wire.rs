@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::common::DEADLINE;
+use crate::common::DEADLINE;
 
 pub(crate) fn write_frame(mut stream: &TcpStream, message: &Value) -> io::Result<()> {
     let payload = message.to_string().into_bytes();

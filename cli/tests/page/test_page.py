@@ -103,13 +103,15 @@ class PageTest(unittest.TestCase):
         before = self.ask("v1/view")["epoch"]
 
         address = self.kill("p3")
-        wait("the death is told", lambda: browser.all("#panel li.died"), 1.0)
+        wait("the death is told", lambda: browser.all("#panel li.died"))
         self.assertIn("p3 died", browser.text("#panel li.died"))
         wait("it is of the last hour", lambda: "1 died" in browser.text("#counters"))
         wait("when it was", lambda: re.fullmatch(r"\d\d:\d\d:\d\d", browser.text("#panel li.died time")))
+        evidence = f"v1/deaths/{self.ask('v1/deaths')[0]['incarnation']}"
+        wait("all other nodes have confirmed it", lambda: len(self.ask(evidence)["confirmed"]) == 8)
         browser.find_element(By.TAG_NAME, "body").send_keys("d")
         wait("how it was found", lambda: browser.all(".death"))
-        death = self.ask(f"v1/deaths/{self.ask('v1/deaths')[0]['incarnation']}")
+        death = self.ask(evidence)
         told = browser.text("#panel")
         self.assertEqual(death["address"], address)
         self.assertIn(f"p3 died at epoch {death['epoch']}: its connection broke", told)

@@ -5,36 +5,40 @@ use std::process::Command;
 use super::documents::{DOCUMENTS, quoted, tests};
 use super::sources::{read, root};
 
-/// With what a command begins, and where it is run: a test, or words of `.ci/run`. The first that fits counts.
-const RUN: [(&str, &str); 39] = [
+/// With what a command begins, and where it is run: a test, or words of `.ci/run` or `.ci/full`. The first that fits counts.
+const RUN: [(&str, &str); 40] = [
     (".ci/run", "#!/usr/bin/env bash"),
+    (".ci/full", "#!/usr/bin/env bash"),
     ("cargo build", "cargo test --workspace"),
     ("cargo check", "cargo check --locked"),
     ("cargo package", "cargo package --quiet"),
     ("cargo run -p coterie --example chat", "who_chats_is_heard_and_seen"),
-    ("cargo run --release -p coterie-lab -- hosts", "target/debug/lab hosts"),
+    ("cargo run --release -p coterie-lab -- hosts", "target/optimized/lab hosts"),
     (
         "cargo run --release -p coterie-lab -- matrix",
         "all_others_go_on_whatever_happens_to_a_leader_or_a_peer",
     ),
     ("cargo run --release -p coterie-lab -- soak", "nobody_dies_of_the_way_between_two_continents"),
     ("cargo sim --lying-disks", "disks_that_lie_about_what_they_have_synced_are_found"),
-    ("cargo sim --scenario", "\"$simulate\" --scenario"),
+    ("cargo sim --scenario", "cargo sim --scenario"),
     ("cargo sim --seeds 1 --from 1 --large", "three_hundred_peers_keep_every_promise"),
-    ("cargo sim", "\"$simulate\" --seeds 2000 --marks"),
-    ("cargo test -p coterie-lab --features hosts --test hosts", "--features coterie-lab/hosts --test hosts"),
+    ("cargo sim", "cargo sim --seeds 2000 --marks"),
     (
-        "cargo test -p coterie-lab --features hosts --test nemesis",
-        "--features coterie-lab/hosts --test nemesis",
+        "cargo test --profile optimized -p coterie-lab --features hosts --test hosts",
+        "optimized_test --test hosts",
+    ),
+    (
+        "cargo test --profile optimized -p coterie-lab --features hosts --test nemesis",
+        "optimized_test --test nemesis",
     ),
     ("cargo test", "cargo test --workspace"),
-    ("coterie bench crowd", "a_crowd_that_is_starved_suspects_hardly_anybody_and_is_calm_soon_after"),
-    ("coterie bench detect", "deaths_are_told_in_multiples_of_what_the_machine_takes_at_least"),
-    ("coterie bench form", "a_crowd_in_one_process_forms_and_buries_who_stops_and_nobody_else"),
-    ("coterie bench instructions", "\"$program\" bench instructions --baseline"),
+    ("coterie bench crowd", "starved_crowd_removes_only_the_killed_peer"),
+    ("coterie bench detect", "detect_reports_multiples_of_the_floor"),
+    ("coterie bench form", "form_reports_each_phase"),
+    ("coterie bench instructions", "\"$STATIC_PROGRAM\" bench instructions --baseline"),
     ("coterie bench register", "registrations_are_counted"),
-    ("coterie bench return", "a_crowd_whose_seeds_all_went_is_served_again"),
-    ("coterie bench sessions", "hundreds_of_sessions_take_little_and_all_are_told"),
+    ("coterie bench return", "members_are_served_again_after_all_seeds_restart"),
+    ("coterie bench sessions", "sessions_reports_the_load_of_each_seed"),
     ("coterie peer 10.0.0.7 6001 --hosts-file", "files_and_a_command_follow_the_members"),
     ("coterie peer 10.0.0.7 6001 --http", "every_node_tells_the_members_and_whether_it_is_ready"),
     ("coterie peer", "peers_wait_for_seeds_that_start_after_them"),
@@ -42,7 +46,7 @@ const RUN: [(&str, &str); 39] = [
     ("coterie seed-remove", "a_removed_seed_stops_and_disturbs_nobody_when_it_comes_back_with_its_old_data"),
     ("coterie seed-replace", "a_seed_that_lost_its_disk_is_replaced_at_its_address"),
     ("coterie seed", "a_seed_that_was_down_catches_up"),
-    ("coterie up", "\"$program\" up --for 20s --kill-after 8s"),
+    ("coterie up", "\"$STATIC_PROGRAM\" up --fresh --dir target/demo --for 20s --kill-after 8s"),
     ("coterie completions", "every_command_has_a_page_and_is_completed"),
     ("coterie doctor", "a_list_that_has_other_seeds_is_found"),
     ("coterie man", "every_command_has_a_page_and_is_completed"),
@@ -56,7 +60,7 @@ const RUN: [(&str, &str); 39] = [
 ];
 
 /// What takes an hour or more, and is no part of what is checked for each change.
-const BY_HAND: [&str; 3] = [".ci/release", "cargo install cargo-mutants", "cargo mutants"];
+const BY_HAND: [&str; 2] = ["cargo install cargo-mutants", "cargo mutants"];
 
 /// Each command of a document, and the document.
 fn commands() -> Vec<(&'static str, String)> {
@@ -80,7 +84,7 @@ fn command(words: &str) -> Option<String> {
         words.strip_prefix("cargo run --release -- ").map_or(words.clone(), |rest| format!("coterie {rest}"));
     let (program, rest) = words.split_once(' ').unwrap_or((&words, ""));
     match program {
-        ".ci/run" | ".ci/release" => Some(words),
+        ".ci/run" | ".ci/full" => Some(words),
         "cargo" | "coterie" | "curl" | "docker" if !rest.is_empty() && !rest.starts_with('=') => Some(words),
         "seed" | "peer" if !rest.is_empty() => Some(format!("coterie {words}")),
         _ => None,
@@ -88,8 +92,19 @@ fn command(words: &str) -> Option<String> {
 }
 
 #[test]
+fn every_named_part_of_the_full_checks_exists() {
+    let script = read(&root().join(".ci/full"));
+    for (document, command) in commands() {
+        let parts = command.strip_prefix(".ci/full ").into_iter().flat_map(|parts| parts.split(' '));
+        for part in parts.filter(|part| !part.starts_with("--")) {
+            assert!(script.contains(&format!("\npart_{part}() {{")), "{document}: {command}");
+        }
+    }
+}
+
+#[test]
 fn every_command_of_a_document_is_run_somewhere() {
-    let (tests, ci) = (tests(), read(&root().join(".ci/run")));
+    let (tests, ci) = (tests(), read(&root().join(".ci/run")) + &read(&root().join(".ci/full")));
     let mut used = [false; RUN.len()];
     let mut missing = Vec::new();
     let commands = commands().into_iter();

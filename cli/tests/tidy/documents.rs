@@ -1,11 +1,11 @@
 //! What documents say of the tree.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::sources::{CRATES, code_of, name_of, read, root, scripts, sources_of};
 
-pub(crate) const DOCUMENTS: [&str; 15] = [
+pub(crate) const DOCUMENTS: [&str; 16] = [
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
@@ -21,6 +21,7 @@ pub(crate) const DOCUMENTS: [&str; 15] = [
     "docs/log.md",
     "docs/reliability.md",
     "docs/wire.md",
+    "released/README.md",
 ];
 
 /// What stands between backticks in a text, but for its blocks.
@@ -31,7 +32,7 @@ pub(crate) fn quoted(text: &str) -> Vec<String> {
 
 /// Whether a word is meant as a place in the tree: it has a slash, and begins where something of the tree does.
 fn is_place(word: &str) -> bool {
-    let begins = CRATES.into_iter().chain(["fuzz", "docs", "docker", ".ci"]);
+    let begins = CRATES.into_iter().chain(["fuzz", "docs", "docker", ".ci", "released"]);
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
     is_plain
         && begins.into_iter().any(|begin| word.strip_prefix(begin).is_some_and(|rest| rest.starts_with('/')))
@@ -109,11 +110,18 @@ fn every_command_of_a_document_names_a_package_that_exists() {
     }
 }
 
-/// Names of test functions: those that follow a `#[test]`, and those of a macro that makes tests of functions.
+/// Names of all test functions and golden scripts.
 pub(crate) fn tests() -> BTreeSet<String> {
+    let mut tests = tests_in(&[sources_of(&CRATES), sources_of(&["fuzz/tests"])].concat());
+    tests.extend(scripts().iter().map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()));
+    tests
+}
+
+/// Names of test functions: those that follow a `#[test]`, and those of a macro that makes tests of functions.
+pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
     let mut tests = BTreeSet::new();
-    for path in sources_of(&CRATES).into_iter().chain(sources_of(&["fuzz/tests"])) {
-        let text = read(&path);
+    for path in files {
+        let text = read(path);
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         for (place, _) in
             lines.iter().enumerate().filter(|(_, line)| line.contains("test]") || line.contains("test("))
@@ -129,7 +137,6 @@ pub(crate) fn tests() -> BTreeSet<String> {
             tests.extend(list.split_whitespace().map(str::to_owned));
         }
     }
-    tests.extend(scripts().iter().map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()));
     tests
 }
 

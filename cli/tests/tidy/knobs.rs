@@ -8,8 +8,7 @@ use super::sources::{before_tests, name_of, read, root, sources_of};
 const PARTS: [&str; 3] = ["common/src", "peer/src/core", "seed/src/core"];
 
 const DOCUMENT: &str = "docs/reliability.md";
-const BEGINS: &str =
-    "<!-- knobs: made from the code by `UPDATE_DOCS=1 cargo test -p coterie-cli --test tidy knobs` -->\n";
+const BEGINS: &str = "<!-- knobs: made from the code by `UPDATE_DOCS=1 cargo test -p coterie-cli --test integration knobs` -->\n";
 const ENDS: &str = "<!-- end of the knobs -->\n";
 
 /// What a knob can be, as the code writes it.

@@ -4,16 +4,20 @@ use std::net::TcpStream;
 
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use super::common::{TestCluster, Watched, run, wait_until};
 use super::one_host::connect_from;
+use crate::common::{TestCluster, Watched, run, wait_until};
 
 /// What a container may be given by mistake.
 const DESCRIPTORS: u64 = 48;
 
 pub(crate) fn leave_few_descriptors(cluster: &TestCluster, node: usize) {
+    limit_descriptors(cluster, node, DESCRIPTORS);
+}
+
+pub(crate) fn limit_descriptors(cluster: &TestCluster, node: usize, limit: u64) {
     let pid = cluster.cluster.nodes[node].process.as_ref().unwrap().id();
     let pid = Pid::from_raw(i32::try_from(pid).unwrap());
-    let few = Rlimit { current: Some(DESCRIPTORS), maximum: Some(DESCRIPTORS) };
+    let few = Rlimit { current: Some(limit), maximum: Some(limit) };
     prlimit(pid, Resource::Nofile, few).unwrap();
 }
 

@@ -6,17 +6,17 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use coterie_cli::cluster::LogEvent;
-use coterie_common::limits::GUESTS_MAX;
-use coterie_common::net::listener::connections_max;
+use coterie_common::limits::{DESCRIPTORS_SET_ASIDE, GUESTS_MAX};
 
-use super::common::Watched;
-use super::common::wait_until;
-use super::one_host::{connect_from, is_open};
+use super::descriptors::limit_descriptors;
+use super::one_host::connect_from;
 use super::shared::{
     assert_bounded, assert_finds_a_death, assert_serves, counter, descriptors, native, peer_counter,
     residents, stderr_of, wait_for_links,
 };
 use super::sockets::{connect, ping, read_message, said, wait_for_close};
+use crate::common::Watched;
+use crate::common::{is_open, wait_until};
 
 #[test]
 fn frames_that_never_end_are_given_up_and_everybody_else_is_served_meanwhile() {
@@ -115,9 +115,12 @@ fn one_connection_too_many_is_closed_and_the_others_live_on() {
     let mut cluster = native(3, 2);
     wait_for_links(&mut cluster);
     let mark = cluster.mark();
-    // The nodes may open as many as this process, and less than there may be at all.
-    let most = connections_max();
+    // A node keeps three quarters of its descriptors for connections, less those set aside. The limit is low because
+    // this process holds the other ends and shares its descriptors with other tests.
+    const DESCRIPTORS: u64 = 1_024;
+    let most = usize::try_from(DESCRIPTORS * 3 / 4 - DESCRIPTORS_SET_ASIDE).unwrap();
     for node in [0, cluster.peers()[0]] {
+        limit_descriptors(&cluster, node, DESCRIPTORS);
         let before = descriptors(&cluster, node);
         let held: Vec<TcpStream> = (0..most)
             .map(|number| {

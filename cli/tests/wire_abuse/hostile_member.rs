@@ -18,9 +18,9 @@ use coterie_common::{Address, Incarnation, Life, MemberId, Message, SecretKey, T
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
+use super::shared::{peer_counter, wait_for_links};
+use super::usual::Usual;
 use crate::common::{DEADLINE, TestCluster, Watched};
-use crate::shared::{peer_counter, wait_for_links};
-use crate::usual::Usual;
 
 /// What it has others say.
 const FORGED: &str = "I resign";

@@ -14,9 +14,9 @@ use coterie_common::net::{Guard, Stream, Whom};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, Finding, Incarnation, MemberId, Message, SecretKey, Timestamp, Wire};
 
+use super::shared::{counted, wait_for_links};
+use super::usual::Usual;
 use crate::common::{DEADLINE, TestCluster, Watched, run};
-use crate::shared::{counted, wait_for_links};
-use crate::usual::Usual;
 
 /// How often it says each thing.
 const TIMES: u64 = 30;

@@ -1,13 +1,13 @@
 //! One host that takes as many connections as it can.
 
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
 use socket2::{Domain, Socket, Type};
 
-use super::common::{DEADLINE, TestCluster, run, wait_until};
 use super::descriptors::leave_few_descriptors;
 use super::sockets::{ask, ping, read_message, said};
+use crate::common::{DEADLINE, TestCluster, is_open, run, wait_until};
 
 /// A connection from another host: another address of loopback is one.
 pub(crate) fn connect_from(host: [u8; 4], to: SocketAddr) -> TcpStream {
@@ -16,14 +16,6 @@ pub(crate) fn connect_from(host: [u8; 4], to: SocketAddr) -> TcpStream {
     stream.connect(&to.into()).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     stream.into()
-}
-
-/// Whether nothing has come on it, not even its end.
-pub(crate) fn is_open(stream: &TcpStream) -> bool {
-    stream.set_nonblocking(true).unwrap();
-    let looked = stream.peek(&mut [0]);
-    stream.set_nonblocking(false).unwrap();
-    looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 /// Those that say something are closed for nobody, so without a limit for each host one of them would keep all others

@@ -6,12 +6,12 @@ use std::net::{SocketAddr, TcpListener};
 
 use serde_json::{Value, json};
 
-use super::common::{TestCluster, Watched, wait_until};
 use super::shared::{
     Member, assert_finds_a_death, assert_nobody_panicked, assert_serves, native, register_request,
     wait_for_links,
 };
 use super::sockets::{ask, connect, ping, read_message, said, wait_for_close};
+use crate::common::{TestCluster, Watched, wait_until};
 
 /// Whoever asks could look through the seeds at ports that it cannot reach itself.
 #[test]

@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
 
-use super::common::{TestCluster, Watched, status, wait_until};
 use super::sockets::{ask, read_message, said};
+use crate::common::{TestCluster, Watched, status, wait_until};
 
 /// How much a process may grow under any of these stories, in KiB. Generous: allocators keep what they had.
 pub(crate) const GROWTH_MAX: u64 = 64 << 10;

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::{Value, json};
 
-use super::common::DEADLINE;
+use crate::common::DEADLINE;
 
 pub(crate) fn frame(payload: &[u8]) -> Vec<u8> {
     let mut frame = u32::try_from(payload.len()).expect("a short frame").to_be_bytes().to_vec();

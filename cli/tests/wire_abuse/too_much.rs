@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use coterie_cli::cluster::LogEvent;
 
-use super::common::Watched;
-use super::common::wait_until;
 use super::shared::{
     GROWTH_MAX, assert_bounded, assert_finds_a_death, assert_nobody_panicked, assert_serves, counter, native,
     resident, residents, wait_for_links,
 };
 use super::sockets::{connect, ping, read_message, said, wait_for_close};
+use crate::common::Watched;
+use crate::common::wait_until;
 
 #[test]
 fn who_asks_without_reading_is_cut_off() {

@@ -10,7 +10,6 @@ import socket
 import subprocess
 import tempfile
 import threading
-import time
 import unittest
 import unittest.mock
 from typing import Any, Iterator
@@ -204,8 +203,10 @@ class ClosedTest(unittest.TestCase):
             self.nodes.peer()
             first(changes, what="joined")
             # It stands still for longer than the peer bears, which is its neighbour, and is found dead.
-            one._loop.call_soon_threadsafe(time.sleep, 8)
+            removed = threading.Event()
+            one._loop.call_soon_threadsafe(removed.wait, DEADLINE)
             self.assertEqual(first(changes, what="died").member.address, one.address)
+            removed.set()
             self.assertEqual(first(changes, what="joined").member.address, one.address)
 
     def test_without_the_library_for_keys_it_is_told_what_is_missing(self) -> None:

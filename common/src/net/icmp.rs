@@ -92,7 +92,7 @@ mod tests {
     #[tokio::test]
     async fn icmp_tells_of_the_host_and_survives_a_lack_of_permission() {
         let (pinger, trouble) = Pinger::new();
-        let local = pinger.ping([127, 0, 0, 1].into(), Duration::from_secs(5)).await;
+        let local = pinger.ping([127, 0, 0, 1].into(), Duration::from_secs(30)).await;
         match trouble {
             None => {
                 assert_eq!(local, HostEvidence::Answers);

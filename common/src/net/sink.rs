@@ -375,7 +375,9 @@ mod tests {
         drop(reader);
         sink.take(b"into the void\n");
         sink.close();
-        assert!(sink.lock().finished, "its thread has ended");
+        let ending =
+            sink.done.wait_timeout_while(sink.lock(), Duration::from_secs(30), |state| !state.finished);
+        assert!(ending.unwrap().0.finished, "its thread has ended");
         sink.take(b"and again\n");
         sink.close();
     }

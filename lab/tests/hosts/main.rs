@@ -1,6 +1,6 @@
 //! Every way in which a host dies or is cut off, told twice: of containers, and of network namespaces.
 //!
-//! `cargo test -p coterie-lab --features hosts --test hosts`; containers want `COTERIE_IMAGE`, the name of an image
+//! `cargo test --profile optimized -p coterie-lab --features hosts --test hosts`; containers want `COTERIE_IMAGE`, the name of an image
 //! that was built from the Dockerfile, and a Docker engine; namespaces want root. What is not there is said in one
 //! line.
 

@@ -1,6 +1,6 @@
 //! A nemesis for real processes on a real kernel, and whether the registry stays linearizable under it.
 //!
-//! `cargo test -p coterie-lab --features hosts --test nemesis`, as root: seeds and peers are processes in network
+//! `cargo test --profile optimized -p coterie-lab --features hosts --test nemesis`, as root: seeds and peers are processes in network
 //! namespaces of their own, and seeds have disks of their own. Clients register, leave, die and read, through any
 //! seed; meanwhile the nemesis kills, pauses, cuts and fills. Every call and answer is recorded, and the record is
 //! checked: for each address whether some order of the operations explains all answers, and over all of them whether

@@ -41,7 +41,7 @@ pub(crate) fn play_all<P: Player>(scripts: &str, package: &str, new_player: impl
     }
     assert!(
         trouble.is_empty(),
-        "{trouble}\nIf this is what the design demands: UPDATE_GOLDEN=1 cargo test -p {package} --test golden\n"
+        "{trouble}\nIf this is what the design demands: UPDATE_GOLDEN=1 cargo test -p {package} --test integration golden\n"
     );
     files.len()
 }

@@ -335,3 +335,6 @@ impl RaftNetworkV2<Types> for Client {
         Some(Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE)))
     }
 }
+
+#[cfg(test)]
+mod tests;

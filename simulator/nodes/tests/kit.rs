@@ -3,6 +3,10 @@
 #![cfg(coterie_simulated)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
 
+#[rustfmt::skip]
+#[path = "../../../released/ca2e877/api_simulated.rs"]
+mod released_api;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

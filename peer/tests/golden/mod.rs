@@ -1,6 +1,6 @@
 //! The peer's core, played from scripts: commands in, the whole trace of effects out.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p coterie-peer --test golden` writes what is expected anew; read the diff.
+//! `UPDATE_GOLDEN=1 cargo test -p coterie-peer --test integration golden` writes what is expected anew; read the diff.
 //!
 //! ```text
 //! peer seeds=3 ...                   a peer that has not started; options as in `Player::configure`
@@ -14,15 +14,9 @@
 //! ```
 //! Seeds answer the pings of their sessions, unseen, until `hush s0`; so do neighbours from `auto c1` on.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-#[path = "golden/heard.rs"]
 mod heard;
-#[path = "golden/script.rs"]
 mod script;
-#[path = "golden/show.rs"]
 mod show;
-#[path = "golden/words.rs"]
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! The seed's core, played from scripts: commands in, the whole trace of effects out.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p coterie-seed --test golden` writes what is expected anew; read the diff.
+//! `UPDATE_GOLDEN=1 cargo test -p coterie-seed --test integration golden` writes what is expected anew; read the diff.
 //!
 //! ```text
 //! seed 0 of 3 printed=9                 a seed with an empty log; this is always seed s0
@@ -23,15 +23,11 @@
 //! ```
 //! Native sessions and connected seeds say something every second, unseen, until `hush 1`, `hush s1`.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-#[path = "golden/heard.rs"]
 mod heard;
-#[path = "../../peer/tests/golden/script.rs"]
+#[path = "../../../peer/tests/golden/script.rs"]
 mod script;
-#[path = "golden/show.rs"]
 mod show;
-#[path = "../../peer/tests/golden/words.rs"]
+#[path = "../../../peer/tests/golden/words.rs"]
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};

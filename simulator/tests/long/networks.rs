@@ -1,7 +1,5 @@
 //! Ten minutes on networks as `--network` names them, on which nobody dies: nobody is removed either.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::time::Duration;
 
 use coterie_common::network::NetworkKind;

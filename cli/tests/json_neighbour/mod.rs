@@ -5,10 +5,6 @@
 //! gossip by the hash of its content, checks a suspect by connecting and closing without a byte, answers PING on
 //! the connection it came on, and ignores the news of its own death.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-#[path = "../common/mod.rs"]
-mod common;
 mod deaths;
 mod documented;
 mod links;

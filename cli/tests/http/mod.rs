@@ -1,18 +1,14 @@
 //! What nodes tell over HTTP.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
-mod asking;
-#[path = "../common/mod.rs"]
-mod common;
+pub(crate) mod asking;
 mod dashboard;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
 
+use crate::common::{DEADLINE, TestCluster, Watched, wait_until};
 use asking::{ask, cluster, get, http, json, members, send};
-use common::{DEADLINE, TestCluster, Watched, wait_until};
 use serde_json::Value;
 
 #[test]
@@ -172,7 +168,7 @@ fn files_and_a_command_follow_the_members() {
     cluster.start_all();
     wait_until("both files", || read("hosts").contains("\tone\n") && read("seed_hosts").contains("\tone\n"));
     let port = format!("{} ", cluster.address(1).port());
-    assert_eq!(read("out"), port);
+    wait_until("the template", || read("out") == port);
     wait_until("the command", || read("events").ends_with(&port));
     let events = read("events");
     let event: Value = serde_json::from_str(events.lines().next().unwrap()).unwrap();

@@ -1,8 +1,6 @@
 //! A member that has a lease is not removed for its silence before that is over. Each clause of the rules that see to
 //! it is left out once, in worlds in which it matters: and somebody is.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::time::Duration;
 
 use coterie_simulator::model::host::Host;

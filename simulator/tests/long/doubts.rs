@@ -1,8 +1,6 @@
 //! Each mechanism that keeps doubts in proportion has a world in which it matters: switched off, doubts cost more
 //! there, mostly many times as much, or the living are suspected.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use std::time::Duration;
 
 use coterie_simulator::check::marks::Marks;

@@ -1,7 +1,5 @@
 //! Somebody says anything that can be said, to everybody. No other node may end for it.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::run::run;

@@ -1,7 +1,5 @@
 //! What is too much for a seed is refused by the name of the limit, and nothing else suffers.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should end there")]
-
 mod breaks;
 mod one_down;
 mod probes;

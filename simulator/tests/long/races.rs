@@ -2,8 +2,6 @@
 //! three of the five where the bug is planted that they had, and in two where what stands in its way here is taken
 //! away: that others look for themselves before they believe a doubt.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
-
 use std::time::Duration;
 
 use coterie_simulator::check::marks::Marks;

@@ -1,0 +1,61 @@
+//! The benchmarks that load the machine or take long. `.ci/full benchmarks` runs them one at a time, optimized.
+//!
+//! A benchmark fails if it sees a wrong result, such as the removal of a live member. No test asserts a speed.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
+
+#[path = "../observed.rs"]
+mod observed;
+#[path = "../run_benchmark.rs"]
+mod run_benchmark;
+
+use run_benchmark::{json_results, number, text_results};
+
+#[test]
+fn starved_crowd_removes_only_the_killed_peer() {
+    let results = json_results(&["crowd", "--peers", "150", "--idle", "12", "--burst", "8"]);
+    assert!(number(&results, "idle", "suspicions") <= 2.0, "ten a minute at most: {results:?}");
+    let suspicions = number(&results, "starved", "suspicions");
+    assert!(number(&results, "starved", "false_suspicions") < suspicions, "one was killed: {results:?}");
+}
+
+#[test]
+fn paused_crowd_recovers() {
+    let text = text_results(&["crowd", "--peers", "40", "--idle", "2", "--burst", "12", "--stop"]);
+    assert!(text.lines().last().is_some_and(|line| line.starts_with("calm ")), "{text}");
+}
+
+#[test]
+fn three_hundred_peers_form_and_remove_only_the_stopped() {
+    let text = text_results(&["form", "--peers", "300", "--newcomers", "5", "--stopped", "30"]);
+    for phase in ["formed: 300 members", "5 newcomers", "30 stopped"] {
+        assert!(text.lines().any(|line| line.starts_with(phase)), "no line starts with {phase:?}:\n{text}");
+    }
+}
+
+#[test]
+fn members_are_served_again_after_all_seeds_restart() {
+    let results = json_results(&["return", "--members", "50"]);
+    assert_eq!(number(&results, "served again", "count"), 100.0);
+    assert_eq!(number(&results, "left", "members"), 59.0, "nine more join during the benchmark");
+}
+
+#[test]
+fn six_hundred_sessions_receive_every_join() {
+    let results = json_results(&["sessions", "--sessions", "600", "--for", "2s", "--joins", "3"]);
+    let kib = number(&results, "memory", "kib_each");
+    assert!(kib > 0.0 && kib <= 40.0, "{results:?}");
+    assert_eq!(number(&results, "joins", "count"), 3.0);
+}
+
+/// Both programs must be on the `PATH`.
+#[test]
+fn serf_and_etcd_are_measured_in_the_same_run() {
+    for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {
+        let results = json_results(&[&args[..], &["--rounds", "1", "--compare", "2"]].concat());
+        // Both wait for a timeout of about a second. A shorter time means that the wrong event was measured.
+        assert!(number(&results, program, "max_ms") > 500.0, "{results:?}");
+        assert_eq!(number(&results, program, "count"), 2.0);
+        assert!(number(&results, "compared", "times_as_long") > 0.0, "{results:?}");
+    }
+}

@@ -1,0 +1,7 @@
+//! Whole clusters of real processes.
+
+mod closed;
+mod peers;
+mod quorum;
+mod seeds;
+mod starved;

@@ -1,0 +1,50 @@
+//! Released subcommands, flags and environment variables.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::process::{Command, Stdio};
+
+use clap::Parser;
+use coterie_cli::command::Cli;
+
+use crate::common::{command, run};
+use crate::observed::manifest;
+
+/// A full parse also catches a flag that has become required or conflicts with another.
+#[test]
+fn released_command_lines_parse() {
+    let rejection = |line: &String| {
+        let error = Cli::try_parse_from(line.split(' ')).err()?;
+        Some(format!("{line}: {error}"))
+    };
+    let rejected: Vec<String> =
+        manifest::entries("commands.txt", "coterie ").iter().filter_map(rejection).collect();
+    assert!(rejected.is_empty(), "{}", rejected.join("\n"));
+    for flag in ["--version", "-V", "--help", "-h", "help"] {
+        assert!(run(&[flag]).status.success(), "coterie {flag}");
+    }
+}
+
+/// A bad value in the variable must fail exactly as it does in the flag, which shows that the variable sets the flag.
+#[test]
+fn released_variables_set_their_flags() {
+    // Without a seed list, every subcommand fails at once and contacts nothing.
+    let empty_directory = tempfile::tempdir().unwrap();
+    for entry in manifest::entries("variables.txt", "") {
+        let [subcommand, variable, flag] = entry.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("not three words: {entry}")
+        };
+        let stderr = |configure: &dyn Fn(&mut Command) -> &mut Command| {
+            let mut command = command();
+            command.arg(subcommand).current_dir(empty_directory.path()).stdin(Stdio::null());
+            String::from_utf8_lossy(&configure(&mut command).output().unwrap().stderr).into_owned()
+        };
+        let unset = stderr(&|command| command);
+        // Text rejects the first value, and paths reject the second.
+        let sets_flag = [OsStr::from_bytes(b"\xff"), OsStr::new("")].into_iter().any(|bad| {
+            let by_variable = stderr(&|command| command.env(variable, bad));
+            by_variable != unset && by_variable == stderr(&|command| command.arg(flag).arg(bad))
+        });
+        assert!(sets_flag, "{variable} no longer sets {flag} of `coterie {subcommand}`");
+    }
+}

@@ -1,0 +1,114 @@
+//! Released HTTP routes, status codes, content types and JSON keys, at a seed and at a peer.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+
+use crate::common::{TestCluster, Watched, wait_until};
+use crate::http::asking::{ask, get, http, json, members};
+use crate::observed::Observed;
+
+/// Sends the request, records the response under the name `route`, and returns its status.
+fn request(observed: &mut Observed, node: SocketAddr, route: &str, head: &str, body: &str) -> u16 {
+    let (status, head, body) = ask(node, &format!("{head} HTTP/1.1"), body);
+    let content_type = head.lines().find_map(|line| line.strip_prefix("content-type: "));
+    let content_type = content_type.and_then(|value| value.split(';').next()).unwrap_or("-");
+    observed.add(format!("{route} {status} {content_type}"));
+    if content_type.ends_with("json") && route != "GET /openapi.json" {
+        observed.add_json(&format!("{route} {status}"), &serde_json::from_str(&body).unwrap());
+    }
+    status
+}
+
+/// Repeats a GET until it has the status `expected`, and records the responses under the name `route`.
+fn fetch(observed: &mut Observed, node: SocketAddr, route: &str, path: &str, expected: u16) {
+    wait_until(&format!("status {expected} for {path}"), || {
+        request(observed, node, &format!("GET {route}"), &format!("GET {path}"), "") == expected
+    });
+}
+
+/// Waits until the seed knows the peer as a member that has a link, and returns its incarnation.
+pub(super) fn wait_for_link(seed: SocketAddr, address: &str) -> Value {
+    let mut incarnation = Value::Null;
+    wait_until("the peer to be a member with a link", || {
+        let (status, _, body) = get(seed, &format!("/v1/members/{address}"));
+        if status == 200 {
+            incarnation = serde_json::from_str::<Value>(&body).unwrap()["incarnation"].take();
+        }
+        incarnation.is_number() && json(seed, "/v1/overlay")[address].get(0).is_some()
+    });
+    incarnation
+}
+
+/// Kills the peer until its death has a reporter and jurors, and returns the evidence.
+///
+/// The seeds can also detect a death by themselves, and that evidence lacks both.
+pub(super) fn kill_with_jury(cluster: &mut TestCluster, victim: usize, seed: SocketAddr) -> Value {
+    let address = cluster.address(victim);
+    let mut evidence = Value::Null;
+    wait_until("a death that a jury reported", || {
+        cluster.start(victim);
+        let incarnation = wait_for_link(seed, &address.to_string());
+        let mark = cluster.mark();
+        cluster.kill(victim);
+        cluster.wait_for_death(mark, address, &cluster.seeds());
+        evidence = json(seed, &format!("/v1/deaths/{incarnation}"));
+        evidence["jurors"].get(0).is_some() && evidence["stages"]["suspected"].is_string()
+    });
+    evidence
+}
+
+#[test]
+fn released_routes_and_keys_are_served() {
+    let peer_arguments = ["--http", "0", "--messages", "0", "--tag", "role=web"];
+    let mut cluster = TestCluster::prepare(3, 4, &["--http", "0"], &peer_arguments);
+    cluster.start_all();
+    let (peer, victim) = (cluster.peers()[0], cluster.peers()[3]);
+    let mut nodes = [0, peer].map(|node| (http(&cluster, node), Observed::default()));
+    let death = kill_with_jury(&mut cluster, victim, nodes[0].0);
+
+    for (node, observed) in &mut nodes {
+        let node = *node;
+        wait_until("the view without the dead peer", || members(node) == 3);
+        wait_until("a leader", || {
+            fetch(observed, node, "/v1/seeds", "/v1/seeds", 200);
+            observed.contains("GET /v1/seeds 200 .leader string")
+        });
+        let plain = "/ /health /ready /metrics /openapi.json /v1/view /v1/members /v1/deaths /v1/ended \
+                     /v1/epochs /v1/seeds /v1/agreement /v1/overlay /v1/orders";
+        for path in plain.split(' ') {
+            fetch(observed, node, path, path, 200);
+        }
+        for member in [peer, victim] {
+            let path = format!("/v1/members/{}", cluster.address(member));
+            fetch(observed, node, "/v1/members/ADDRESS", &path, 200);
+        }
+        fetch(observed, node, "/v1/members/ADDRESS", "/v1/members/127.0.0.1:1", 404);
+        fetch(observed, node, "/v1/deaths/INCARNATION", &format!("/v1/deaths/{}", death["incarnation"]), 200);
+        let long_poll = format!("/v1/view?epoch={}&wait=10ms", json(node, "/v1/view")["epoch"]);
+        fetch(observed, node, "/v1/view?epoch=N&wait=TIME", &long_poll, 304);
+        wait_until("a broadcast", || {
+            request(observed, node, "POST /v1/broadcast", "POST /v1/broadcast", "hello") == 202
+        });
+    }
+
+    // Some keys have a value only while seeds are down.
+    cluster.kill(1);
+    cluster.kill(2);
+    let has_warning = |seed: &Value| seed["status"]["troubles"].get(0).is_some();
+    for (node, observed) in &mut nodes {
+        let node = *node;
+        wait_until("a warning", || {
+            json(node, "/v1/seeds")["seeds"].as_array().unwrap().iter().any(has_warning)
+        });
+        for path in ["/v1/seeds", "/v1/agreement"] {
+            fetch(observed, node, path, path, 200);
+        }
+        fetch(observed, node, "/ready", "/ready", 503);
+    }
+
+    for (node, mut observed) in nodes.into_iter().rev() {
+        request(&mut observed, node, "POST /v1/leave", "POST /v1/leave", "");
+        observed.assert_covers("http.txt", "");
+    }
+}

@@ -1,0 +1,134 @@
+//! Released log events and their keys.
+//!
+//! The golden scripts hold the exact log lines of both cores, and their own tests keep them current. Real processes
+//! produce the events that no script has.
+
+use std::os::unix::fs::symlink;
+use std::process::Stdio;
+
+use coterie_cli::cluster::NodeProcess;
+use coterie_common::net::ports;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::common::{TestCluster, Watched, command, own_ip, status, wait_for_success, wait_until};
+use crate::observed::Observed;
+use crate::tidy::sources::{name_of, read, scripts};
+
+/// Records the keys of `EVENT key=value ...` as `ROLE EVENT key`.
+fn add_event(observed: &mut Observed, role: &str, text: &str) {
+    let mut words = text.split(' ');
+    let event = words.next().unwrap();
+    for (key, _) in words.filter_map(|word| word.split_once('=')) {
+        observed.add(format!("{role} {event} {key}"));
+    }
+}
+
+fn add_scripts(observed: &mut Observed) {
+    for script in scripts() {
+        let role = if name_of(&script).starts_with("seed/") { "seed" } else { "peer" };
+        let text = read(&script);
+        let effects = text.lines().filter(|line| !line.starts_with(['#', '>']));
+        for (_, event) in effects.filter_map(|line| line.split_once("log ")) {
+            add_event(observed, role, event);
+        }
+    }
+}
+
+/// Stops the cluster and records its logs. A line is `TIME ROLE ADDRESS EVENT key=value ...`.
+fn add_logs(observed: &mut Observed, mut cluster: TestCluster) {
+    cluster.cluster.stop_all();
+    cluster.look();
+    for (node, event) in &cluster.seen {
+        let [time, role, address, text] = event.line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            panic!("{}", event.line)
+        };
+        assert!(humantime::parse_rfc3339(time).is_ok(), "{}", event.line);
+        assert!(["SEED", "PEER"].contains(&role), "{}", event.line);
+        assert_eq!(address, cluster.address(*node).to_string());
+        add_event(observed, &role.to_lowercase(), text);
+    }
+}
+
+fn restart_and_wait_for(cluster: &mut TestCluster, event: &str) {
+    let mark = cluster.mark();
+    cluster.start(0);
+    cluster.wait_for(event, mark, &[0], |_, logged| logged.event == event);
+    wait_for_success(&["seed", "--check", &cluster.address(0).to_string(), "--config", &list(cluster)]);
+}
+
+fn list(cluster: &TestCluster) -> String {
+    cluster.path().join("config.csv").display().to_string()
+}
+
+/// Removes a seed, forces a new cluster, and makes that cluster secure.
+fn open_cluster() -> TestCluster {
+    let mut cluster = TestCluster::form(2, 2, &["--messages", "0"]);
+    cluster.wait_for_all("LINK_UP", &cluster.peers());
+    wait_for_success(&["send", "hello", "--config", &list(&cluster)]);
+    cluster.wait("the message", 0, |events| events.iter().any(|(_, event)| event.event == "GOSSIP"));
+    wait_for_success(&["seed-remove", &cluster.address(1).to_string(), "--config", &list(&cluster)]);
+    cluster.wait_for_all("SHUTTING_DOWN", &[1]);
+    let name = status(cluster.socket(0))
+        .lines()
+        .find_map(|line| line.strip_prefix("cluster ")?.split([' ', ',', ':']).next())
+        .unwrap()
+        .to_owned();
+    cluster.stop(0);
+    cluster.cluster.layout.seed_args = vec![format!("--force-new-cluster={name}")];
+    restart_and_wait_for(&mut cluster, "CLUSTER_CHANGED");
+    cluster.cluster.layout.seed_args.clear();
+    cluster.cluster.stop_all();
+    wait_for_success(&["keygen", "--config", &list(&cluster)]);
+    let keys = read(list(&cluster).as_ref());
+    for (seed, line) in keys.lines().enumerate() {
+        cluster.cluster.nodes[seed].record.key = line.rsplit(',').next().map(str::to_owned);
+    }
+    restart_and_wait_for(&mut cluster, "CLOSED");
+    cluster
+}
+
+/// Revokes a member and a token, and rotates the seed's key.
+fn secure_cluster() -> TestCluster {
+    let mut cluster = TestCluster::form_closed(1, 1);
+    let token = cluster.path().join("join.token").display().to_string();
+    wait_for_success(&["revoke", &cluster.address(1).to_string(), "--config", &list(&cluster)]);
+    wait_for_success(&["revoke", "--token", &token, "--config", &list(&cluster)]);
+    cluster.stop(0);
+    wait_for_success(&["keygen", "--exchange", &cluster.address(0).to_string(), "--config", &list(&cluster)]);
+    restart_and_wait_for(&mut cluster, "SEED_KEY");
+    cluster
+}
+
+/// Logs JSON to a full device and then to a file, where the seed reports the lines that it lost.
+fn add_json_log(observed: &mut Observed) {
+    let directory = tempfile::tempdir().unwrap();
+    let address = ports::free(own_ip(), 1).unwrap()[0].to_string();
+    let log = directory.path().join("log");
+    std::fs::write(directory.path().join("config.txt"), &address).unwrap();
+    symlink("/dev/full", &log).unwrap();
+    let mut command = command();
+    command.args(["seed", &address, "--log-file", "log", "--log-format", "json"]);
+    command.current_dir(directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
+    let seed = NodeProcess::spawn(&mut command).unwrap();
+    wait_for_success(&["seed", "--check", &address]);
+    wait_until("lines to be lost", || status(address.parse().unwrap()).contains("(os error 28)"));
+    std::fs::remove_file(&log).unwrap();
+    kill_process(Pid::from_raw(seed.id().try_into().unwrap()).unwrap(), Signal::HUP).unwrap();
+    wait_until("the report of lost lines", || {
+        let text = std::fs::read_to_string(&log).unwrap_or_default();
+        let mut events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let lost = events.find(|event| event["event"] == "LOST");
+        lost.map(|lost| observed.add_json("json LOST", &lost)).is_some()
+    });
+}
+
+#[test]
+fn released_log_events_are_produced() {
+    let mut observed = Observed::default();
+    add_scripts(&mut observed);
+    add_logs(&mut observed, open_cluster());
+    add_logs(&mut observed, secure_cluster());
+    add_json_log(&mut observed);
+    observed.assert_covers("log.txt", "");
+}

@@ -1,0 +1,53 @@
+//! Released metric names and types.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use super::http::kill_with_jury;
+use crate::common::{Watched, became_true, wait_until};
+use crate::http::asking::{ask, cluster, get, http};
+use crate::observed::{Observed, manifest};
+use crate::tidy::sources::{code_of, sources_of};
+
+#[test]
+fn released_metrics_are_exported() {
+    let mut cluster = cluster(1, 4);
+    let (seed, peer) = (http(&cluster, 0), http(&cluster, 1));
+    // A counter or histogram is exported only after its first sample.
+    kill_with_jury(&mut cluster, 4, seed);
+    TcpStream::connect(cluster.socket(0)).unwrap().write_all(b"not a frame").unwrap();
+    wait_until("a message from another peer", || {
+        ask(http(&cluster, 2), "POST /v1/broadcast HTTP/1.1", "hello");
+        cluster.look();
+        cluster.events_of(0, 1).iter().any(|event| event.event == "GOSSIP")
+    });
+    let mut observed = Observed::default();
+    for (role, node) in [("seed", seed), ("peer", peer)] {
+        let released = manifest::entries("metrics.txt", role);
+        let names: Vec<&str> = released.iter().map(|entry| entry.split(' ').nth(1).unwrap()).collect();
+        let mut text = String::new();
+        // No assertion here: the comparison below names what is missing.
+        became_true(|| {
+            text = get(node, "/metrics").2;
+            names.iter().all(|name| text.contains(&format!("# TYPE {name} ")))
+        });
+        for family in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
+            observed.add(format!("{role} {family}"));
+        }
+    }
+    observed.assert_covers("metrics.txt", "");
+}
+
+/// Most counters stay at zero without a rare fault, so this looks for their names in the code. The test above checks
+/// how a counter's name becomes a metric's name.
+#[test]
+fn released_counter_names_are_in_the_code() {
+    for role in ["seed", "peer"] {
+        let files = sources_of(&[&format!("{role}/src")]);
+        let code: String = files.iter().map(|file| code_of(file)).collect();
+        for entry in manifest::entries("counters.txt", role) {
+            let name = entry.split(' ').nth(1).unwrap();
+            assert!(code.contains(&format!("\"{name}\"")), "the {role} no longer has the counter {name}");
+        }
+    }
+}

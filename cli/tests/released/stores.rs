@@ -1,0 +1,171 @@
+//! Data directories that ca2e877 wrote open whole in the current program.
+//!
+//! Each archive holds the files of a cluster and `expected.json`, the answers of ca2e877 just before it was killed.
+//! A seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+
+use coterie_cli::cluster::{NodeProcess, Tail};
+use coterie_common::Address;
+use coterie_common::net::ports;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::common::{DEADLINE, command, own_ip, wait_until};
+use crate::http::asking::{get, json};
+use crate::observed::manifest;
+
+/// An unpacked archive.
+struct Stored {
+    directory: TempDir,
+    expected: Value,
+}
+
+/// A running seed on a stored data directory.
+struct Seed {
+    process: NodeProcess,
+    address: Address,
+    http: SocketAddr,
+    log: Tail,
+}
+
+/// Returns whether `actual` has every key and item of `expected`. Later releases may add keys.
+fn includes(actual: &Value, expected: &Value) -> bool {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
+            expected.iter().all(|(key, value)| actual.get(key).is_some_and(|found| includes(found, value)))
+        }
+        (Value::Array(actual), Value::Array(expected)) => {
+            // The items keep their order, and new ones may come between them.
+            let mut actual = actual.iter();
+            expected.iter().all(|item| actual.any(|found| includes(found, item)))
+        }
+        _ => actual == expected,
+    }
+}
+
+impl Stored {
+    fn unpack(name: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = manifest::path(&format!("stores/{name}.tar.gz"));
+        let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(directory.path()).status();
+        assert!(tar.unwrap().success());
+        let expected = std::fs::read(directory.path().join("expected.json")).unwrap();
+        Stored { directory, expected: serde_json::from_slice(&expected).unwrap() }
+    }
+
+    fn seeds(&self) -> Vec<&str> {
+        self.expected["seeds"].as_array().unwrap().iter().map(|seed| seed.as_str().unwrap()).collect()
+    }
+
+    /// Starts a seed with the default names of its seed list, data directory and key file.
+    fn start(&self, name: &str, arguments: &[&str]) -> Seed {
+        let [address, http] = ports::free(own_ip(), 2).unwrap()[..] else { unreachable!("two ports") };
+        let log = self.directory.path().join(format!("{}.log", address.port()));
+        let mut command = command();
+        command.args(["seed", name, "--listen", &address.to_string(), "--http", &http.to_string()]);
+        command.arg("--log-file").arg(&log).args(arguments);
+        command.current_dir(self.directory.path()).stdout(Stdio::null());
+        let process = NodeProcess::spawn(&mut command).unwrap();
+        Seed { process, address, http: http.socket(), log: Tail::from_start(&log) }
+    }
+
+    /// Checks the members, the ended members, the epochs and the evidence of deaths.
+    fn assert_history(&self, seed: &mut Seed) {
+        wait_until("the seed to open its store", || {
+            assert!(seed.process.is_alive(), "the seed has exited; its stderr has the reason");
+            seed.log.events().iter().any(|event| event.event == "LEADER")
+        });
+        let last_epoch = self.expected["view"]["epoch"].as_u64();
+        wait_until("the seed to serve its last stored epoch", || {
+            get(seed.http, "/v1/view").0 == 200 && json(seed.http, "/v1/view")["epoch"].as_u64() >= last_epoch
+        });
+        let view = json(seed.http, "/v1/view");
+        let ended = json(seed.http, "/v1/ended");
+        // The stored members do not run, so the seed may have removed them by now.
+        let removed_since = ended.as_array().unwrap().iter().filter(|end| end["epoch"].as_u64() > last_epoch);
+        let mut members: Vec<&Value> =
+            view["members"].as_array().unwrap().iter().chain(removed_since).collect();
+        members.sort_by_key(|member| member["address"].as_str());
+        members.dedup_by_key(|member| member["address"].clone());
+        let expected = self.expected["view"]["members"].as_array().unwrap();
+        assert_eq!(members.len(), expected.len(), "{members:?}");
+        for member in expected {
+            assert!(members.iter().any(|found| includes(found, member)), "{member} is not in {members:?}");
+        }
+        for (path, expected) in self.expected["history"].as_object().unwrap() {
+            assert!(includes(&json(seed.http, path), expected), "{path} has lost or changed stored data");
+        }
+    }
+
+    /// Starts each of three seeds alone, with the option for a lost majority, and checks what it has stored.
+    fn recover_each_seed(&mut self, arguments: &[&str]) -> Vec<Seed> {
+        // That option drops the former seeds, so the evidence names them by number, as it did in ca2e877.
+        for answer in self.expected["history"].as_object_mut().unwrap().values_mut() {
+            for finding in answer.get_mut("seeds").and_then(Value::as_array_mut).into_iter().flatten() {
+                finding.as_object_mut().unwrap().remove("seed");
+            }
+        }
+        let force = format!("--force-new-cluster={}", self.expected["cluster"].as_str().unwrap());
+        let arguments = [arguments, &[&force]].concat();
+        let mut seeds: Vec<Seed> = self.seeds().iter().map(|name| self.start(name, &arguments)).collect();
+        assert_eq!(seeds.len(), 3);
+        seeds.iter_mut().for_each(|seed| self.assert_history(seed));
+        seeds
+    }
+
+    /// Starts a peer with a stored token, and returns it with its address and the path of its stderr.
+    fn join(&self, seed: &Seed, token: &str) -> (NodeProcess, Address, std::path::PathBuf) {
+        let list = std::fs::read_to_string(self.directory.path().join("config.csv")).unwrap();
+        let key = list.trim_end().rsplit(',').next().unwrap();
+        let moved = format!("{},{},{key}", seed.address.ip(), seed.address.port());
+        std::fs::write(self.directory.path().join("moved.csv"), moved).unwrap();
+        let address = ports::free(own_ip(), 1).unwrap()[0];
+        let stderr = self.directory.path().join(format!("{token}.stderr"));
+        let mut command = command();
+        command.args(["peer", &address.to_string(), "--config", "moved.csv", "--token-file", token]);
+        command.current_dir(self.directory.path()).stdin(Stdio::null()).stdout(Stdio::null());
+        command.stderr(std::fs::File::create(&stderr).unwrap());
+        (NodeProcess::spawn(&mut command).unwrap(), address, stderr)
+    }
+}
+
+#[test]
+fn open_cluster_opens_whole() {
+    Stored::unpack("open").recover_each_seed(&[]);
+}
+
+#[test]
+fn secure_cluster_with_leases_and_revocations_opens_whole() {
+    let mut stored = Stored::unpack("secure");
+    // The last seed signed all three tokens.
+    let mut seed = stored.recover_each_seed(&["--lease", "500ms"]).pop().unwrap();
+    for token in ["revoked.token", "revoked-member.token"] {
+        let (mut rejected, _, stderr) = stored.join(&seed, token);
+        assert_eq!(rejected.wait_or_kill(DEADLINE), Some(1), "{token} must stay revoked");
+        let reason = std::fs::read_to_string(stderr).unwrap();
+        assert!(reason.contains("revoked"), "{reason}");
+    }
+    let (_peer, address, _) = stored.join(&seed, "join.token");
+    wait_until("a join with the valid token", || {
+        let events = seed.log.events();
+        events.iter().any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
+    });
+}
+
+#[test]
+fn cluster_with_snapshot_and_changed_seeds_opens_whole() {
+    let stored = Stored::unpack("snapshot");
+    assert!(
+        stored.expected["view"]["epoch"].as_u64() > Some(5_000),
+        "a seed takes a snapshot after 5,000 entries"
+    );
+    // Of four seeds only this one is left, so it starts like any other seed.
+    let mut seed = stored.start(stored.seeds()[0], &[]);
+    stored.assert_history(&mut seed);
+    let answer = json(seed.http, "/v1/seeds");
+    assert_eq!(answer["cluster"], stored.expected["cluster"]);
+    let seeds = answer["seeds"].as_array().unwrap().iter().map(|seed| seed["seed"].as_str().unwrap());
+    assert_eq!(seeds.collect::<Vec<_>>(), stored.seeds());
+}

@@ -1,0 +1,9 @@
+//! The standalone `peer` program accepts the released arguments of `coterie peer`.
+
+#[path = "../../released/manifest.rs"]
+mod manifest;
+
+#[test]
+fn released_arguments_are_accepted() {
+    manifest::assert_accepts_released_arguments(env!("CARGO_BIN_EXE_peer"), "coterie peer");
+}

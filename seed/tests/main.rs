@@ -1,0 +1,15 @@
+//! The crate's integration tests, in one program so that they link once and run in parallel.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+mod consensus;
+mod far_apart;
+mod golden;
+mod large;
+mod limits;
+mod registry_owner;
+mod released;
+mod slow_disks;
+mod stale;
+mod store;
+mod stored;

@@ -1,0 +1,12 @@
+//! Simulations of fixed seeds that need an optimized build:
+//! `cargo test --profile optimized -p coterie-simulator --features long-tests --test long`.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+mod doubts;
+mod garbled;
+mod leases;
+mod networks;
+mod races;
+mod regressions;
+mod sweeps;

@@ -1,0 +1,115 @@
+//! Whole clusters in simulated time: they keep every promise, every invariant bites, and what is rare is visited.
+//!
+//! What a run is stands with `coterie_simulator`. Many more of them, from fresh numbers, are run by `cargo sim`.
+
+use std::time::Duration;
+
+use coterie_simulator::check::marks::{MARKS, Marks};
+use coterie_simulator::check::report::Violation;
+use coterie_simulator::model::host::Host;
+use coterie_simulator::plan::Plan;
+use coterie_simulator::plan::fault::Fault;
+use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::swarm::Swarm;
+use coterie_simulator::run::run;
+use coterie_simulator::shrink::shrink;
+
+/// Runs within which a planted bug must be found.
+const FOUND_WITHIN: u64 = 300;
+
+/// Runs of 5 to 30 peers from `from` on; on failure says how to see the first bad one again.
+fn run_all(from: u64, count: u64) -> Marks {
+    let mut marks = Marks::default();
+    for number in from..from + count {
+        match run(&Plan::draw(number), None) {
+            Ok(report) => marks.merge(&report.marks),
+            Err(violation) => panic!("{violation}; to see it: cargo sim --seeds 1 --from {number}"),
+        }
+    }
+    marks
+}
+
+// Four hundred runs in four parts, so that two cores share them.
+
+#[test]
+fn runs_0_to_99_keep_every_promise() {
+    run_all(0, 100);
+}
+
+#[test]
+fn runs_100_to_199_keep_every_promise() {
+    run_all(100, 100);
+}
+
+#[test]
+fn runs_200_to_299_keep_every_promise() {
+    run_all(200, 100);
+}
+
+#[test]
+fn runs_300_to_399_keep_every_promise_and_all_of_them_visit_what_is_rare() {
+    let mut marks = run_all(300, 100);
+    if !marks.missing(&MARKS).is_empty() {
+        marks.merge(&run_all(400, 300));
+    }
+    assert_eq!(marks.missing(&MARKS), Vec::<&str>::new(), "marks that no run has reached");
+}
+
+#[test]
+fn three_hundred_peers_keep_every_promise() {
+    let result = run(&Plan::large(1, 300), None);
+    assert!(result.is_ok(), "{}", result.unwrap_err());
+}
+
+/// A time-out that is shorter than what it waits for shows at once where nothing is wrong. Among faults it showed in
+/// one of thousands of worlds: leaders doubted each member with a lease between any two of its pings.
+#[test]
+fn where_nothing_is_wrong_nobody_is_doubted_whatever_the_knobs_are() {
+    for number in 0..300 {
+        let lease = Duration::from_secs(number % 2);
+        let swarm = Swarm { chaos: Duration::from_secs(10), draws_knobs: true, lease, ..Swarm::calm(3, 4) };
+        let marks = run(&Plan::of(number, swarm, Vec::new()), None).unwrap().marks;
+        assert_eq!((marks.suspicions(), marks.get("ballots_lost")), (0, 0), "in world {number}");
+    }
+}
+
+/// The first violation of an invariant that is found when a bug is planted and that invariant looks. A run may end
+/// before by an assert of the world, whose logs differ by what was planted: that is no finding of the invariant.
+///
+/// In every fourth world nothing happens but that peers come, go and speak: some invariants look where all is well.
+fn first_violation(planted_bug: PlantedBug, invariant: &str) -> Option<(Plan, Violation)> {
+    let is_peaceful = |fault: &Fault| {
+        matches!(fault, Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Say(_) | Fault::Carry(_))
+    };
+    (0..FOUND_WITHIN).find_map(|number| {
+        let mut plan = Plan::draw(number);
+        if number % 4 == 3 {
+            plan.faults.retain(|(_, fault)| is_peaceful(fault));
+        }
+        plan.planted_bug = Some(planted_bug);
+        let violation = run(&plan, Some(invariant)).err().filter(|found| found.invariant == invariant)?;
+        Some((plan, violation))
+    })
+}
+
+/// An invariant that nothing could violate would prove nothing.
+#[test]
+fn every_planted_bug_is_found_by_the_invariant_that_looks_for_it() {
+    let mut missed = Vec::new();
+    for (planted_bug, invariant) in PlantedBug::ALL {
+        if first_violation(planted_bug, invariant).is_none() {
+            missed.push((planted_bug, invariant));
+        }
+    }
+    assert_eq!(missed, [], "planted and not found");
+}
+
+#[test]
+fn a_run_that_fails_is_shrunk_to_less_that_fails_in_the_same_way() {
+    let (plan, violation) = first_violation(PlantedBug::PushLeavesOneOut, "agreement").unwrap();
+    let (restriction, smaller) = shrink(&plan, &violation);
+    let shrunk = plan.restricted(&restriction);
+    assert_eq!(smaller.invariant, "agreement");
+    assert!(shrunk.faults.len() <= plan.faults.len() && shrunk.swarm.peers <= plan.swarm.peers);
+    assert_eq!(run(&shrunk, None).unwrap_err(), smaller, "what is printed is what happens again");
+}

@@ -1,0 +1,6 @@
+//! The crate's integration tests, in one program so that they link once and run in parallel.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+mod released;
+mod simulation;
