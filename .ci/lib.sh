@@ -1,0 +1,57 @@
+# shellcheck shell=bash
+# Settings and installers that the scripts in this directory share. Source it from the repository's root.
+#
+# Pinned tools go into target/. Only Debian packages are installed on the system, which needs root or sudo.
+
+export CARGO_TERM_COLOR=never
+# Nothing is compiled twice here, so incremental compilation only costs time.
+export CARGO_INCREMENTAL=0
+PATH=$PWD/target/python/bin:$PATH:$PWD/target/tools/bin
+
+step() { printf '\n== %s (%s s)\n' "$*" "$SECONDS"; }
+
+fail() {
+  echo "${0##*/}: $*" >&2
+  exit 1
+}
+
+as_root() {
+  if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
+}
+
+# install_debian COMMAND PACKAGE...: installs the packages unless the command is already there.
+install_debian() {
+  command -v "$1" >/dev/null && return
+  shift
+  as_root apt-get update -qq
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null
+}
+
+# Installs the programs of .ci/conda-packages.txt from conda-forge.
+install_conda_tools() {
+  cmp -s .ci/conda-packages.txt target/tools/installed.txt && return
+  command -v micromamba >/dev/null || fail "micromamba is not on the PATH; it installs .ci/conda-packages.txt"
+  rm -rf target/tools
+  mkdir -p target
+  micromamba create --quiet --yes --prefix "$PWD/target/tools" --override-channels --channel conda-forge \
+    --file .ci/conda-packages.txt
+  cp .ci/conda-packages.txt target/tools/installed.txt
+}
+
+# Installs .ci/requirements.txt into a virtual environment.
+install_python_tools() {
+  cmp -s .ci/requirements.txt target/python/installed.txt && return
+  rm -rf target/python
+  python3 -m venv target/python
+  # The file pins every package. axe-playwright-python supplies only a script, so Playwright is left out.
+  target/python/bin/pip install --quiet --disable-pip-version-check --no-deps --requirement .ci/requirements.txt
+  cp .ci/requirements.txt target/python/installed.txt
+}
+
+install_browser() {
+  install_debian chromedriver chromium chromium-driver fonts-dejavu-core
+}
+
+require_docker() {
+  docker version >/dev/null 2>&1 || fail "no Docker engine answers; this check runs containers"
+}
