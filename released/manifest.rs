@@ -8,7 +8,10 @@ use std::process::Command;
 
 /// Returns the path of a file that describes release ca2e877.
 pub(crate) fn path(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/ca2e877").join(file)
+    let mut candidates =
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join("released/ca2e877"));
+    let directory = candidates.find(|directory| directory.exists());
+    directory.unwrap_or_else(|| panic!("released/ca2e877 is missing")).join(file)
 }
 
 /// Returns the entries of a list that start with `prefix`, with each `{a,b}` expanded.

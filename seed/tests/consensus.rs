@@ -362,11 +362,10 @@ async fn a_lagging_seed_is_brought_up_to_date_by_a_snapshot() {
     assert_eq!(seeds.registry(late).await.0.view(), seeds.registry(leader).await.0.view());
 }
 
-/// `.ci/full benchmarks` repeats this with 10,000 members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_members_restart_from_a_snapshot() {
     const CLIENTS: u16 = 50;
-    let members: u16 = std::env::var("COTERIE_TEST_MEMBERS").map_or(500, |text| text.parse().unwrap());
+    let members: u16 = if cfg!(feature = "benchmarks") { 10_000 } else { 500 };
     let (per_client, all) = (members / CLIENTS, usize::from(members));
     let mut seeds = Seeds::start(u64::from(members / 5));
     seeds.leader(0).await;

@@ -84,6 +84,12 @@ fn form_reports_each_phase() {
 }
 
 #[test]
+fn paused_crowd_becomes_calm() {
+    let text = text_results(&["crowd", "--peers", "3", "--idle", "1", "--burst", "1", "--stop"]);
+    assert!(text.lines().last().is_some_and(|line| line.starts_with("calm ")), "{text}");
+}
+
+#[test]
 fn sessions_reports_the_load_of_each_seed() {
     let results = json_results(&["sessions", "--sessions", "20", "--joins", "1", "--for", "500ms"]);
     let has_three_seeds =

@@ -10,8 +10,8 @@ use coterie_common::net::observer::Observer;
 use serde_json::Value;
 
 use super::http::kill_with_jury;
-use crate::common::{DEADLINE, TestCluster, wait_until};
-use crate::http::asking::{http, members, send};
+use crate::common::{DEADLINE, TestCluster, Watched, wait_until};
+use crate::http::asking::{http, json, members, send};
 use crate::observed::Observed;
 
 const TEMPLATE: &str = "{{ epoch > 0 }};{% for m in members %}\
@@ -63,6 +63,11 @@ fn released_event_and_hook_formats_are_produced() {
     let seed_arguments = arguments.each_ref().map(String::as_str);
     let mut cluster = TestCluster::prepare(1, 3, &seed_arguments, &["--messages=0", "--tag=name=web"]);
     cluster.start_all();
+    // --on-event gets one whole view, at the seed's start. After a restart that view has members.
+    cluster.stop(0);
+    let mark = cluster.mark();
+    cluster.start(0);
+    cluster.wait_for("the seed to lead again", mark, &[0], |_, event| event.event == "LEADER");
     let seed = http(&cluster, 0);
     wait_until("the hooks to start", || members(seed) == 3 && !read("checkpoint").is_empty());
     let peer = cluster.address(1);
@@ -85,10 +90,11 @@ fn released_event_and_hook_formats_are_produced() {
 
     let mut observed = Observed::default();
     let mut name = String::new();
+    let mut first_id = None;
     for line in lines {
         match line.split_once(": ") {
             Some(("event", value)) => value.clone_into(&mut name),
-            Some(("id", _)) => observed.add("sse id".to_owned()),
+            Some(("id", id)) => drop(first_id.get_or_insert(id.to_owned())),
             Some(("data", data)) => {
                 add_event(&mut observed, "sse", &name, serde_json::from_str(data).unwrap());
                 if data.contains("\"left\"") {
@@ -97,6 +103,12 @@ fn released_event_and_hook_formats_are_produced() {
             }
             _ => {}
         }
+    }
+    let resume = format!("GET /v1/events HTTP/1.1\r\nLast-Event-ID: {}", first_id.unwrap());
+    let mut resumed = BufReader::new(send(seed, &resume, "")).lines().map(Result::unwrap);
+    observed.add(format!("sse Last-Event-ID {}", resumed.find(|line| line.starts_with("event: ")).unwrap()));
+    for end in json(seed, "/v1/ended").as_array().unwrap() {
+        observed.add(format!("GET /v1/ended how={}", end["how"].as_str().unwrap()));
     }
     let complete_lines = |name: &str| -> Vec<Value> {
         let text = read(name);

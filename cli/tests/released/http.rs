@@ -87,6 +87,13 @@ fn released_routes_and_keys_are_served() {
         fetch(observed, node, "/v1/deaths/INCARNATION", &format!("/v1/deaths/{}", death["incarnation"]), 200);
         let long_poll = format!("/v1/view?epoch={}&wait=10ms", json(node, "/v1/view")["epoch"]);
         fetch(observed, node, "/v1/view?epoch=N&wait=TIME", &long_poll, 304);
+        wait_until("a view that has not changed", || {
+            let (_, head, _) = get(node, "/v1/view");
+            let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("an ETag");
+            ask(node, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {tag}"), "").0 == 304
+        });
+        let (_, head, _) = ask(node, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
+        assert!(head.contains("content-type: application/openmetrics-text"), "{head}");
         wait_until("a broadcast", || {
             request(observed, node, "POST /v1/broadcast", "POST /v1/broadcast", "hello") == 202
         });

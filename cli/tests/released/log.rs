@@ -7,20 +7,23 @@ use std::os::unix::fs::symlink;
 use std::process::Stdio;
 
 use coterie_cli::cluster::NodeProcess;
+use coterie_common::Why;
+use coterie_common::codec::from_bytes;
 use coterie_common::net::ports;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::common::{TestCluster, Watched, command, own_ip, status, wait_for_success, wait_until};
-use crate::observed::Observed;
+use crate::observed::{Observed, manifest};
 use crate::tidy::sources::{name_of, read, scripts};
 
-/// Records the keys of `EVENT key=value ...` as `ROLE EVENT key`.
+/// Records the keys of `EVENT key=value ...` as `ROLE EVENT key`, and again with their values.
 fn add_event(observed: &mut Observed, role: &str, text: &str) {
     let mut words = text.split(' ');
     let event = words.next().unwrap();
-    for (key, _) in words.filter_map(|word| word.split_once('=')) {
+    for (key, value) in words.filter_map(|word| word.split_once('=')) {
         observed.add(format!("{role} {event} {key}"));
+        observed.add(format!("{role} {event} {key}={value}"));
     }
 }
 
@@ -121,6 +124,16 @@ fn add_json_log(observed: &mut Observed) {
         let lost = events.find(|event| event["event"] == "LOST");
         lost.map(|lost| observed.add_json("json LOST", &lost)).is_some()
     });
+}
+
+/// Logs and the JSON protocol give the reason for a rejection by name. The binary protocol gives its number.
+#[test]
+fn released_rejection_reasons_keep_their_names() {
+    for entry in manifest::entries("rejections.txt", "") {
+        let (number, name) = entry.split_once(' ').unwrap();
+        let reason: Why = from_bytes(&[number.parse().unwrap()]).unwrap();
+        assert_eq!(reason.to_string(), name);
+    }
 }
 
 #[test]

@@ -5,10 +5,12 @@
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use coterie_cli::cluster::{NodeProcess, Tail};
 use coterie_common::Address;
 use coterie_common::net::ports;
+use coterie_seed::raft::Store;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -100,7 +102,7 @@ impl Stored {
     }
 
     /// Starts each of three seeds alone, with the option for a lost majority, and checks what it has stored.
-    fn recover_each_seed(&mut self, arguments: &[&str]) -> Vec<Seed> {
+    fn recover_each_seed(&mut self) -> Vec<Seed> {
         // That option drops the former seeds, so the evidence names them by number, as it did in ca2e877.
         for answer in self.expected["history"].as_object_mut().unwrap().values_mut() {
             for finding in answer.get_mut("seeds").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -108,8 +110,7 @@ impl Stored {
             }
         }
         let force = format!("--force-new-cluster={}", self.expected["cluster"].as_str().unwrap());
-        let arguments = [arguments, &[&force]].concat();
-        let mut seeds: Vec<Seed> = self.seeds().iter().map(|name| self.start(name, &arguments)).collect();
+        let mut seeds: Vec<Seed> = self.seeds().iter().map(|name| self.start(name, &[&force])).collect();
         assert_eq!(seeds.len(), 3);
         seeds.iter_mut().for_each(|seed| self.assert_history(seed));
         seeds
@@ -133,14 +134,14 @@ impl Stored {
 
 #[test]
 fn open_cluster_opens_whole() {
-    Stored::unpack("open").recover_each_seed(&[]);
+    Stored::unpack("open").recover_each_seed();
 }
 
 #[test]
 fn secure_cluster_with_leases_and_revocations_opens_whole() {
     let mut stored = Stored::unpack("secure");
     // The last seed signed all three tokens.
-    let mut seed = stored.recover_each_seed(&["--lease", "500ms"]).pop().unwrap();
+    let mut seed = stored.recover_each_seed().pop().unwrap();
     for token in ["revoked.token", "revoked-member.token"] {
         let (mut rejected, _, stderr) = stored.join(&seed, token);
         assert_eq!(rejected.wait_or_kill(DEADLINE), Some(1), "{token} must stay revoked");
@@ -152,6 +153,11 @@ fn secure_cluster_with_leases_and_revocations_opens_whole() {
         let events = seed.log.events();
         events.iter().any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
     });
+    // No answer shows the stored lease, which the seeds wait out after a restart.
+    drop(seed);
+    let data = format!("data/seed_{}", stored.seeds()[2].replace(':', "_"));
+    let registry = Store::open(&stored.directory.path().join(data)).unwrap().snapshot().unwrap().unwrap();
+    assert_eq!(registry.lease(), Duration::from_millis(500));
 }
 
 #[test]

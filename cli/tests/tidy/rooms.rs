@@ -103,11 +103,10 @@ fn a_parent_is_implemented_where_its_routes_are_and_a_sub_core_in_its_own_room()
         }
     }
     for (room, sub_core) in SUB_CORES {
-        for path in sources_of(&CORES) {
-            let is_implemented = read(&path).lines().any(|line| line == format!("impl {sub_core} {{"));
-            let name = name_of(&path);
-            assert!(!is_implemented || name.starts_with(room), "{name} implements {sub_core} outside {room}");
-        }
+        let mut files = sources_of(&CORES);
+        files.retain(|path| read(path).lines().any(|line| line == format!("impl {sub_core} {{")));
+        let is_at_home = !files.is_empty() && files.iter().all(|path| name_of(path).starts_with(room));
+        assert!(is_at_home, "{sub_core} belongs in {room} and is implemented in {files:?}");
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::limits::{BALLOTS_MAX, CHANGES_KEPT};
+use coterie_common::limits::CHANGES_KEPT;
 use coterie_common::message::SessionMessage;
 use coterie_common::{Epoch, Instant, Message, Wire};
 use coterie_seed::core::entry::Body;
@@ -134,8 +133,12 @@ fn strangers_are_told_of_so_many_members_in_a_second_and_members_of_all() {
 const MEMBERS_TOLD: u32 = 1_000_000;
 
 /// A leader went through all of its ballots for each ping of each of its sessions.
+#[cfg(feature = "benchmarks")]
 #[test]
 fn a_ping_costs_no_more_where_thousands_of_ballots_are_open() {
+    use coterie_common::clock::Clock;
+    use coterie_common::limits::BALLOTS_MAX;
+
     let clock = Clock::start();
     let took = |open: usize| {
         let mut seed = leader(registry(BALLOTS_MAX.get(), 0));

@@ -5,6 +5,9 @@
 #![cfg(coterie_simulated)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
 
+#[path = "../../../released/manifest.rs"]
+mod manifest;
+
 use std::process::{Command, Output};
 
 fn simulate(args: &[&str]) -> Output {
@@ -68,4 +71,9 @@ fn disks_that_lie_about_what_they_have_synced_are_found() {
     let by_an_invariant = told.contains(" violates ") && !told.contains("violates child");
     assert!(by_an_invariant && !told.contains("violates panic"), "{told}");
     println!("{}", text(&ran));
+}
+
+#[test]
+fn released_arguments_are_accepted() {
+    manifest::assert_accepts_released_arguments(env!("CARGO_BIN_EXE_simulate-nodes"), "simulate-nodes");
 }

@@ -127,7 +127,7 @@ impl PlantedBug {
     }
 
     /// Each with the invariant that must find it, in any worlds. Those that are not here are found in worlds
-    /// of their own, in which other systems had them (`simulator/tests/races`).
+    /// of their own, in which other systems had them (`simulator/tests/long/races`).
     pub const ALL: [(PlantedBug, &'static str); 24] = [
         (PlantedBug::PushLeavesOneOut, "agreement"),
         (PlantedBug::LogForgets, "durability"),
@@ -156,7 +156,7 @@ impl PlantedBug {
     ];
 
     /// Mechanisms that keep doubts in proportion, each switched off. Found in worlds of their own, in which they matter
-    /// (`simulator/tests/doubts`).
+    /// (`simulator/tests/long/doubts`).
     pub const MECHANISMS: [PlantedBug; 8] = [
         PlantedBug::AcquittalsAreForgotten,
         PlantedBug::NobodyDoubtsItself,
@@ -169,7 +169,7 @@ impl PlantedBug {
     ];
 
     /// Clauses of the rules about leases, each left out. Found in worlds of their own, in which members have one
-    /// (`simulator/tests/leases`).
+    /// (`simulator/tests/long/leases`).
     pub const CLAUSES: [PlantedBug; 5] = [
         PlantedBug::PromisesAreBroken,
         PlantedBug::VotersPromise,
