@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::common::{DEADLINE, LOOK_EVERY, TestCluster, Watched};
-use coterie_common::Address;
 use coterie_common::limits::CONTENT_BYTES_MAX;
 use coterie_common::net::journal::{Events, Format};
 use coterie_common::net::{Guard, JournalOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
+use coterie_common::{Address, Patience};
 use coterie_peer::core::Config;
 use coterie_peer::shell::{self as peer, Handle};
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
             stdout: false,
         },
         console: false,
-        core: Config { messages: 0, ..Config::default() },
+        core: Config { messages: 0, patience: Patience::new(Duration::from_secs(4)), ..Config::default() },
         guard: Guard::default(),
     };
     peer::start(listener, options).unwrap().0
@@ -41,7 +41,7 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
 /// they overflowed it; the link was cut, and both ends suspected each other.
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_says_much_at_once_waits_for_its_neighbours_and_nobody_is_suspected() {
-    let mut cluster = TestCluster::form(3, 1, &["--messages", "0", "--log-events", "membership"]);
+    let mut cluster = TestCluster::form_with_long_timeouts(3, 1, &["--log-events", "membership"]);
     let neighbour = cluster.peers()[0];
     let logs = tempfile::tempdir().unwrap();
     let log = logs.path().join("peer.log");

@@ -60,7 +60,7 @@ fn a_seed_is_added_while_the_cluster_runs_and_takes_part_in_what_is_decided() {
 /// What Jepsen found of others: a node that was removed and runs on with its old data must not disturb anybody.
 #[test]
 fn a_removed_seed_stops_and_disturbs_nobody_when_it_comes_back_with_its_old_data() {
-    let mut cluster = TestCluster::form(4, 3, &["--messages", "0"]);
+    let mut cluster = TestCluster::form_with_long_timeouts(4, 3, &[]);
     let leader = cluster.leader();
     let gone = (0..4).find(|seed| *seed != leader).unwrap();
     let left: Vec<usize> = (0..4).filter(|seed| *seed != gone).collect();

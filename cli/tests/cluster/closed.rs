@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt;
 
 use coterie_cli::cluster::LogEvent;
 
-use crate::common::{DEADLINE, TestCluster, Watched, command, is_open, run, wait_until};
+use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, command, is_open, run, wait_until};
 
 /// Where that seed has its key.
 fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
@@ -222,7 +222,7 @@ fn in_a_closed_cluster_nobody_passes_for_another() {
 
 #[test]
 fn whoever_begins_to_encrypt_and_says_no_more_keeps_nobody_out() {
-    let mut cluster = TestCluster::form_closed(1, 1);
+    let mut cluster = TestCluster::form_closed_with(1, 1, &LONG_TIMEOUTS);
     let stranger = Stranger::of(&cluster);
     for node in 0..2 {
         // The node must serve the stranger without first waiting for the stalled handshakes to time out.

@@ -23,6 +23,10 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 
 pub const LOOK_EVERY: Duration = Duration::from_millis(10);
 
+/// Node options for tests that load a node, or assert that no node is suspected. With the default timeouts such a test
+/// would assert that an unoptimized node on a busy machine answers within a second.
+pub const LONG_TIMEOUTS: [&str; 2] = ["--patience", "4s"];
+
 /// The program under test: that of the crate that this file is a part of, which can do all that `coterie` can.
 pub fn program() -> PathBuf {
     let program = option_env!("CARGO_BIN_EXE_coterie").or(option_env!("CARGO_BIN_EXE_lab"));
@@ -134,10 +138,17 @@ impl TestCluster {
 
     /// A closed one, started: its seeds have keys.
     pub fn form_closed(seeds: usize, peers: usize) -> Self {
+        Self::form_closed_with(seeds, peers, &[])
+    }
+
+    /// The same with further options for every node.
+    pub fn form_closed_with(seeds: usize, peers: usize, options: &[&str]) -> Self {
+        let owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
         let files = tempfile::tempdir().expect("a temporary directory");
         let layout = Layout {
             ip: own_ip(),
-            peer_args: vec!["--messages".to_owned(), "0".to_owned()],
+            seed_args: owned(options),
+            peer_args: owned(&[&["--messages", "0"], options].concat()),
             program: program(),
             closed: true,
             ..Layout::of_this_program(seeds, peers).expect("this program is known")
@@ -157,6 +168,14 @@ impl TestCluster {
     /// Started, and all peers are members.
     pub fn form(seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
         let mut cluster = Self::prepare(seeds, peers, &[], peer_args);
+        cluster.start_all();
+        cluster
+    }
+
+    /// Started with [`LONG_TIMEOUTS`] and without demo messages.
+    pub fn form_with_long_timeouts(seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
+        let peer_args = [&["--messages", "0"], &LONG_TIMEOUTS[..], peer_args].concat();
+        let mut cluster = Self::prepare(seeds, peers, &LONG_TIMEOUTS, &peer_args);
         cluster.start_all();
         cluster
     }

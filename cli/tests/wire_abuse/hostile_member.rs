@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::shared::{peer_counter, wait_for_links};
 use super::usual::Usual;
-use crate::common::{DEADLINE, TestCluster, Watched};
+use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched};
 
 /// What it has others say.
 const FORGED: &str = "I resign";
@@ -157,7 +157,7 @@ async fn answer(socket: TcpListener, guard: Guard, address: Address, life: Life)
 
 #[test]
 fn a_member_that_turns_against_the_others_ends_nobody_and_speaks_for_nobody() {
-    let mut cluster = TestCluster::form_closed(3, 4);
+    let mut cluster = TestCluster::form_closed_with(3, 4, &LONG_TIMEOUTS);
     wait_for_links(&mut cluster);
     let (peer, listens) = (cluster.peers()[0], cluster.peers()[1]);
     let usual = Usual::of(&mut cluster);

@@ -16,7 +16,7 @@ use coterie_common::{Address, Finding, Incarnation, MemberId, Message, SecretKey
 
 use super::shared::{counted, wait_for_links};
 use super::usual::Usual;
-use crate::common::{DEADLINE, TestCluster, Watched, run};
+use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, run};
 
 /// How often it says each thing.
 const TIMES: u64 = 30;
@@ -116,7 +116,7 @@ impl Hostile {
 
 #[test]
 fn a_seed_that_turns_against_the_others_ends_nobody() {
-    let mut cluster = TestCluster::form_closed(3, 4);
+    let mut cluster = TestCluster::form_closed_with(3, 4, &LONG_TIMEOUTS);
     wait_for_links(&mut cluster);
     let admitted = cluster.seen.iter().filter(|(_, event)| event.event == "REGISTERED");
     let members: BTreeSet<MemberId> = admitted

@@ -69,7 +69,7 @@ pub(crate) fn register_request(address: SocketAddr) -> Value {
 }
 
 pub(crate) fn native(seeds: usize, peers: usize) -> TestCluster {
-    let mut cluster = TestCluster::form(seeds, peers, &["--messages", "0"]);
+    let mut cluster = TestCluster::form_with_long_timeouts(seeds, peers, &[]);
     let (seeds, peers) = (cluster.seeds(), cluster.peers());
     cluster.wait_for_all("LEADER", &seeds);
     cluster.wait_for_all("NEIGHBOURS", &peers);
