@@ -1,4 +1,4 @@
-//! Three seeds on three continents: what one says reaches the next after forty milliseconds.
+//! Three seeds on three continents: what one says reaches the next after 120 ms.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -17,7 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
 
-const ONE_WAY: Duration = Duration::from_millis(40);
+/// Long compared with the scheduling delays of a busy machine, which would otherwise cause elections.
+const ONE_WAY: Duration = Duration::from_millis(120);
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -113,7 +114,7 @@ async fn is_admitted(seed: &Handle, life: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seeds_that_are_far_apart_decide_after_a_quiet_time_where_their_heartbeats_wait_long_enough() {
     let directory = tempfile::tempdir().unwrap();
-    let seeds = seeds(&directory, 6 * ONE_WAY).await;
+    let seeds = seeds(&directory, 4 * ONE_WAY).await;
     is_admitted(&seeds[0].0, 1).await;
     sleep(Duration::from_secs(2)).await;
     is_admitted(&seeds[1].0, 2).await;

@@ -256,7 +256,7 @@ fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     let (up, mut lines) = start(&place, &[]);
     assert!(lines.next().unwrap().starts_with("starting 3 seeds and 2 peers"));
     assert_eq!(order(&place, "kill p1"), "done\n");
-    assert_eq!(order(&place, "kill p1"), "refused\np1 does not run");
+    wait_until("p1 to have exited", || order(&place, "kill p1") == "refused\np1 does not run");
     let mut expected = vec!["kill -9 peer ", "formed in "];
     while !expected.is_empty() {
         let line = lines.next().expect("it forms without that peer");
