@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
-import threading
-from typing import AsyncIterator, Coroutine, Iterable, Iterator, Optional, TypeVar
+from typing import AsyncIterator, Iterable, Iterator, Optional, TypeVar
 
 from . import aio
+from .errors import DeadlineError
+from .loop_thread import LoopThread, StoppedError
 from .view import Change, Message, MemberId, View
 
-__all__ = ["Change", "Member", "MemberId", "Message", "View", "join"]
+__all__ = ["Change", "DeadlineError", "Member", "MemberId", "Message", "View", "join"]
 
 T = TypeVar("T")
 
@@ -23,6 +23,8 @@ def join(
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
+    After the timeout it raises `DeadlineError`, a `TimeoutError` that names the problem with each seed. Without a
+    timeout it retries until the seeds are available, because they may start later than this program.
 
     In a closed cluster the seeds are lines of its list, `ip,port,key`, and a token lets this program in."""
     return Member(address, list(seeds), token, timeout)
@@ -33,22 +35,13 @@ class Member:
     taken for dead."""
 
     def __init__(self, address: str, seeds: list[str], token: Optional[str], timeout: Optional[float]) -> None:
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="coterie", daemon=True)
-        self._thread.start()
+        self._thread = LoopThread()
+        self._loop = self._thread.loop
         try:
-            self._member = self._run(aio.join(address, seeds=seeds, token=token, timeout=timeout))
+            self._member = self._thread.run(aio.join(address, seeds=seeds, token=token, timeout=timeout))
         except BaseException:
-            self._end()
+            self._thread.stop()
             raise
-
-    def _run(self, work: Coroutine[object, object, T]) -> T:
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
-
-    def _end(self) -> None:
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
 
     @property
     def address(self) -> str:
@@ -59,33 +52,35 @@ class Member:
         """All members, as this one was told last."""
         return self._member.view()
 
+    def view_age(self) -> float:
+        """Returns the seconds since a seed last confirmed the view. It stays near 1 while the seeds answer."""
+        return self._member.view_age()
+
     def changes(self) -> Iterator[Change]:
-        """Every change of the view from now on."""
+        """Every change of the view from now on. The iterator waits for the next one until the member leaves."""
         return self._each(self._member.changes())
 
     def messages(self) -> Iterator[Message]:
-        """Everything that other members say from now on."""
+        """Everything that other members say from now on. The iterator waits for the next one until the member leaves."""
         return self._each(self._member.messages())
 
     def _each(self, items: AsyncIterator[T]) -> Iterator[T]:
         def read() -> Iterator[T]:
             while True:
                 try:
-                    yield self._run(_next(items))
-                except StopAsyncIteration:
+                    yield self._thread.run(_next(items))
+                except (StopAsyncIteration, StoppedError):
                     return
 
         return read()
 
-    def broadcast(self, content: str) -> None:
-        """Says something to every member; each hears it once."""
-        self._run(self._member.broadcast(content))
+    def broadcast(self, content: str, timeout: Optional[float] = None) -> None:
+        """Says something to every member; each hears it once. See `aio.Member.broadcast` for how long it waits."""
+        self._thread.run(self._member.broadcast(content, timeout))
 
     def leave(self) -> None:
-        """Ends it."""
-        if self._thread.is_alive():
-            self._run(self._member.leave())
-            self._end()
+        """Ends it. Returns within 10 seconds, and may be called from any thread and more than once."""
+        self._thread.stop(self._member.leave)
 
     def __enter__(self) -> Member:
         return self

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
+import secrets
 import socket
 import time
 from collections import OrderedDict, deque
 from typing import TYPE_CHECKING, Any, Coroutine, Iterable, Optional
 
 from . import wire
+from .errors import DeadlineError
 from .feed import Feed, Reader
+from .history import History, Roster, jitter
+from .keepalive import Keepalive
+from .session import Session
 from .view import Change, MemberId, Message, View, changes
 from .wire import Connection, Json
 
@@ -35,6 +41,14 @@ KNOWN_MAX = 10_000
 EARLY_MAX = 64
 """Messages of members that are not known yet, which are kept until the next view."""
 
+HANDSHAKE_TIMEOUT = 5.0
+"""Seconds in which an inbound connection must complete its TLS handshake."""
+
+STALE_AFTER = 10.0
+"""Seconds without a confirmed view after which a warning is logged."""
+
+_log = logging.getLogger("coterie")
+
 
 async def join(
     address: str = "127.0.0.1:0",
@@ -45,12 +59,17 @@ async def join(
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
+    After the timeout it raises `DeadlineError`, a `TimeoutError` that names the problem with each seed. Without a
+    timeout it retries until the seeds are available, because they may start later than this program.
 
     In a closed cluster the seeds are lines of its list, `ip,port,key`, and a token lets this program in."""
     member = Member(list(seeds), token)
-    await member._listen(address)
     try:
-        await asyncio.wait_for(member._is_answered.wait(), timeout)
+        try:
+            await asyncio.wait_for(member._join(address), timeout)
+        except asyncio.TimeoutError:
+            cause = member._describe_seeds() if member.address else f"{address} was not resolved"
+            raise DeadlineError(f"could not join within {timeout} s: {cause}") from None
         if member._refusal:
             raise ValueError(f"{member.address} cannot be a member: {member._refusal}")
     except BaseException:
@@ -79,7 +98,13 @@ class Member:
         self._changes: Feed[Change] = Feed()
         self._messages: Feed[Message] = Feed()
         self._known: OrderedDict[str, None] = OrderedDict()
-        self._sessions: dict[str, Connection] = {}
+        self._life = _new_life()
+        self._history = History(len(self._seeds))
+        self._sessions: dict[str, Session] = {}
+        self._problems: dict[str, str] = {}
+        self._keepalive = Keepalive()
+        self._is_stale = False
+        self._has_left = False
         # Two programs that dial each other have two connections; the newest is the last.
         self._links: dict[str, list[Connection]] = {}
         self._dead: set[MemberId] = set()
@@ -95,20 +120,32 @@ class Member:
         """All members, as this one was told last."""
         return self._view
 
+    def view_age(self) -> float:
+        """Returns the seconds since a seed last confirmed the view. It stays near 1 while the seeds answer."""
+        confirmed_at = self._history.confirmed_at
+        return time.monotonic() - confirmed_at
+
     def changes(self) -> Reader[Change]:
-        """Every change of the view from now on."""
+        """Every change of the view from now on. The reader waits for the next one until the member leaves."""
         return self._changes.read()
 
     def messages(self) -> Reader[Message]:
-        """Everything that other members say from now on."""
+        """Everything that other members say from now on. The reader waits for the next one until the member leaves."""
         return self._messages.read()
 
-    async def broadcast(self, content: str) -> None:
-        """Says something to every member; each hears it once. Waits for a neighbour, and while they have much to read."""
+    async def broadcast(self, content: str, timeout: Optional[float] = None) -> None:
+        """Says something to every member; each hears it once. Waits for a neighbour, and while they have much to read.
+
+        If there is no neighbour after `timeout` seconds, it raises `DeadlineError` and sends nothing. Without a timeout
+        it waits, because the message would be lost. It then waits at most 5 seconds for each slow neighbour."""
         size = len(content.encode())
         if size > wire.CONTENT_BYTES_MAX:
             raise ValueError(f"a message of {size} bytes, at most {wire.CONTENT_BYTES_MAX}")
-        await self._may_speak.wait()
+        if not self._may_speak.is_set():
+            try:
+                await asyncio.wait_for(self._may_speak.wait(), timeout)
+            except asyncio.TimeoutError:
+                raise DeadlineError(f"could not broadcast within {timeout} s: no other member is reachable") from None
         self._sequence += 1
         gossip = {
             "content": content,
@@ -126,6 +163,7 @@ class Member:
 
     async def leave(self) -> None:
         """Ends it. The listener first: the seeds find the address refused, and know at once."""
+        self._has_left = True
         if self._server is not None:
             self._server.close()
         own = asyncio.current_task()
@@ -134,7 +172,7 @@ class Member:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=0.1)
-        last = list(self._open)
+        last, self._open = self._open, set()
         for connection in last:
             connection.close()
         await asyncio.gather(*(connection.end() for connection in last))
@@ -155,12 +193,17 @@ class Member:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    async def _join(self, address: str) -> None:
+        await self._listen(address)
+        await self._is_answered.wait()
+
     async def _listen(self, address: str) -> None:
         host, port = wire.split(address)
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         ip = str(found[0][4][0])
         tls = self._guard and self._guard.server
-        self._server = await asyncio.start_server(self._accept, ip, port, ssl=tls)
+        handshake_timeout = HANDSHAKE_TIMEOUT if tls else None
+        self._server = await asyncio.start_server(self._accept, ip, port, ssl=tls, ssl_handshake_timeout=handshake_timeout)
         self.address = wire.join(ip, self._server.sockets[0].getsockname()[1])
         for seed in self._seeds:
             self._begin(self._keep_session(seed))
@@ -169,6 +212,8 @@ class Member:
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = Connection(reader, writer)
+        if self._has_left:
+            return connection.close()
         self._open.add(connection)
         self._begin(self._talk(connection, None))
 
@@ -183,38 +228,77 @@ class Member:
         """Registers with a seed, and hears there who died; over and over."""
         while True:
             try:
-                connection = await self._connect(seed)
-            except (OSError, asyncio.TimeoutError):
-                await asyncio.sleep(AGAIN)
-                continue
-            self._open.add(connection)
-            token = self._guard and self._guard.token
-            connection.say("REGISTER_REQUEST", wire.place("", self.address), token=token)
-            while (message := await connection.hear()) is not None:
-                self._on_session(seed, connection, message)
-            self._sessions.pop(seed, None)
-            self._close(connection)
-            await asyncio.sleep(AGAIN)
+                await self._run_session(seed)
+            except asyncio.TimeoutError:
+                self._note_problem(seed, f"no connection within {CONNECT_TIME_MAX:g} s")
+            except OSError as error:
+                self._note_problem(seed, f"cannot connect: {_describe(error)}")
+            except (AttributeError, KeyError, TypeError, ValueError) as error:
+                self._note_problem(seed, f"invalid address or answer: {error!r}")
+            await asyncio.sleep(jitter(AGAIN / 2, AGAIN))
 
-    def _on_session(self, seed: str, connection: Connection, message: Json) -> None:
+    async def _run_session(self, seed: str) -> None:
+        life = self._life
+        connection = await self._connect(seed)
+        self._open.add(connection)
+        # In a secure cluster the seed derives the life from the key.
+        credentials: Json = {"life": life} if self._guard is None else {"token": self._guard.token}
+        session = self._sessions[seed] = Session(seed, connection, self.address, credentials)
+        try:
+            if life == self._life:
+                session.register()
+                while (message := await connection.hear()) is not None:
+                    self._on_session(session, message)
+                if not connection.is_closed:
+                    self._note_problem(seed, "closed the connection")
+        finally:
+            del self._sessions[seed]
+            # `leave` closes the connection itself, and waits for that.
+            if not self._has_left:
+                self._close(connection)
+
+    def _registered_sessions(self) -> list[Session]:
+        return [s for s in self._sessions.values() if s.incarnation is not None and not s.connection.is_closed]
+
+    def _note_problem(self, seed: str, problem: str) -> None:
+        if self._problems.get(seed) != problem:
+            self._problems[seed] = problem
+            _log.info("%s: seed %s: %s", self.address, seed, problem)
+
+    def _describe_seeds(self) -> str:
+        return "; ".join(f"seed {seed}: {self._problems.get(seed, 'no answer yet')}" for seed in self._seeds)
+
+    def _rejoin(self) -> None:
+        """Starts a new life. Closing the sessions drops their unread answers, and each registers again."""
+        if self._guard is not None:
+            try:
+                self._guard.draw()
+            except OSError as error:
+                # The cause of the rejoin persists, so this is called again.
+                return _log.error("%s cannot rejoin, because it cannot load a new key: %s", self.address, error)
+        self._life = _new_life()
+        self._history.on_new_life()
+        for session in self._sessions.values():
+            session.connection.close()
+
+    def _on_session(self, session: Session, message: Json) -> None:
         kind = message.get("type")
         if kind == "REGISTER_RESPONSE":
             if message["status"] != "ok":
-                if self._guard is not None and message["reason"].startswith("ended"):
-                    # A key is for one life.
-                    self._guard.draw()
+                self._note_problem(session.seed, f"rejected the registration: {message['reason']}")
+                if message["reason"].startswith("ended"):
+                    _log.warning("%s was removed from the cluster; rejoining", self.address)
+                    self._rejoin()
                 if not message.get("retry"):
                     self._refusal = message["reason"]
                     self._is_answered.set()
                 # Asked again on another connection.
-                return connection.close()
-            self._sessions[seed] = connection
-            if message["incarnation"] != self._incarnation:
-                self._incarnation, self._sequence = message["incarnation"], 0
-            self._take_view(message)
+                return session.connection.close()
+            roster = Roster.parse(message, message["incarnation"])
+            self._on_roster(session, roster, session.on_registered(roster.incarnation))
             self._is_answered.set()
-        elif kind == "PEER_LIST_RESPONSE":
-            self._take_view(message)
+        elif kind == "PEER_LIST_RESPONSE" and session.incarnation is not None:
+            self._on_roster(session, Roster.parse(message, session.incarnation), session.on_list())
         elif kind == "DEAD_CONFIRMED":
             # Each seed says it, some when the member is long gone from the view.
             dead = self._view.members.get(wire.at(message, "dead_"))
@@ -222,13 +306,32 @@ class Member:
                 self._dead.add(dead)
             self._look_now.set()
 
-    def _take_view(self, message: Json) -> None:
-        if message["epoch"] <= self._view.epoch:
-            return
-        members = [MemberId(wire.at(peer), peer["incarnation"]) for peer in message["peer_list"]]
-        self._life_at = {wire.at(peer): peer.get("life", 0) for peer in message["peer_list"]}
-        after = View.of(message["epoch"], [*members, MemberId(self.address, self._incarnation)])
-        found, self._view = changes(self._view, after, self._dead), after
+    def _on_roster(self, session: Session, roster: Roster, sent_at: float) -> None:
+        if self._history.record(session, roster, sent_at):
+            self._take_view(roster)
+        if self._history.is_confirmed_by(session):
+            self._problems.pop(session.seed, None)
+        else:
+            relation = "contradicts" if session.has_diverged else "is older than"
+            self._note_problem(session.seed, f"its list at epoch {roster.epoch} {relation} the view")
+
+    def _take_view(self, roster: Roster) -> None:
+        before, lives_before = self._view, self._life_at
+        members = [MemberId(address, incarnation) for address, (incarnation, _) in roster.others.items()]
+        self._life_at = {address: life for address, (_, life) in roster.others.items()}
+        after = View.of(roster.epoch, [*members, MemberId(self.address, roster.incarnation)], self._history.resets)
+        found, self._view = changes(before, after, self._dead), after
+        if after.resets != before.resets:
+            _log.warning("%s: the seeds have lost their history and epochs went back; the view of epoch %d is replaced "
+                         "by that of epoch %d", self.address, before.epoch, after.epoch)
+            # The new history may give a new life the incarnation of an old one. For the same reason the sequence
+            # continues: a repeated incarnation and sequence would make a new message look like a duplicate.
+            renewed = {self.address, *(a for a, life in self._life_at.items() if lives_before.get(a) != life)}
+            found += [Change("replaced", m, after) for a, m in after.members.items() if a in renewed and m in before]
+            self._dead.clear()
+        elif roster.incarnation != self._incarnation:
+            self._sequence = 0
+        self._incarnation = roster.incarnation
         self._dead &= set(after.members.values())
         self._settle_speech()
         for change in found:
@@ -244,9 +347,25 @@ class Member:
             except asyncio.TimeoutError:
                 pass
             self._look_now.clear()
-            if self._sessions:
-                session = random.choice(list(self._sessions.values()))
-                session.say("PEER_LIST_REQUEST", wire.place("", self.address))
+            self._check_deadlines()
+            if reason := self._history.check(self._registered_sessions()):
+                _log.warning("%s: %s of epoch %d; rejoining", self.address, reason, self._view.epoch)
+                self._rejoin()
+            if sessions := self._registered_sessions():
+                min(sessions, key=Session.poll_order).poll()
+
+    def _check_deadlines(self) -> None:
+        """Closes the connections that have stopped answering, and logs when the view becomes stale."""
+        for session in self._sessions.values():
+            if problem := session.overdue():
+                self._note_problem(session.seed, problem)
+                session.connection.close()
+        self._keepalive.check(self.address)
+        was_stale, self._is_stale = self._is_stale, self.view_age() > STALE_AFTER
+        if self._is_stale and not was_stale:
+            _log.warning("%s has had no current view for %.0f s: %s", self.address, self.view_age(), self._describe_seeds())
+        elif was_stale and not self._is_stale:
+            _log.info("%s has a current view again", self.address)
 
     # ---- neighbours ----
 
@@ -274,12 +393,15 @@ class Member:
 
     async def _talk(self, connection: Connection, neighbour: Optional[str]) -> None:
         """Hears what a neighbour says, or somebody who only asks."""
+        self._keepalive.watch(connection, may_ping=neighbour is not None)
         while (message := await connection.hear()) is not None:
             try:
                 neighbour = self._on_link(connection, neighbour, message)
+                self._keepalive.watch(connection, may_ping=neighbour is not None)
             except (KeyError, TypeError, ValueError):
                 # Who does not speak as the protocol has it is not listened to.
                 break
+        self._keepalive.forget(connection)
         self._close(connection)
         if neighbour is not None and connection in self._links.get(neighbour, []):
             self._links[neighbour].remove(connection)
@@ -299,7 +421,8 @@ class Member:
                 # Who has connected shows no key, and is told nothing. Who answers at that address does.
                 self._begin(self._dial(neighbour))
         elif kind == "PING":
-            connection.say("PONG", wire.place("from_", self.address), nonce=message.get("nonce"))
+            life = self._life if self._guard is None else None
+            connection.say("PONG", wire.place("from_", self.address), nonce=message.get("nonce"), life=life)
         elif kind == "GOSSIP":
             self._on_gossip(message, neighbour)
         elif kind == "SUSPECT_REQUEST":
@@ -374,12 +497,23 @@ class Member:
     async def _look_after(self, neighbour: str) -> None:
         """A neighbour's connection has ended. If it takes no other, a seed is told, which looks for itself."""
         if neighbour in self._view.members and self._sessions and not await self._lives(neighbour):
-            session = random.choice(list(self._sessions.values()))
-            session.say("DEAD_REPORT", wire.place("dead_", neighbour), timestamp=time.time(), reporter=self.address)
+            if sessions := self._registered_sessions():
+                seed = min(sessions, key=Session.poll_order).connection
+                seed.say("DEAD_REPORT", wire.place("dead_", neighbour), timestamp=time.time(), reporter=self.address)
 
     def _close(self, connection: Connection) -> None:
         self._open.discard(connection)
         connection.close()
+
+
+def _new_life() -> int:
+    """Returns a random ID for one run of a member. It is not 0, which means none, and it is exact as a JSON double."""
+    return 1 + secrets.randbelow((1 << 53) - 1)
+
+
+def _describe(error: OSError) -> str:
+    # The text that asyncio gives this error does not say that the connection was refused.
+    return "connection refused" if isinstance(error, ConnectionRefusedError) else str(error) or type(error).__name__
 
 
 def _guard(keys: dict[str, str], token: Optional[str]) -> Optional[Guard]:

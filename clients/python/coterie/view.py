@@ -23,10 +23,13 @@ class View:
 
     epoch: int = 0
     members: Mapping[str, MemberId] = field(default_factory=dict)
+    resets: int = field(default=0, compare=False)
+    """How often this member found that the seeds had lost their history. Epochs and incarnations are comparable only
+    between views with the same count."""
 
     @staticmethod
-    def of(epoch: int, members: Iterable[MemberId]) -> View:
-        return View(epoch, {member.address: member for member in members})
+    def of(epoch: int, members: Iterable[MemberId], resets: int = 0) -> View:
+        return View(epoch, {member.address: member for member in members}, resets)
 
     def __len__(self) -> int:
         return len(self.members)

@@ -18,6 +18,9 @@ CONTENT_BYTES_MAX = 1 << 20
 DRAIN_TIME_MAX = 5.0
 """Seconds that who speaks waits for a neighbour that does not read."""
 
+CLOSE_TIMEOUT = 1.0
+"""Seconds that a closed connection gets to send its buffer and to end TLS, before it is aborted."""
+
 Json = Mapping[str, Any]
 
 
@@ -83,6 +86,9 @@ class Connection:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
+        self._loop = asyncio.get_running_loop()
+        self._socket = writer.get_extra_info("socket")
+        self.is_closed = False
 
     @classmethod
     async def open(cls, address: str, timeout: float, tls: Optional[ssl.SSLContext] = None) -> Connection:
@@ -101,11 +107,11 @@ class Connection:
             message.update(fields_of_place)
         message.update((key, value) for key, value in fields.items() if value is not None)
         payload = json.dumps(message, ensure_ascii=False).encode()
-        if self._writer.is_closing():
+        if self.is_closed or self._writer.is_closing():
             return
         self._writer.write(len(payload).to_bytes(4, "big") + payload)
         if self._writer.transport.get_write_buffer_size() > WAITING_BYTES_MAX:
-            self._writer.transport.abort()
+            self._abort()
 
     async def drain(self) -> None:
         """Waits while the other end has much to read, but not for ever."""
@@ -115,7 +121,7 @@ class Connection:
             pass
 
     async def hear(self) -> Optional[Json]:
-        """The next message; none when the connection has ended."""
+        """The next message; none when the connection has ended. The caller bounds this wait by calling `close`."""
         try:
             length = int.from_bytes(await self._reader.readexactly(4), "big")
             if length > FRAME_BYTES_MAX:
@@ -123,14 +129,23 @@ class Connection:
             message = json.loads(await self._reader.readexactly(length))
         except (OSError, EOFError, ValueError):
             return None
-        return message if isinstance(message, dict) else None
+        return message if isinstance(message, dict) and not self.is_closed else None
 
     def close(self) -> None:
-        self._writer.close()
+        if not self.is_closed:
+            self.is_closed = True
+            self._writer.close()
+            # asyncio keeps the socket until its buffer is sent, which never happens on a dead connection.
+            self._loop.call_later(CLOSE_TIMEOUT, self._abort)
+
+    def _abort(self) -> None:
+        # Some Python versions raise an error if a transport is aborted after it has released its socket.
+        if self._socket is not None and self._socket.fileno() != -1:
+            self._writer.transport.abort()
 
     async def end(self) -> None:
         """Waits until it is closed. Whoever speaks TLS says goodbye, and not everybody answers."""
         try:
-            await asyncio.wait_for(self._writer.wait_closed(), 1.0)
+            await asyncio.wait_for(self._writer.wait_closed(), CLOSE_TIMEOUT)
         except (OSError, asyncio.TimeoutError):
-            self._writer.transport.abort()
+            self._abort()

@@ -1,0 +1,87 @@
+"""An event loop in a background thread, for the blocking API."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import threading
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+STOP_TIMEOUT = 10.0
+"""Seconds that `stop` waits for the thread."""
+
+FINISH_TIMEOUT = 2.0
+"""Seconds that pending calls get to return when the loop stops, and again after they are cancelled."""
+
+Cleanup = Callable[[], Coroutine[Any, Any, None]]
+
+
+class StoppedError(RuntimeError):
+    """The event loop does not run any more."""
+
+    def __init__(self) -> None:
+        super().__init__("the member has left, or it belongs to the parent of this forked process")
+
+
+class LoopThread:
+    """Runs coroutines for other threads. Every call returns or raises when the loop stops."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.new_event_loop()
+        self._lock = threading.RLock()
+        self._is_stopping = False
+        self._cleanup: Cleanup | None = None
+        self._thread = threading.Thread(target=self._main, name="coterie", daemon=True)
+        self._thread.start()
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Waits for the result of `work`, which sets its own deadline. Cancels it if the caller is interrupted."""
+        future = self._submit(work)
+        try:
+            return future.result()
+        except concurrent.futures.CancelledError:
+            raise StoppedError from None
+        finally:
+            future.cancel()
+
+    def stop(self, cleanup: Cleanup | None = None) -> None:
+        """Runs `cleanup` and ends the thread. After `STOP_TIMEOUT` it returns and lets the thread finish alone."""
+        if not self._thread.is_alive():
+            return
+        with self._lock:
+            if not self._is_stopping:
+                self._is_stopping, self._cleanup = True, cleanup
+                self.loop.call_soon_threadsafe(self.loop.stop)
+        if threading.current_thread() is not self._thread:
+            self._thread.join(STOP_TIMEOUT)
+
+    def _submit(self, work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
+        # A forked child has no loop thread, and may have inherited the lock while it was held.
+        if self._thread.is_alive():
+            with self._lock:
+                if not self._is_stopping:
+                    return asyncio.run_coroutine_threadsafe(work, self.loop)
+        work.close()
+        raise StoppedError
+
+    def _main(self) -> None:
+        try:
+            self.loop.run_forever()
+            self.loop.run_until_complete(self._finish())
+        finally:
+            self.loop.close()
+
+    async def _finish(self) -> None:
+        try:
+            if self._cleanup is not None:
+                await self._cleanup()
+        finally:
+            if pending := asyncio.all_tasks() - {asyncio.current_task()}:
+                _, pending = await asyncio.wait(pending, timeout=FINISH_TIMEOUT)
+            for task in pending:
+                task.cancel()
+            if pending:
+                await asyncio.wait(pending, timeout=FINISH_TIMEOUT)
