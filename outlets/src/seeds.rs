@@ -25,6 +25,9 @@ pub(crate) struct SeedsJson {
     /// The members that seem dead to somebody at the moment: seeds probe them, or vote on their death.
     doubted: BTreeSet<String>,
     seeds: Vec<SeedJson>,
+    /// The seed that was asked, if it knows no seeds yet because it waits for the cluster to form or to be added
+    /// to one. `seeds` is empty then, and the warnings of this seed name what it waits for.
+    waiting: Option<SeedJson>,
 }
 
 /// One of them.
@@ -89,7 +92,12 @@ impl From<SeedStatus> for SeedStatusJson {
 /// Who the seeds are, and how each is.
 #[utoipa::path(get, path = "/v1/seeds", responses((status = 200, body = SeedsJson), Problem))]
 pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJson>, Problem> {
-    let SeedStatus { cluster, leader, seeds, .. } = shared.seeds().any_status().await?;
+    let first = shared.seeds().any_status().await?;
+    let (cluster, leader, seeds) = (first.cluster, first.leader.clone(), first.seeds.clone());
+    let waiting = seeds.is_empty().then(|| {
+        let seed = first.seed.clone();
+        SeedJson { seed, votes: false, status: Some(first.into()), error: None }
+    });
     let guard = &shared.options.guard;
     let asked = seeds.into_iter().map(|(seed, votes)| async move {
         let status = async { Observer::open(guard, &seed).await?.status().await }.await;
@@ -107,5 +115,11 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         SeedJson { seed, votes, status, error }
     });
     let seeds = seeds.collect();
-    Ok(Json(SeedsJson { cluster: cluster.map(|cluster| cluster.to_string()), leader, doubted, seeds }))
+    Ok(Json(SeedsJson {
+        cluster: cluster.map(|cluster| cluster.to_string()),
+        leader,
+        doubted,
+        seeds,
+        waiting,
+    }))
 }
