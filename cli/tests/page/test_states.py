@@ -40,11 +40,13 @@ def member(number):
 
 def seeds(*are_well):
     status = {"epoch": 14, "members": 9, "sessions": 3, "term": 2, "unwell": 1, "behind_seconds": 0, "troubles": []}
+    has_quorum = sum(are_well) * 2 > len(are_well)
+    status |= {"leader": "10.1.0.1:5011"} if has_quorum else {"leader": None, "behind_seconds": 7.5}
     told = [
         {"seed": f"10.1.0.{number}:5011", "votes": True, "status": status if is_well else None, "error": "refused"}
         for number, is_well in enumerate(are_well, 1)
     ]
-    return {"leader": told[0]["seed"] if sum(are_well) * 2 > len(are_well) else None, "doubted": [], "seeds": told}
+    return {"leader": status["leader"], "doubted": [], "seeds": told}
 
 
 class StatesTest(unittest.TestCase):
@@ -59,7 +61,7 @@ class StatesTest(unittest.TestCase):
 
     def test_a_cluster_without_members_says_how_to_begin(self):
         told = seeds(True, True, True)
-        told["seeds"][0]["status"]["members"] = 0
+        told["seeds"][0]["status"].update(members=0, epoch=0)
         browser = self.open(seeds=told)
         wait("it says so", lambda: browser.text("#agreement") == "waiting for a first member")
         self.assertIn("peer 10.0.0.7 6001", browser.text("#notice"))
@@ -67,12 +69,12 @@ class StatesTest(unittest.TestCase):
     def test_a_node_that_knows_nobody_yet_does_not_say_that_nobody_is_there(self):
         browser = self.open()
         wait("it says so", lambda: browser.text("#agreement") == "unknown: this node knows no members yet")
-        self.assertEqual(browser.text("#notice"), "")
+        self.assertEqual(browser.text("#notice"), "This node has no view of the members yet.")
 
     def test_where_most_seeds_are_gone_the_first_line_says_what_that_means(self):
         view = {"epoch": 14, "members": [member(1)]}
         browser = self.open(view=view, seeds=seeds(True, False, False))
-        said = "2 of 3 seeds are gone: nothing can be decided, and members stay as they were at epoch 14"
+        said = "2 of 3 seeds do not answer: this node reaches no quorum"
         wait("it says so", lambda: browser.text("#agreement") == said)
 
     def test_who_is_behind_is_named(self):

@@ -12,9 +12,15 @@ const ENDED_KEPT = 10_000;
 const json = async (path, patience = SEEDS_ANSWER_MS_MAX) => {
   const answer = await fetch(path, { signal: AbortSignal.timeout(patience) });
   const said = await answer.json();
-  if (!answer.ok) throw new Error(said.detail);
+  if (!answer.ok) throw Object.assign(new Error(said.detail), { status: answer.status });
   return said;
 };
+
+/** A poll of the seeds that takes longer than this is overdue: its previous result may no longer be true. */
+const OVERDUE_MS = 3000;
+
+/** Longer names are abbreviated in sentences. The tables show them in full. */
+const NAME_LENGTH_MAX = 40;
 
 const HOUR = 3600 * 1000;
 
@@ -35,7 +41,10 @@ const inTurn = (ask) => {
 
 /** Where no seed tells any more how the seeds are, it is still known who they are. */
 const unheard = ({ seeds }) =>
-  ({ leader: null, doubted: [], seeds: seeds.map((seed) => ({ ...seed, status: null, error: 'unknown' })) });
+  ({ doubted: null, seeds: seeds.map((seed) => ({ ...seed, status: null, error: null })) });
+
+/** Returns whether a seed answered and is in contact with a leader and a quorum. */
+export const isReady = ({ status }) => Boolean(status?.leader) && status.behind_seconds === 0;
 
 /** A life is a member, or was one: `ended` is the epoch in which it was gone, `how` it went. */
 export class Cluster extends EventTarget {
@@ -59,12 +68,43 @@ export class Cluster extends EventTarget {
   trouble = null;
   /** Since when the node does not answer. */
   lost = null;
+  /** Whether the node has sent a view since the page last connected. If not, `members` is empty or out of date. */
+  hasView = false;
+  /** Whether `former` has been loaded from a seed since the node last sent a whole view. */
+  hasHistory = false;
+  /** Whether the last request for `links` succeeded. */
+  hasLinks = false;
+  /** The error of the last request for `/v1/seeds`, if it failed. */
+  seedsError = null;
+  /** When the running poll of the seeds began. */
+  #pollBegan = null;
   #source = null;
   /** The lives that ended since the last whole view, and that `/v1/ended` has not told of yet. */
   #news = [];
   /** The newest epoch of which the past was asked for: it changes with the epoch alone. */
   #pastUntil = null;
-  #questions = [() => this.#askNode(), () => this.#askSeeds()].map(inTurn);
+  #questions = [() => this.#askNode(), () => this.#askSeeds(), () => this.#askPastAndLinks()].map(inTurn);
+
+  /** Whether the running poll of the seeds is overdue. */
+  get isOverdue() {
+    return this.#pollBegan !== null && performance.now() - this.#pollBegan > OVERDUE_MS;
+  }
+
+  /** Whether the node has no view and a ready seed confirms that no member has ever joined. */
+  get isEmpty() {
+    return !this.hasView && (this.seeds?.seeds.some((seed) => isReady(seed) && seed.status.epoch === 0) ?? false);
+  }
+
+  /** The addresses of the nodes whose view differs from this node's at the same epoch. */
+  get diverged() {
+    return this.agreement?.diverged ?? [];
+  }
+
+  /** The seed that reports itself as leader, in the highest term if several do. */
+  get leader() {
+    const leaders = this.seeds?.seeds.filter((seed) => isReady(seed) && seed.status.leader === seed.seed) ?? [];
+    return leaders.sort((a, b) => b.status.term - a.status.term)[0] ?? null;
+  }
 
   /** Begins to listen, or begins anew. */
   follow() {
@@ -91,22 +131,41 @@ export class Cluster extends EventTarget {
   }
 
   async #askSeeds() {
-    const paths = ['/v1/agreement', '/v1/seeds', '/v1/overlay'];
-    const [[agreement, seeds, links]] =
-      await Promise.all([Promise.allSettled(paths.map((path) => json(path))), this.#askPast()]);
+    this.#pollBegan = performance.now();
+    const [agreement, seeds] = await Promise.allSettled(['/v1/agreement', '/v1/seeds'].map((path) => json(path)));
+    this.#pollBegan = null;
+    if (this.lost) return;
+    this.seedsError = seeds.reason ?? null;
     this.trouble = (seeds.reason ?? agreement.reason)?.message ?? null;
     this.agreement = agreement.value ?? null;
     this.seeds = seeds.value ?? (this.seeds && unheard(this.seeds));
-    this.links = links.value ?? this.links;
+    // A seed that waits for the cluster to form lists no seeds, not even itself.
+    if (this.seeds?.waiting) this.seeds.seeds = [this.seeds.waiting];
+    // Members from before a lost connection belong to a cluster that has been replaced by an empty one.
+    if (this.isEmpty) [this.epoch, this.members, this.former, this.#news] = [0, new Map(), [], []];
+    this.#tell();
+  }
+
+  /**
+   * Sends one request at a time. Stalled seeds delay each of them, and if they took all six connections of the
+   * browser, `/health` would time out although the node answers.
+   */
+  async #askPastAndLinks() {
+    await this.#askPast();
+    this.#tell();
+    const links = await json('/v1/overlay').catch(() => null);
+    this.hasLinks = links !== null;
+    this.links = links ?? this.links;
     this.#tell();
   }
 
   async #askPast() {
     const { epoch } = this;
-    if (this.#pastUntil === epoch) return;
-    const past = await Promise.all(['/v1/ended', '/v1/epochs'].map((path) => json(path))).catch(() => null);
+    if (this.hasHistory && this.#pastUntil === epoch) return;
+    const past = await json('/v1/ended').then(async (ended) => [ended, await json('/v1/epochs')]).catch(() => null);
     if (!past) return;
     this.#remember(past[0]);
+    this.hasHistory = true;
     this.times = new Map(past[1].map(({ epoch, at }) => [epoch, new Date(at)]));
     // The seed that was asked may be behind.
     if (this.times.has(epoch)) this.#pastUntil = epoch;
@@ -123,7 +182,7 @@ export class Cluster extends EventTarget {
   nameAt(address) {
     if (this.names[address]) return this.names[address];
     const life = this.members.get(address) ?? this.former.find((life) => life.address === address);
-    return life ? nameOf(life) : address;
+    return life ? nameOf(life) : abbreviate(address);
   }
 
   /** How that life was found dead. */
@@ -157,6 +216,8 @@ export class Cluster extends EventTarget {
 
   #begin({ epoch, members }) {
     this.epoch = epoch;
+    this.hasView = true;
+    this.hasHistory = false;
     this.#news = [];
     this.members = new Map(members.map((member) => [member.address, member]));
     this.#found();
@@ -185,11 +246,18 @@ export class Cluster extends EventTarget {
 
   #lose() {
     this.lost ??= new Date();
+    // `#askNode` opens a new stream, which starts with a whole view if the node has one. A resumed stream does not.
+    this.#source?.close();
+    this.hasView = false;
+    this.hasLinks = false;
+    this.agreement = null;
+    this.seedsError = null;
+    this.seeds &&= unheard(this.seeds);
     this.#tell();
   }
 
   #found() {
-    [this.lost, this.trouble] = [null, null];
+    if (this.lost) [this.lost, this.trouble] = [null, null];
     this.#tell();
   }
 
@@ -198,5 +266,14 @@ export class Cluster extends EventTarget {
   }
 }
 
+/** Replaces the middle of a text that is longer than `length` characters with an ellipsis. */
+export const abbreviate = (text, length = NAME_LENGTH_MAX) => {
+  if (text.length <= length) return text;
+  const characters = [...text];
+  if (characters.length <= length) return text;
+  const kept = Math.floor((length - 1) / 2);
+  return `${characters.slice(0, kept).join('')}…${characters.slice(-kept).join('')}`;
+};
+
 /** What a life is called: by its tag, else by where it is. */
-export const nameOf = (life) => life.tags?.name ?? life.address;
+export const nameOf = (life) => abbreviate(life.tags?.name || life.address);

@@ -34,6 +34,7 @@ export class Drawing {
   /** Where each node is on the canvas, and how large. */
   #spots = new Map();
   #scale = 0;
+  #width = 0;
   #hovered = null;
   #asked = false;
 
@@ -103,6 +104,7 @@ export class Drawing {
 
   #draw(now) {
     const { clientWidth: width, clientHeight: height } = this.#canvas;
+    this.#width = width;
     const dense = devicePixelRatio;
     if (this.#canvas.width !== Math.round(width * dense) || this.#canvas.height !== Math.round(height * dense)) {
       [this.#canvas.width, this.#canvas.height] = [Math.round(width * dense), Math.round(height * dense)];
@@ -187,7 +189,11 @@ export class Drawing {
       if (seed.leads) pen.strokeRect(x - 11, y - 11, 22, 22);
     }
     if (this.#scene.lit.has(seed.name)) this.#drawRing({ x, y, radius: 14 }, 2, colour('text'), 2);
-    this.#write(seed.label, x, y + 29, colour, 'quiet');
+    // The label of a seed beside the center line stays on its side, clear of the label of the opposite seed.
+    const offset = x - this.#width / 2;
+    const half = pen.measureText(seed.label).width / 2 + 4;
+    const shift = Math.abs(offset) < 1 ? 0 : Math.sign(offset) * Math.max(half - Math.abs(offset), 0);
+    this.#write(seed.label, x + shift, y + 29, colour, 'quiet');
   }
 
   /** All at once: of a thousand, each for itself would take too long. */
@@ -281,7 +287,10 @@ export class Drawing {
     const pen = this.#pen;
     [pen.textAlign, pen.font, pen.lineJoin] = ['center', '12px system-ui, sans-serif', 'round'];
     [pen.fillStyle, pen.strokeStyle, pen.lineWidth] = [colour(name), colour('paper'), 3];
-    pen.strokeText(text, x, y);
-    pen.fillText(text, x, y);
+    // Keep a long label inside the canvas.
+    const half = pen.measureText(text).width / 2 + 2;
+    const middle = Math.max(half, Math.min(x, this.#width - half));
+    pen.strokeText(text, middle, y);
+    pen.fillText(text, middle, y);
   }
 }

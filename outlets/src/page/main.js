@@ -1,6 +1,6 @@
 // The page: one line that answers, a map, lists, and all epochs.
 
-import { Cluster, nameOf } from './cluster.js';
+import { abbreviate, Cluster, isReady, nameOf } from './cluster.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { pick, takeOrders } from './orders.js';
@@ -8,6 +8,8 @@ import { Panel } from './panel.js';
 
 const LOOK_EVERY = 2000;
 const PLAY_EVERY = 700;
+/** Longer labels are abbreviated on the map. An IPv4 address with its port fits. */
+const LABEL_LENGTH_MAX = 21;
 
 const cluster = new Cluster();
 const light = (names) => {
@@ -28,56 +30,85 @@ let past = null;
 let lit = new Set();
 let playing = null;
 
-const isWell = ({ status }) => Boolean(status) && status.behind_seconds === 0;
-
-/** How many seeds that vote take part, and how many there are. */
-const quorum = ({ seeds }) => {
-  const voters = seeds.filter((seed) => seed.votes);
-  return [voters.filter(isWell).length, voters.length];
+/** Counts the voting seeds: `all` of them, those that `answer`, and those that are `ready`. */
+const countVoters = () => {
+  const voters = cluster.seeds?.seeds.filter((seed) => seed.votes) ?? [];
+  return {
+    all: voters.length,
+    answer: voters.filter(({ status }) => status).length,
+    ready: voters.filter(isReady).length,
+    noun: voters.length === cluster.seeds?.seeds.length ? 'seeds' : 'voting seeds',
+  };
 };
 
-/** Whether nobody has joined yet: a seed says so that takes part. That this node knows nobody says nothing. */
-const isEmpty = () => cluster.seeds?.seeds.some((seed) => isWell(seed) && seed.status.members === 0) ?? false;
+/** Returns whether the last poll of the seeds succeeded. */
+const hasSeedStatus = () => Boolean(cluster.seeds?.doubted);
+
+/** Returns whether the seed that this node asked is in no cluster yet. */
+const isForming = () => hasSeedStatus() && countVoters().all === 0;
+
+/** Returns whether no seed that this node reaches is ready. One ready seed proves that a quorum exists. */
+const lacksQuorum = () => hasSeedStatus() && !isForming() && !cluster.seeds.seeds.some(isReady);
+
+/** Joins the first two items and counts the rest. */
+const firstTwo = (items) => `${items.slice(0, 2).join(', ')}${items.length > 2 ? ` and ${items.length - 2} more` : ''}`;
+
+/** Describes why the seeds decide nothing. Seeds that do not answer this node may still run behind a partition. */
+const describeOutage = () => {
+  const { all, answer, noun } = countVoters();
+  if (answer * 2 > all) return `${answer} of ${all} ${noun} ${answer === 1 ? 'answers' : 'answer'}, but none is ready`;
+  const silent = all - answer;
+  return `${silent} of ${all} ${noun} ${silent === 1 ? 'does' : 'do'} not answer: this node reaches no quorum`;
+};
+
+/** Returns a phrase for each seed that does not answer or is not ready, by address. */
+const seedFaults = () => new Map((hasSeedStatus() ? cluster.seeds.seeds : []).filter((seed) => !isReady(seed))
+  .map(({ seed, status }) => [seed, `${cluster.nameAt(seed)} ${status ? 'is not ready' : 'does not answer'}`]));
 
 /** One look answers: do all agree, and if not, who does not. */
 const agreement = () => {
-  const { agreement, seeds, lost, trouble } = cluster;
+  const { agreement, diverged, lost, seedsError, trouble } = cluster;
   if (lost) return ['behind', `no answer since ${lost.toLocaleTimeString()}`];
-  // Where no seed has answered, nobody knows how many there are.
-  if (seeds?.seeds.some(({ status }) => status)) {
-    const [well, voters] = quorum(seeds);
-    const stay = cluster.epoch > 0 ? `, and members stay as they were at epoch ${cluster.epoch}` : '';
-    if (well * 2 <= voters) {
-      return ['stuck', `${voters - well} of ${voters} seeds are gone: nothing can be decided${stay}`];
-    }
+  if (diverged.length > 0) {
+    const names = firstTwo(diverged.map((address) => cluster.nameAt(address)));
+    return ['diverged', `views differ at the same epoch: this node disagrees with ${names}`];
   }
-  if (isEmpty()) return ['unknown', 'waiting for a first member'];
-  if (trouble) return ['unknown', `unknown: ${trouble}`];
-  if (!seeds || !agreement) return ['unknown', 'asking the seeds'];
+  if (seedsError?.status === 503) return ['stuck', 'unknown: this node reaches no seed'];
+  if (isForming()) return ['unknown', 'waiting for a cluster: the seed that was asked is not in one yet'];
+  if (lacksQuorum()) return ['stuck', describeOutage()];
+  const faults = seedFaults();
+  const withFaults = (state, text) =>
+    (faults.size === 0 ? [state, text] : ['behind', `${text}; ${firstTwo([...faults.values()])}`]);
+  if (cluster.isEmpty) return withFaults('unknown', 'waiting for a first member');
+  if (trouble) return withFaults('unknown', `unknown: ${abbreviate(trouble, 120)}`);
+  if (!hasSeedStatus() || !agreement) return ['unknown', 'asking the seeds'];
   const { epoch, nodes, behind } = agreement;
-  const all = `${nodes - behind.length} of ${nodes} nodes at epoch ${epoch}`;
-  if (behind.length === 0) return ['agreed', all];
-  const where = ({ address, epoch }) => `${cluster.nameAt(address)} ${epoch === null ? 'is away' : `at ${epoch}`}`;
-  const who = behind.slice(0, 2).map(where);
-  return ['behind', `${all}; ${who.join(', ')}${behind.length > 2 ? ', ..' : ''}`];
+  for (const late of behind.filter(({ address }) => !faults.has(address))) {
+    faults.set(late.address, `${cluster.nameAt(late.address)} ${late.epoch === null ? 'is away' : `at ${late.epoch}`}`);
+  }
+  if (faults.size === 0 && cluster.isOverdue) return ['unknown', 'waiting for the seeds to answer'];
+  return withFaults('agreed', `${nodes - behind.length} of ${nodes} nodes at epoch ${epoch}`);
 };
 
 const counters = (members, epoch) => {
-  const { former, seeds } = cluster;
+  const { former, seeds, leader, hasView, hasHistory } = cluster;
   // Of now, the last hour; of the past, everything until then, for nobody may remember the hours.
   const counts = (life) => life.epoch <= epoch && (past !== null || cluster.isRecent(life.epoch));
-  const count = (how) => former.filter((life) => life.how === how && counts(life)).length;
+  const isKnown = (hasView && hasHistory) || cluster.isEmpty;
+  const count = (how) => (isKnown ? former.filter((life) => life.how === how && counts(life)).length : '?');
   const when = past === null ? 'in the last hour' : 'until then';
   const of = (number, what, title = '') => make('li', { title }, make('b', {}, `${number}`), ` ${what}`);
-  const leader = seeds?.leader;
-  const term = seeds?.seeds.find(({ seed }) => seed === leader)?.status?.term;
+  const memberCount = cluster.isEmpty ? 0 : (past === null ? hasView : isKnown) ? members.length : '?';
+  const { all, answer, ready, noun } = countVoters();
+  const hasVoters = hasSeedStatus() && all > 0;
   return [
-    of(members.length, members.length === 1 ? 'member' : 'members'),
-    past === null ? of(seeds?.doubted.length ?? 0, 'suspected') : null,
+    of(memberCount, memberCount === 1 ? 'member' : 'members'),
+    past === null ? of(hasVoters ? seeds.doubted.length : '?', 'suspected') : null,
     of(count('died'), 'died', when),
     of(count('left'), 'left', when),
-    seeds ? of(quorum(seeds).join('/'), 'seeds', 'that take part') : null,
-    leader ? make('li', {}, make('b', {}, cluster.nameAt(leader)), ` leads${term ? `, term ${term}` : ''}`) : null,
+    all > 0 ? of(`${hasVoters ? answer : '?'}/${all}`, `${noun} answer`) : null,
+    hasVoters && ready < answer ? of(ready, 'ready', 'seeds in contact with a leader and a quorum') : null,
+    leader ? of(cluster.nameAt(leader.seed), `leads, term ${leader.status.term}`) : null,
   ].filter(Boolean);
 };
 
@@ -92,14 +123,22 @@ const ago = (time) => {
 };
 
 const notice = (members) => {
-  if (cluster.lost) return 'This node does not answer. The page goes on when it does.';
+  const lastView = cluster.epoch > 0 ? ` The last view received is shown, epoch ${cluster.epoch}.` : '';
+  if (cluster.lost) return `This node does not answer. The page goes on when it does.${lastView}`;
+  if (cluster.diverged.length > 0) {
+    const outage = lacksQuorum() ? ` Also, ${describeOutage()}.` : '';
+    return `Nodes hold different member lists under one epoch. The Members and Seeds tabs mark them.${outage}`;
+  }
   if (past !== null) {
     const time = cluster.times.get(past);
+    if (!cluster.hasHistory) return `Epoch ${past}, incomplete: former members have not been loaded from a seed.`;
     return `Epoch ${past}, as it was${time ? ` ${ago(time)}` : ''}.`;
   }
-  if (isEmpty() || (cluster.epoch > 0 && members.length === 0)) {
-    return 'Nobody is a member yet: start one with  peer 10.0.0.7 6001';
-  }
+  if (cluster.isEmpty) return 'Nobody is a member yet: start one with  peer 10.0.0.7 6001';
+  if (isForming()) return `The Seeds tab shows what the seed waits for.${lastView}`;
+  if (!cluster.hasView) return cluster.trouble ? `This node has no view of the members yet.${lastView}` : null;
+  if (lacksQuorum() || cluster.seedsError) return `Joins and deaths need a quorum of seeds.${lastView}`;
+  if (members.length === 0) return 'The cluster has no members: start one with  peer 10.0.0.7 6001';
   return null;
 };
 
@@ -111,7 +150,9 @@ const show = () => {
   // Where all are on one host, its address tells nothing.
   const all = [...members.map((life) => life.address), ...(cluster.seeds?.seeds ?? []).map(({ seed }) => seed)];
   const hosts = new Set(all.map((address) => address.replace(/:\d+$/, '')));
-  const short = (name) => (hosts.size === 1 ? name.replace(/^[^ ]*(?=:\d+$)/, '') : name);
+  const short = (name) => abbreviate(hosts.size === 1 ? name.replace(/^[^ ]*(?=:\d+$)/, '') : name, LABEL_LENGTH_MAX);
+  // The first label of a long DNS name is the part that differs between seeds.
+  const withoutDomain = (name) => (name.length > LABEL_LENGTH_MAX ? name.replace(/^([a-z][\w-]*)\..*/i, '$1') : name);
   const doubted = new Set(past === null ? cluster.seeds?.doubted : []);
   const peers = members.map((life) => ({
     name: life.address,
@@ -120,11 +161,12 @@ const show = () => {
     state: doubted.has(life.address) ? 'suspected' : 'well',
     isFound: isFound(life),
   }));
+  const { leader } = cluster;
   const seeds = (cluster.seeds?.seeds ?? []).map((seed) => ({
     name: seed.seed,
-    label: short(cluster.nameAt(seed.seed)),
-    leads: seed.seed === cluster.seeds.leader,
-    state: isWell(seed) ? 'well' : 'still',
+    label: short(withoutDomain(cluster.nameAt(seed.seed))),
+    leads: seed === leader,
+    state: isReady(seed) ? 'well' : 'still',
   }));
   const links = cluster.links;
   const marked = new Set([...lit, ...peers.filter((peer) => peer.isFound).map(({ name }) => name)]);
@@ -132,7 +174,7 @@ const show = () => {
   const left = new Set([...went].filter(([, how]) => how === 'left').map(([address]) => address));
   const scene = { epoch, past: past !== null, peers, seeds, links, lit: marked, left, isSearched: words !== '' };
   drawing.show(scene);
-  panel.show(scene);
+  panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
 
   const [state, text] = agreement();
   the('agreement').dataset.state = state;
@@ -148,7 +190,7 @@ const show = () => {
   the('epochs').max = Math.max(epochs.length - 1, 0);
   the('epochs').value = past === null ? epochs.length - 1 : epochs.findLastIndex((each) => each <= past);
   the('epochs').setAttribute('aria-valuetext', `epoch ${epoch}`);
-  the('epoch').textContent = `epoch ${epoch}`;
+  the('epoch').textContent = `epoch ${epoch > 0 || cluster.hasView || cluster.isEmpty ? epoch : '?'}`;
   the('live').hidden = past === null;
   the('play').textContent = playing ? '❚❚ pause' : '▶ play';
 };

@@ -1,6 +1,6 @@
 // The lists beside the map. They say all that it says.
 
-import { nameOf } from './cluster.js';
+import { isReady, nameOf } from './cluster.js';
 import { showDeath } from './death.js';
 import { make, the } from './dom.js';
 
@@ -12,9 +12,24 @@ const WHAT = { joined: 'joined', left: 'left', died: 'died', replaced: 'was star
 /** What it means that a node's own measure of itself is bad. */
 const UNWELL = 'slow to doubt others, for it is late itself';
 
+const DIVERGED = 'view differs from this node at the same epoch';
+
+/** Columns of free text. Each takes a line of its own in a row, so that it cannot squeeze the other columns. */
+const WIDE = new Set(['tags', 'state']);
+
+const columnClass = (head) => (WIDE.has(head) ? `wide ${head}` : '');
+
+/** Builds a table. Each row has its `cells` in the order of `heads`, and is highlighted if it `isLit`. */
 const table = (heads, rows) => make('table', {},
-  make('thead', {}, make('tr', {}, ...heads.map((head) => make('th', { scope: 'col' }, head)))),
-  make('tbody', {}, ...rows));
+  make('thead', {}, make('tr', {},
+    ...heads.map((head) => make('th', { scope: 'col', className: columnClass(head) }, head)))),
+  make('tbody', {}, ...rows.map(({ cells, isLit }) => make('tr', { className: isLit ? 'lit' : '' },
+    ...cells.map((cell, column) => make('td', { className: columnClass(heads[column]) }, cell))))));
+
+const note = (text) => make('p', { className: 'quiet' }, text);
+
+const NO_VIEW = 'Unknown: this node has sent no view of the members.';
+const NO_HISTORY = 'This list may be incomplete: former members have not been loaded from a seed.';
 
 export class Panel {
   #cluster;
@@ -70,7 +85,7 @@ export class Panel {
       const called = (address) => (address === life.address ? nameOf(life) : this.#cluster.nameAt(address));
       told = showDeath(await this.#cluster.evidence(life.incarnation), called, this.#light);
     } catch (error) {
-      told = make('p', {}, error.message);
+      told = make('p', {}, `Cannot load the record of this death: ${error.message}`);
     }
     if (this.#death === life) the('panel').replaceChildren(back, told);
   }
@@ -86,36 +101,40 @@ export class Panel {
     this.#redraw();
   }
 
-  #events({ epoch }) {
-    const { members, former } = this.#cluster;
+  #events({ epoch, isKnown }) {
+    const { members, former, hasHistory } = this.#cluster;
     const came = [...members.values(), ...former].map((life) => ({ epoch: life.incarnation, how: 'joined', life }));
     const went = former.map((life) => ({ epoch: life.epoch, how: life.how, life }));
     // Who was started again comes and goes at one epoch: that is one event.
     const again = new Set(went.filter(({ how }) => how === 'replaced').map((event) => event.epoch));
     const events = [...came.filter((event) => !again.has(event.epoch)), ...went]
       .filter((event) => event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
-    if (events.length === 0) return make('p', { className: 'quiet' }, 'Nothing has happened yet.');
-    return make('ol', {}, ...events.map(({ epoch, how, life }) => {
+    const gap = hasHistory ? null : note(NO_HISTORY);
+    if (events.length === 0) return isKnown ? gap ?? note('Nothing has happened yet.') : note(NO_VIEW);
+    const list = make('ol', {}, ...events.map(({ epoch, how, life }) => {
       const why = make('button', { onclick: () => this.explain(life) }, 'how?');
       why.dataset.key = life.incarnation;
       const time = this.#cluster.times.get(epoch);
       return make('li', { className: how },
         make('span', { title: `epoch ${epoch}` }, `${epoch}`),
-        make('time', { title: time?.toLocaleString() ?? 'too long ago' }, time ? CLOCK.format(time) : ''),
+        make('time', { title: time?.toLocaleString() ?? 'time unknown' }, time ? CLOCK.format(time) : ''),
         make('span', { className: 'what' }, `${nameOf(life)} ${WHAT[how] ?? how}`),
         how === 'died' ? why : null);
     }));
+    return make('div', {}, gap, list);
   }
 
   /** What is to be said of a member but that it is well. */
   #stateOf({ name, state }) {
+    if (this.#cluster.diverged.includes(name)) return state === 'well' ? DIVERGED : `${state}; ${DIVERGED}`;
     if (state !== 'well') return state;
     const late = this.#cluster.agreement?.behind.find(({ address }) => address === name);
     if (late) return late.epoch === null ? 'no session' : `at epoch ${late.epoch}`;
     return this.#cluster.agreement?.unwell[name] ? UNWELL : '';
   }
 
-  #members({ peers: all, links, lit, past, isSearched }) {
+  #members({ peers: all, links, lit, past, isSearched, isKnown }) {
+    if (all.length === 0 && !isKnown) return note(NO_VIEW);
     const peers = isSearched ? all.filter(({ isFound }) => isFound) : all;
     if (peers.length === 0) {
       return make('p', { className: 'quiet' }, isSearched ? 'Nobody is called so.' : 'Nobody is a member.');
@@ -126,34 +145,54 @@ export class Panel {
       const member = make('button', { onclick: () => this.#choose(name) }, name);
       member.dataset.key = name;
       // Of the past neither is known.
-      const now = past ? ['', ''] : [`${links[name]?.length ?? ''}`, this.#stateOf(peer)];
-      const cells = [member, `#${life.incarnation}`, tags(life), ...now];
-      return make('tr', { className: lit.has(name) ? 'lit' : '' }, ...cells.map((cell) => make('td', {}, cell)));
+      const linkCount = this.#cluster.hasLinks ? `${links[name]?.length ?? ''}` : '?';
+      const [linked, state] = past ? ['', ''] : [linkCount, this.#stateOf(peer)];
+      return { cells: [member, `#${life.incarnation}`, linked, tags(life), state], isLit: lit.has(name) };
     };
-    const shown = table(['member', 'life', 'tags', 'links', 'state'], peers.slice(0, ROWS_MAX).map(row));
+    // Nodes with a different view come first, so that the row limit does not hide them.
+    const diverged = new Set(past ? [] : this.#cluster.diverged);
+    const sorted = peers.toSorted((a, b) => diverged.has(b.name) - diverged.has(a.name));
+    const shown = table(['member', 'life', 'links', 'tags', 'state'], sorted.slice(0, ROWS_MAX).map(row));
     const more = peers.length - ROWS_MAX;
     return more > 0 ? make('div', {}, shown, make('p', { className: 'quiet' }, `${more} more: search for them`)) : shown;
   }
 
   #seeds({ lit }) {
-    const { seeds, trouble } = this.#cluster;
-    if (!seeds) return make('p', { className: 'quiet' }, trouble ?? 'asking the seeds');
-    const state = ({ status, error, seed }) => {
-      if (!status) return error;
-      const troubles = status.troubles.map(({ what }) => what);
-      const late = status.behind_seconds > 0 ? `${Math.ceil(status.behind_seconds)} s behind` : null;
-      const unwell = status.unwell > 1 ? UNWELL : null;
-      return [seed === seeds.leader ? 'leads' : 'follows', late, unwell, ...troubles].filter(Boolean).join('; ');
+    const { seeds, seedsError, lost, leader, diverged } = this.#cluster;
+    const failure = seedsError && `Cannot get the state of the seeds: ${seedsError.message}`;
+    const problem = lost ? 'The state of the seeds is unknown while this node does not answer.' : failure;
+    if (!seeds) return note(problem ?? 'asking the seeds');
+    if (seeds.seeds.length === 0) return note(problem ?? 'The seed that was asked is not in a cluster yet.');
+    const role = (seed) => {
+      if (seed.error && !seed.status) {
+        const reason = seed.error.replace(`${seed.seed}: `, '');
+        return reason === 'no answer' ? 'does not answer' : `does not answer: ${reason}`;
+      }
+      if (!seed.status) return 'unknown';
+      if (seed === seeds.waiting) return 'not in a cluster yet';
+      if (!isReady(seed)) {
+        const seconds = Math.floor(seed.status.behind_seconds);
+        return seconds > 0 ? `answers, but has not been ready for at least ${seconds} s` : 'answers, but is not ready';
+      }
+      if (seed === leader) return 'leads';
+      return seed.status.leader === seed.seed ? 'led in an earlier term' : 'follows';
     };
+    const state = (seed) => make('div', {}, ...[
+      role(seed),
+      seed.votes || seed === seeds.waiting ? null : 'has no vote',
+      diverged.includes(seed.seed) ? DIVERGED : null,
+      seed.status?.unwell > 1 ? UNWELL : null,
+      ...(seed.status?.troubles ?? []).map(({ what }) => what),
+    ].filter(Boolean).map((line) => make('p', {}, line)));
     const row = (seed) => {
       const { epoch = '', sessions = '' } = seed.status ?? {};
       const name = this.#cluster.names[seed.seed];
       const called = name ? `${name} ${seed.seed}` : seed.seed;
       const button = make('button', { onclick: () => this.#choose(seed.seed) }, called);
       button.dataset.key = seed.seed;
-      const cells = [button, `${epoch}`, `${sessions}`, state(seed)];
-      return make('tr', { className: lit.has(seed.seed) ? 'lit' : '' }, ...cells.map((cell) => make('td', {}, cell)));
+      return { cells: [button, `${epoch}`, `${sessions}`, state(seed)], isLit: lit.has(seed.seed) };
     };
-    return table(['seed', 'epoch', 'sessions', 'state'], seeds.seeds.map(row));
+    const shown = table(['seed', 'epoch', 'sessions', 'state'], seeds.seeds.map(row));
+    return make('div', {}, problem ? note(problem) : null, shown);
   }
 }
