@@ -1,0 +1,213 @@
+"""The page of a real cluster while nodes are down, paused or not yet started. Needs `cargo build`."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import unittest
+import urllib.request
+from pathlib import Path
+
+from browser import wait
+from page_checks import PageCase
+from test_page import PROGRAM
+
+NO_QUORUM = "^2 of 3 seeds do not answer: this node reaches no quorum$"
+NO_SEED = "^unknown: this node reaches no seed$"
+
+
+class Node:
+    """A seed or a peer that keeps its ports across restarts."""
+
+    def __init__(self, test, role, *arguments):
+        self.address, self.http = (f"127.0.0.1:{self.reserve_port(test)}" for _ in range(2))
+        self.directory = test.directory
+        self.command = [PROGRAM, role, self.address, "--http", self.http, "--log-file", "none", *arguments]
+        # A long timeout keeps a loaded machine from declaring members dead.
+        self.command += ["--patience", "3s"]
+        self.process = None
+        test.addCleanup(self.kill)
+
+    @staticmethod
+    def reserve_port(test):
+        """Binds a port without listening. The node can still bind it, but the kernel gives it to nobody else."""
+        reservation = test.enterContext(socket.socket())
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        return reservation.getsockname()[1]
+
+    def start(self):
+        quiet = subprocess.DEVNULL
+        self.process = subprocess.Popen(self.command, cwd=self.directory, stdin=quiet, stdout=quiet, stderr=quiet)
+        wait(f"{self.address} serves HTTP", lambda: self.answers("/health"))
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def answers(self, path):
+        try:
+            urllib.request.urlopen(f"http://{self.http}{path}", timeout=10).close()
+        except OSError:
+            return False
+        return True
+
+
+class OutageTest(PageCase):
+    def setUp(self):
+        super().setUp()
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.seeds = [Node(self, "seed") for _ in range(3)]
+        self.peers = [Node(self, "peer", "--messages", "0", "--tag", f"name=p{number}") for number in (1, 2)]
+        (self.directory / "config.csv").write_text("".join(f"{s.address.replace(':', ',')}\n" for s in self.seeds))
+
+    def visit(self, node):
+        self.browser.get(f"http://{node.http}/")
+
+    def start_cluster(self, serving):
+        for node in self.seeds + self.peers:
+            node.start()
+        self.visit(serving)
+        self.expect_healthy()
+
+    def expect_healthy(self):
+        self.expect("#agreement", r"^5 of 5 nodes at epoch \d+$")
+        self.expect("#counters", r"^2 members 0 suspected \d+ died 0 left 3/3 seeds.* leads")
+
+    def before_and_after_reload(self):
+        """Yields once for the page that was open before the outage, and once for a page opened during it."""
+        yield "open"
+        self.browser.refresh()
+        yield "reloaded"
+
+    def test_one_seed_down(self):
+        self.start_cluster(self.seeds[2])
+        self.seeds[0].kill()
+        for page in self.before_and_after_reload():
+            self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
+            self.expect("#counters", "2/3 seeds answer .* leads")
+            self.assert_readable(f"one-down-{page}")
+
+    def test_two_seeds_down(self):
+        self.start_cluster(self.seeds[2])
+        for seed in self.seeds[:2]:
+            seed.kill()
+        for page in self.before_and_after_reload():
+            self.expect("#agreement", NO_QUORUM)
+            self.expect("#counters", "^2 members .* 1/3 seeds answer 0 ready$")
+            self.expect_tab("seeds", "has not been ready for .* nothing can be decided")
+            self.assertNotRegex(self.browser.text("#panel"), r"\b(follows|leads)\b")
+            self.assert_readable(f"two-down-{page}")
+        for seed in self.seeds[:2]:
+            seed.start()
+        self.expect_healthy()
+
+    def test_all_seeds_down(self):
+        self.start_cluster(self.peers[0])
+        for seed in self.seeds:
+            seed.kill()
+        self.expect("#counters", r"^2 members \? suspected 0 died 0 left \?/3 seeds answer$")
+        for page in self.before_and_after_reload():
+            self.expect("#agreement", NO_SEED)
+            self.expect_tab("seeds", "^Cannot get the state of the seeds: ")
+            self.assert_readable(f"all-down-{page}")
+        self.expect("#counters", r"^2 members \? suspected \? died \? left$")
+        self.expect_tab("events", "may be incomplete.* p1 joined")
+
+    def test_paused_seeds(self):
+        self.start_cluster(self.seeds[2])
+        self.seeds[0].process.send_signal(signal.SIGSTOP)
+        for page in self.before_and_after_reload():
+            self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
+            self.assert_readable(f"one-paused-{page}")
+        self.seeds[1].process.send_signal(signal.SIGSTOP)
+        self.expect("#agreement", NO_QUORUM)
+        self.assert_readable("two-paused")
+        for seed in self.seeds[:2]:
+            seed.process.send_signal(signal.SIGCONT)
+        self.expect_healthy()
+
+    def test_paused_seeds_do_not_make_the_serving_peer_look_down(self):
+        self.start_cluster(self.peers[0])
+        for seed in self.seeds:
+            seed.process.send_signal(signal.SIGSTOP)
+        self.browser.refresh()
+        self.browser.execute_script("""
+            window.headlines = new Set();
+            const headline = document.getElementById('agreement');
+            new MutationObserver(() => headlines.add(headline.textContent))
+              .observe(headline, { subtree: true, childList: true });
+        """)
+        self.expect("#agreement", "^unknown: ")
+        self.assertNotIn("no answer since", self.browser.execute_script("return [...headlines].join()"))
+        self.expect("#agreement", NO_SEED)
+        self.assert_readable("all-paused")
+
+    def test_serving_seed_killed_and_restarted(self):
+        serving = self.seeds[2]
+        self.start_cluster(serving)
+        serving.kill()
+        self.expect("#agreement", "^no answer since")
+        self.expect("#counters", r"^\? members \? suspected \? died \? left \?/3 seeds answer$")
+        self.expect_tab("seeds", "unknown while this node does not answer")
+        self.assert_readable("serving-killed")
+        serving.start()
+        self.expect_healthy()
+        self.assert_readable("serving-restarted")
+
+    def test_serving_peer_restarted_without_seeds(self):
+        serving = self.peers[0]
+        self.start_cluster(serving)
+        for node in [*self.seeds, serving]:
+            node.kill()
+        self.expect("#agreement", "^no answer since")
+        serving.start()
+        self.expect("#agreement", NO_SEED)
+        self.expect("#notice", "no view of the members yet. The last view received is shown")
+        self.expect("#counters", r"^\? members")
+        self.assert_readable("peer-restarted")
+
+    def test_seed_waits_for_the_cluster_to_form(self):
+        self.seeds[0].start()
+        self.visit(self.seeds[0])
+        self.expect("#agreement", "^waiting for a cluster")
+        self.expect("#counters", r"^\? members \? suspected \? died \? left$")
+        self.expect_tab("seeds", f"not in a cluster yet .*waiting for .*{self.seeds[1].address}")
+        self.assert_readable("forming")
+        for seed in self.seeds[1:]:
+            seed.start()
+        self.expect("#agreement", "^waiting for a first member$")
+        self.expect("#counters", "^0 members 0 suspected 0 died 0 left 3/3 seeds answer")
+        self.assert_readable("empty")
+
+    def test_cluster_replaced_by_an_empty_one(self):
+        self.start_cluster(self.seeds[0])
+        for node in self.seeds + self.peers:
+            node.kill()
+        for data in filter(Path.is_dir, list(self.directory.iterdir())):
+            shutil.rmtree(data)
+        for seed in self.seeds:
+            seed.start()
+        self.expect("#agreement", "^waiting for a first member$")
+        self.expect("#counters", "^0 members")
+        self.expect_tab("members", "^Nobody is a member")
+
+    def test_peer_has_not_joined(self):
+        self.peers[0].start()
+        self.visit(self.peers[0])
+        self.expect("#counters", r"^\? members \? suspected \? died \? left$")
+        self.expect("#agreement", NO_SEED)
+        for tab in ("events", "members"):
+            self.expect_tab(tab, "^Unknown: ")
+        self.assert_readable("not-joined")
+        for node in [*self.seeds, self.peers[1]]:
+            node.start()
+        self.expect_healthy()
+
+
+if __name__ == "__main__":
+    unittest.main()
