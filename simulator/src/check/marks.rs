@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use coterie_common::Line;
 
 /// What a batch of a few hundred runs must have visited.
-pub const MARKS: [&str; 62] = [
+pub const MARKS: [&str; 71] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -64,6 +64,16 @@ pub const MARKS: [&str; 62] = [
     "voter_changes",
     "seeds_changed",
     "hosts_dark",
+    // middleboxes, revocations and restores
+    "connections_reset",
+    "connections_ended_at_proxy",
+    "impostors_admitted",
+    "revocations_requested",
+    "votes_withheld",
+    "seeds_restored",
+    "history_checks",
+    "reads_failed",
+    "epoch_resets",
     // what was drawn together
     "elections_without_winner",
     "story_crowd_comes_back",

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
 use coterie_common::{Address, Epoch, Finding, Incarnation, Instant, Life, Line, MemberId, Message, View};
+use coterie_peer::core::Effect;
 use coterie_seed::core::entry::{Entry, Outcome};
 use coterie_seed::core::{Payload, Registry};
 
@@ -72,6 +73,20 @@ pub enum Observed<'a> {
     Heard { by: Host, directory_id: u64, state: &'a DirectoryState },
     /// A seed's directory was emptied, or an older copy took its place.
     DirectoryReplaced { host: Host },
+    /// The disks of all seeds were backed up.
+    SeedsBackedUp,
+    /// All seeds were restored to the latest backup, which has this many committed entries. The truth is already reset.
+    SeedsRestored { entries: u64 },
+    /// A peer had this view when all seeds were restored.
+    SurvivedRestore { peer: Address, view: &'a View },
+    /// A peer has discarded its view, because it found that the seeds have another history.
+    EpochsReset { peer: Address, start: u64 },
+    /// A step of a peer changed its view or reported a change, and had these effects.
+    Reported { peer: Address, effects: &'a [Effect], view: &'a View },
+    /// A peer sends a request to a seed.
+    Requested { peer: Address, request: &'a SessionMessage },
+    /// An operator starts to revoke a member.
+    Revoking { member: MemberId, life: Life },
     /// A process was started.
     Started { host: Host },
     /// A node begins to probe somebody, and opens so many connections for that.

@@ -4,7 +4,7 @@
 //! A verdict is about the moment of its votes, so that is the moment that is looked at: when a death is proposed, the
 //! peer must not have been reached by a majority, without any hindrance, during the time from which its evidence is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::limits::EVIDENCE_AGE_MAX;
@@ -32,6 +32,8 @@ fn well_for() -> Duration {
 pub(super) struct Accuracy {
     /// Deaths that were proposed while the one they are about was well, and how well.
     wrong: BTreeMap<(MemberId, BallotId), usize>,
+    /// The keys of `wrong` from before a restore of all seeds. The new history can use their ballot IDs again.
+    discarded: BTreeSet<(MemberId, BallotId)>,
     /// Those of the entry that is being committed.
     committing: BTreeMap<MemberId, usize>,
 }
@@ -48,11 +50,12 @@ impl Invariant for Accuracy {
                 for verdict in verdicts {
                     let Some(member) = truth.registry().member(verdict.dead) else { continue };
                     let reached = truth.reached_by(member.id.address, member.life, now, well_for());
-                    let enough = |set: &std::collections::BTreeSet<_>| {
-                        set.intersection(&reached).count() >= majority(set.len())
-                    };
+                    let enough =
+                        |set: &BTreeSet<_>| set.intersection(&reached).count() >= majority(set.len());
                     if truth.registry().seed_sets().iter().all(enough) {
                         self.wrong.insert((verdict.dead, verdict.ballot), reached.len());
+                    } else if self.discarded.remove(&(verdict.dead, verdict.ballot)) {
+                        self.wrong.remove(&(verdict.dead, verdict.ballot));
                     }
                 }
                 Ok(())
@@ -74,6 +77,10 @@ impl Invariant for Accuracy {
                     }
                 }
                 self.committing.clear();
+                Ok(())
+            }
+            Observed::SeedsRestored { .. } => {
+                self.discarded = self.wrong.keys().copied().collect();
                 Ok(())
             }
             _ => Ok(()),

@@ -57,7 +57,7 @@ impl Invariant for Agreement {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Viewed { peer, from, view, .. } if !view.is_empty() => {
+            Observed::Viewed { peer, from, view, .. } if !view.is_empty() && !truth.may_be_stale(*peer) => {
                 if !truth.is_epoch(view.epoch) {
                     return Err(format!("{peer} has a view of epoch {}, which no entry made", view.epoch));
                 }
@@ -88,7 +88,9 @@ impl Invariant for Agreement {
             let Some(view) = core.map(coterie_peer::core::Peer::view).filter(|view| !view.is_empty()) else {
                 continue;
             };
-            compare(view, truth, view.members().map(|m| m.id.address), address)?;
+            if !truth.may_be_stale(address) {
+                compare(view, truth, view.members().map(|m| m.id.address), address)?;
+            }
         }
         Ok(())
     }

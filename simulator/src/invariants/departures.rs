@@ -38,6 +38,8 @@ impl Invariant for Departures {
                     return Err(format!("{by} suspects {suspect}, which left {:?} ago", now.since(*at)));
                 }
             }
+            // The restored seeds list those members again, so finding them dead is right.
+            Observed::SeedsRestored { .. } => self.left.retain(|member, _| truth.end_of(*member).is_some()),
             _ => {}
         }
         Ok(())

@@ -54,10 +54,15 @@ impl Invariant for Durability {
             }
             Observed::Said { by, line } if line.event() == "DEAD_CONFIRMED" => {
                 let dead = named(line, "dead").ok_or("a line without the dead")?;
-                match truth.end_of(dead).is_some() {
+                match truth.end_of(dead).is_some() || truth.may_be_stale(by.address()) {
                     true => Ok(()),
                     false => Err(format!("{by} announced the death of {dead}, which no committed entry has")),
                 }
+            }
+            Observed::SeedsRestored { entries } => {
+                self.decided.retain(|index, _| index < entries);
+                self.admitted.retain(|_, index| *index < *entries);
+                Ok(())
             }
             _ => Ok(()),
         }

@@ -56,6 +56,15 @@ impl Invariant for Epochs {
                 }
                 Ok(())
             }
+            // `restores` checks that the reset is justified.
+            Observed::EpochsReset { peer, start } => {
+                self.peers.remove(&(*peer, *start));
+                Ok(())
+            }
+            Observed::SeedsRestored { entries } => {
+                self.last = self.last.min(Incarnation(entries - 1));
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

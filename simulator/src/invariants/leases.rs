@@ -1,12 +1,14 @@
-//! *No life takes itself for a member that a committed entry has ended because it was silent.* (Where members have
-//! leases.)
+//! *No death, replacing join or revocation is committed while the member is active.* There is no exception, because a
+//! firewall or a proxy can forge every probe result. A member's own departure may end its lease early.
 //!
-//! And once everything was healed, each member has one again: seeds that promised nothing would keep the former, too.
+//! After healing every member holds a lease again. Otherwise seeds that grant nothing would pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::{Certainty, Ending, Event, Instant, MemberId};
+use coterie_common::{Event, Instant, MemberId};
 use coterie_peer::core::Peer;
+use coterie_seed::core::Payload;
+use coterie_seed::core::entry::Body;
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -15,8 +17,25 @@ use crate::check::truth::Truth;
 
 #[derive(Default)]
 pub(super) struct Leases {
-    /// Until when each life takes itself for a member, as it said last.
+    /// The end of each member's lease, as the member reported it last. It also counts after the process is killed,
+    /// because the seeds cannot tell that from a firewall.
     active: BTreeMap<MemberId, Instant>,
+    /// The members that were removed without asking for it.
+    removed: BTreeSet<MemberId>,
+    /// Whether the entry that is being committed is a revocation. Its change looks like a departure.
+    is_revocation: bool,
+}
+
+impl Leases {
+    /// Returns the member that `event` removes against its will, and how.
+    fn removal(&self, event: &Event) -> Option<(MemberId, &'static str)> {
+        match event {
+            Event::Died(member, _) => Some((*member, "its death")),
+            Event::Replaced { old, .. } => Some((*old, "a replacing join")),
+            Event::Left(member) if self.is_revocation => Some((*member, "a revocation")),
+            Event::Left(_) | Event::Joined(_) | Event::Updated(_) => None,
+        }
+    }
 }
 
 impl Invariant for Leases {
@@ -28,37 +47,32 @@ impl Invariant for Leases {
         match observed {
             Observed::Active { member, until } => {
                 self.active.insert(*member, *until);
-                if *until > now && is_ended_silent(truth, *member) {
-                    return Err(format!(
-                        "{member} takes itself for a member, and was removed for its silence"
-                    ));
+                if *until > now && self.removed.contains(member) {
+                    return Err(format!("{member} is active although it was removed"));
                 }
-                Ok(())
+            }
+            Observed::Committing { payload, .. } => {
+                self.is_revocation =
+                    matches!(payload, Payload::Entry(entry) if matches!(entry.body, Body::Revoke(_)));
             }
             Observed::Committed { outcome: Some(outcome), .. } => {
                 for change in &outcome.changes {
-                    let Event::Died(dead, Certainty::Silent) = &change.event else { continue };
-                    let until = self.active.remove(dead).unwrap_or(Instant::START);
-                    if until > now {
+                    let Some((member, how)) = self.removal(&change.event) else { continue };
+                    self.removed.insert(member);
+                    if let Some(until) = self.active.remove(&member).filter(|until| *until > now) {
                         let left = until.since(now);
-                        return Err(format!(
-                            "{dead} is removed for its silence, and has a lease for {left:?}"
-                        ));
+                        return Err(format!("{member} was removed by {how} with {left:?} of its lease left"));
                     }
                 }
-                Ok(())
             }
-            _ => Ok(()),
+            Observed::SeedsRestored { .. } => self.removed.retain(|member| truth.end_of(*member).is_some()),
+            _ => {}
         }
+        Ok(())
     }
 
-    /// Once everything is well, each member has one.
     fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
         let without = processes.peers.iter().find(|(_, core)| core.is_some_and(Peer::lacks_lease));
         without.map(|(address, _)| format!("{address} is a member, and has no lease"))
     }
-}
-
-fn is_ended_silent(truth: &Truth, member: MemberId) -> bool {
-    matches!(truth.end_of(member), Some((_, Ending::Died(Certainty::Silent))))
 }

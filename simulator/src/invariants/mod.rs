@@ -14,6 +14,7 @@ mod departures;
 mod durability;
 mod epochs;
 mod evidence;
+mod followers;
 mod leases;
 mod limits;
 mod no_resurrection;
@@ -22,6 +23,7 @@ mod not_silent;
 mod one_history;
 mod overlay;
 mod proportion;
+mod restores;
 mod seats;
 
 pub(crate) use overlay::overlay_pieces;
@@ -46,7 +48,8 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<no_unilateral_death::NoUnilateralDeath>::default(),
         Box::<accuracy::Accuracy>::default(),
         Box::new(calm::Calm),
-        Box::new(completeness::Completeness),
+        Box::<completeness::Completeness>::default(),
+        Box::<restores::Restores>::default(),
         Box::new(comeback::Comeback),
         Box::new(delivered_as_said::DeliveredAsSaid),
         Box::<delivered_once::DeliveredOnce>::default(),
@@ -62,6 +65,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<seats::Seats>::default(),
         Box::<one_history::OneHistory>::default(),
         Box::<not_silent::NotSilent>::default(),
+        Box::<followers::Followers>::default(),
     ]
 }
 

@@ -20,7 +20,7 @@ impl Invariant for NoResurrection {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Viewed { peer, from, view, .. } => {
+            Observed::Viewed { peer, from, view, .. } if !truth.may_be_stale(*peer) => {
                 let there =
                     truth.changed(*from, view.epoch).filter_map(|address| view.at(address)).map(|m| m.id);
                 match there.into_iter().find(|member| resurrected(view, *member, truth)) {
@@ -40,7 +40,7 @@ impl Invariant for NoResurrection {
             }
         }
         for (address, core) in &processes.peers {
-            let Some(core) = core else { continue };
+            let Some(core) = core.filter(|_| !truth.may_be_stale(*address)) else { continue };
             let gone = core.neighbours().find(|id| resurrected(core.view(), *id, truth));
             if let Some(gone) = gone {
                 return Err(format!("{address} is linked with {gone}, which has ended in its own view"));

@@ -13,6 +13,8 @@ use crate::check::truth::Truth;
 #[derive(Default)]
 pub(super) struct Seats {
     directory_ids: BTreeMap<SeedId, u64>,
+    /// `directory_ids` at the latest backup of all seeds. After a restore the later seed IDs are free again.
+    backed_up: BTreeMap<SeedId, u64>,
 }
 
 impl Invariant for Seats {
@@ -25,6 +27,14 @@ impl Invariant for Seats {
             Observed::TakesPart { seed, directory_id } => (seed, directory_id),
             Observed::LostBeforeTheBeginning { seed } => {
                 self.directory_ids.remove(seed);
+                return Ok(());
+            }
+            Observed::SeedsBackedUp => {
+                self.backed_up.clone_from(&self.directory_ids);
+                return Ok(());
+            }
+            Observed::SeedsRestored { .. } => {
+                self.directory_ids.clone_from(&self.backed_up);
                 return Ok(());
             }
             _ => return Ok(()),

@@ -3,6 +3,7 @@
 pub mod host;
 pub mod latency;
 pub mod machine;
+pub mod middlebox;
 pub(crate) mod network;
 pub(crate) mod process;
 pub(crate) mod replicated_log;

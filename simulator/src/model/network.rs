@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::{Address, Instant, ProbeOrder};
+use coterie_common::{Address, Instant, Life, ProbeOrder};
 use rand::{Rng, RngExt};
 
 use super::latency::Latency;
+use super::middlebox::{Firewall, Proxy};
 
 /// How long the kernel waits before it repeats data for the first time; it doubles each time.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
@@ -31,6 +32,11 @@ pub(crate) struct Network {
     lossy: BTreeMap<Address, f64>,
     /// Hosts that are slow to answer, and by how much.
     slow: BTreeMap<Address, Duration>,
+    /// Firewall rules, by source and target.
+    firewalls: BTreeMap<(Address, Address), Firewall>,
+    proxies: BTreeMap<Address, Proxy>,
+    /// The run IDs of second processes that accept the connections to an address.
+    impostors: BTreeMap<Address, Life>,
     changed: Instant,
 }
 
@@ -44,6 +50,9 @@ impl Network {
             loss: 0.0,
             lossy: BTreeMap::new(),
             slow: BTreeMap::new(),
+            firewalls: BTreeMap::new(),
+            proxies: BTreeMap::new(),
+            impostors: BTreeMap::new(),
             changed: Instant::START,
         }
     }
@@ -79,6 +88,21 @@ impl Network {
         self.lossy.insert(host, share);
     }
 
+    /// Adds a rule. It never weakens one that is in force.
+    pub(crate) fn add_firewall(&mut self, from: Address, to: Address, rule: Firewall) {
+        if !self.resets(from, to) {
+            self.firewalls.insert((from, to), rule);
+        }
+    }
+
+    pub(crate) fn set_proxy(&mut self, host: Address, proxy: Proxy) {
+        self.proxies.insert(host, proxy);
+    }
+
+    pub(crate) fn set_impostor(&mut self, host: Address, life: Life) {
+        self.impostors.insert(host, life);
+    }
+
     pub(crate) fn heal(&mut self, now: Instant) {
         self.cuts.clear();
         self.deaf.clear();
@@ -86,6 +110,9 @@ impl Network {
         self.loss = 0.0;
         self.lossy.clear();
         self.slow.clear();
+        self.firewalls.clear();
+        self.proxies.clear();
+        self.impostors.clear();
         self.changed = now;
     }
 
@@ -98,7 +125,30 @@ impl Network {
 
     /// Whether packets go that way at all.
     pub(crate) fn passes(&self, from: Address, to: Address) -> bool {
+        self.is_routed(from, to) && !self.resets(from, to)
+    }
+
+    /// Whether packets get as far as the firewall of `to`.
+    fn is_routed(&self, from: Address, to: Address) -> bool {
         !self.cuts.contains(&(from, to)) && !self.deaf.contains(&to) && !self.mute.contains(&from)
+    }
+
+    /// Whether a firewall rejects every packet in this direction.
+    pub(crate) fn resets(&self, from: Address, to: Address) -> bool {
+        self.firewalls.get(&(from, to)) == Some(&Firewall::ResetsAll)
+    }
+
+    /// Whether `from` gets a firewall's reset when it connects to `to`.
+    pub(crate) fn refuses(&self, from: Address, to: Address) -> bool {
+        self.firewalls.contains_key(&(from, to)) && self.is_routed(from, to) && self.is_routed(to, from)
+    }
+
+    pub(crate) fn proxy(&self, host: Address) -> Option<Proxy> {
+        self.proxies.get(&host).copied()
+    }
+
+    pub(crate) fn impostor(&self, host: Address) -> Option<Life> {
+        self.impostors.get(&host).copied()
     }
 
     /// Both ways: otherwise no connection can be opened.
@@ -114,6 +164,9 @@ impl Network {
             && self.loss == 0.0
             && self.lossy.is_empty()
             && self.slow.is_empty()
+            && self.firewalls.is_empty()
+            && self.proxies.is_empty()
+            && self.impostors.is_empty()
     }
 
     /// The share of packets lost on the way to or from a host.

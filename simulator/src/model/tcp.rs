@@ -59,6 +59,8 @@ pub(crate) struct TcpConnection {
     unread: [VecDeque<Packet>; 2],
     /// What each end awaits of its outbox.
     awaits: [Awaited; 2],
+    /// Whether a middlebox accepted the connection and discards everything that is sent on it.
+    pub(crate) is_dead_end: bool,
 }
 
 /// What an end wants to know once all that it sent is read.
@@ -136,12 +138,22 @@ impl TcpConnections {
             stalled: [VecDeque::new(), VecDeque::new()],
             unread: [VecDeque::new(), VecDeque::new()],
             awaits: [Awaited::default(); 2],
+            is_dead_end: false,
         };
         self.all.insert(self.last, connection);
         for end in ends {
             self.of.entry(end.host).or_default().insert(self.last);
         }
         self.last
+    }
+
+    /// Opens a connection that never reaches the process at the second end.
+    pub(crate) fn open_dead_end(&mut self, ends: [TcpEnd; 2], purpose: Use) -> u64 {
+        let id = self.open(ends, purpose);
+        if let Some(connection) = self.all.get_mut(&id) {
+            (connection.open[1], connection.is_dead_end) = (false, true);
+        }
+        id
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&TcpConnection> {

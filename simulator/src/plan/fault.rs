@@ -10,6 +10,7 @@ use super::swarm::{FaultKind, Swarm};
 use super::trigger::Trigger;
 use crate::model::host::Host;
 use crate::model::machine::Prices;
+use crate::model::middlebox::{Firewall, Proxy};
 
 /// Hosts on which seeds can be added later.
 pub const SPARE_SEEDS: usize = 3;
@@ -50,7 +51,13 @@ pub enum Fault {
     Lose(u32),
     /// So many of a hundred packets to and from a host are lost.
     LoseAt(Host, u32),
-    /// All cuts, losses and delays are over.
+    /// A firewall in front of a peer answers these hosts with TCP resets.
+    Firewall(usize, Firewall, Vec<Host>),
+    /// A proxy accepts the connections to a host, also while the host is down or cut off.
+    Proxy(Host, Proxy),
+    /// A second process accepts the connections to a peer's address and asks to join, while the peer keeps running.
+    Impostor(usize),
+    /// All cuts, losses, delays, firewalls, proxies and impostors are over.
     Heal,
     /// All seeds are killed in one moment.
     KillAllSeeds,
@@ -65,6 +72,12 @@ pub enum Fault {
     Mistake(usize, Duration),
     /// A seed is started on its own directory again.
     Undo(usize),
+    /// An operator backs up the disks of all seeds at one moment.
+    BackUpSeeds,
+    /// An operator kills all seeds, restores the latest backup, and starts them after this time.
+    RestoreSeeds(Duration),
+    /// An operator revokes the member at a peer's address. Does nothing in an insecure cluster.
+    Revoke(usize),
     /// An operator adds a seed on a host that has had none, and starts it.
     AddSeed(usize),
     /// An operator removes a seed.
@@ -95,8 +108,14 @@ impl Fault {
             | Fault::Deafen(host)
             | Fault::Undeafen(host)
             | Fault::Mute(host)
+            | Fault::Proxy(host, _)
             | Fault::LoseAt(host, _) => vec![*host],
             Fault::Leave(peer) | Fault::Say(peer) | Fault::Carry(peer) => vec![Host::Peer(*peer)],
+            // A firewall's sources need not exist, so the fault survives shrinking to fewer peers.
+            Fault::Firewall(peer, ..) | Fault::Impostor(peer) | Fault::Revoke(peer) => {
+                vec![Host::Peer(*peer)]
+            }
+            Fault::BackUpSeeds | Fault::RestoreSeeds(_) => Vec::new(),
             Fault::Cut(from, to) => vec![*from, *to],
             Fault::Partition(some, others) => [&some[..], &others[..]].concat(),
             Fault::Copy(seed, _) | Fault::Restore(seed) | Fault::Mistake(seed, _) | Fault::Undo(seed) => {

@@ -1,5 +1,6 @@
 //! Everything that determines a run.
 
+mod additions;
 pub mod fault;
 pub mod planted_bug;
 pub(crate) mod script;
@@ -74,6 +75,7 @@ impl Plan {
         }
         let stories = if rng.random_bool(HAS_STORIES) { Story::any(&mut rng) } else { Vec::new() };
         faults.extend(stories.iter().flat_map(|story| story.faults(&mut rng, &swarm)));
+        faults.extend(additions::draw(number, &swarm));
         faults.sort_by_key(|(at, _)| *at);
         Plan { number, swarm, faults, stories, planted_bug: None, garbled: None }
     }

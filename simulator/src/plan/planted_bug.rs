@@ -93,6 +93,26 @@ pub enum PlantedBug {
     LeasesCountFromTheAnswer,
     /// Seeds that know of new voters let members count by the former ones.
     FormerVotersPromise,
+    /// A seed votes for a death despite its grant if its probe was refused or another process answered.
+    RefusalsEndLeases,
+    /// A seed votes for a replacing join despite its grant.
+    JoinsIgnoreLeases,
+    /// A seed passes a revocation on despite its grant.
+    RevocationsIgnoreLeases,
+    /// A peer's history check always succeeds.
+    HistoryIsNotChecked,
+    /// A peer's history check makes the linearizable read but does not compare the member list.
+    ListsAreNotCompared,
+    /// A seed answers a linearizable read with an older epoch.
+    ReadsAreStale,
+    /// A seed answers a linearizable read with a newer epoch and denies that the peer is a member.
+    ReadsDenyMembership,
+    /// Peers start both steps of the history check without the random delay.
+    ChecksAreNotSpread,
+    /// A peer does not report a reset of its epochs to the application.
+    ResetsAreNotReported,
+    /// A peer does not report changes of tags to the application.
+    UpdatesAreNotReported,
 }
 
 impl PlantedBug {
@@ -122,13 +142,14 @@ impl PlantedBug {
             PlantedBug::ReturnsTeachNothing => &[("seed/returns/MANY", 1e6)],
             PlantedBug::StartersForget => &[("FORGOTTEN_FOR", 0.0)],
             PlantedBug::SilenceIsTheOthers => &[("common/local_health/TOGETHER", 1e6)],
+            PlantedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
             _ => &[],
         }
     }
 
     /// Each with the invariant that must find it, in any worlds. Those that are not here are found in worlds
     /// of their own, in which other systems had them (`simulator/tests/long/races`).
-    pub const ALL: [(PlantedBug, &'static str); 24] = [
+    pub const ALL: [(PlantedBug, &'static str); 29] = [
         (PlantedBug::PushLeavesOneOut, "agreement"),
         (PlantedBug::LogForgets, "durability"),
         (PlantedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -153,6 +174,11 @@ impl PlantedBug {
         (PlantedBug::SessionsMix, "one_history"),
         (PlantedBug::NobodyComplains, "not_silent"),
         (PlantedBug::RejectionsAreNotTold, "calm"),
+        (PlantedBug::HistoryIsNotChecked, "restores"),
+        (PlantedBug::ReadsAreStale, "restores"),
+        (PlantedBug::ReadsDenyMembership, "restores"),
+        (PlantedBug::ResetsAreNotReported, "followers"),
+        (PlantedBug::UpdatesAreNotReported, "followers"),
     ];
 
     /// Mechanisms that keep doubts in proportion, each switched off. Found in worlds of their own, in which they matter
@@ -169,14 +195,22 @@ impl PlantedBug {
     ];
 
     /// Clauses of the rules about leases, each left out. Found in worlds of their own, in which members have one
-    /// (`simulator/tests/long/leases`).
-    pub const CLAUSES: [PlantedBug; 5] = [
+    /// (`simulator/tests/long/leases` and `simulator/tests/leases`).
+    pub const CLAUSES: [PlantedBug; 8] = [
         PlantedBug::PromisesAreBroken,
         PlantedBug::VotersPromise,
         PlantedBug::StartersForget,
         PlantedBug::LeasesCountFromTheAnswer,
         PlantedBug::FormerVotersPromise,
+        PlantedBug::RefusalsEndLeases,
+        PlantedBug::JoinsIgnoreLeases,
+        PlantedBug::RevocationsIgnoreLeases,
     ];
+
+    /// Parts of the history check, each left out. Scenarios of their own find them (`simulator/tests/restores` and
+    /// `simulator/tests/long/history_load`).
+    pub const HISTORY_CHECK: [PlantedBug; 2] =
+        [PlantedBug::ListsAreNotCompared, PlantedBug::ChecksAreNotSpread];
 }
 
 impl fmt::Display for PlantedBug {
@@ -189,7 +223,8 @@ impl FromStr for PlantedBug {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let in_worlds_of_their_own = || PlantedBug::MECHANISMS.into_iter().chain(PlantedBug::CLAUSES);
+        let in_worlds_of_their_own =
+            || PlantedBug::MECHANISMS.into_iter().chain(PlantedBug::CLAUSES).chain(PlantedBug::HISTORY_CHECK);
         let all = || PlantedBug::ALL.into_iter().map(|(bug, _)| bug).chain(in_worlds_of_their_own());
         all().find(|planted_bug| planted_bug.to_string() == text).ok_or_else(|| {
             let all: Vec<String> = all().map(|planted_bug| planted_bug.to_string()).collect();

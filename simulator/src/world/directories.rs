@@ -36,7 +36,7 @@ impl SeedHost {
         DirectoryState { run: self.run, process: self.process.start, ..self.replica.on_disk() }
     }
 
-    fn copy_of_directory(&self) -> DirectoryCopy {
+    pub(super) fn copy_of_directory(&self) -> DirectoryCopy {
         DirectoryCopy {
             id: self.id,
             directory_id: self.directory_id,
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// Another directory takes the place of a seed's. What was remembered is in the former one.
-    fn put_directory(&mut self, index: usize, directory: DirectoryCopy) {
+    pub(super) fn put_directory(&mut self, index: usize, directory: DirectoryCopy) {
         self.checker.observe(self.now, &Observed::DirectoryReplaced { host: Host::Seed(index) });
         let seed = &mut self.seeds[index];
         (seed.id, seed.directory_id) = (directory.id, directory.directory_id);

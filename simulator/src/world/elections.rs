@@ -65,7 +65,7 @@ impl World {
     }
 
     /// The seed that leads in the highest term, as far as it knows itself.
-    fn leader(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         let leading = (0..self.seeds.len()).filter(|i| {
             let seed = &self.seeds[*i];
             seed.process.runs() && seed.replica.leads(seed.id)
@@ -74,7 +74,7 @@ impl World {
     }
 
     /// The seeds that a seed reaches both ways, itself among them, if they are a majority of the voters.
-    fn followers(&self, index: usize) -> Option<BTreeSet<SeedId>> {
+    pub(super) fn followers(&self, index: usize) -> Option<BTreeSet<SeedId>> {
         let reached: BTreeSet<SeedId> = (0..self.seeds.len())
             .filter(|other| {
                 let seed = &self.seeds[*other];

@@ -95,8 +95,10 @@ impl World {
         Ok(())
     }
 
+    /// The time that the cluster gets to converge. With leases, a removal first waits for the member's lease to end.
     fn converges_within(&self) -> Duration {
-        if self.plan.swarm.draws_knobs { CONVERGES_WITHIN_DRAWN } else { CONVERGES_WITHIN }
+        let swarm = &self.plan.swarm;
+        swarm.lease + if swarm.draws_knobs { CONVERGES_WITHIN_DRAWN } else { CONVERGES_WITHIN }
     }
 
     /// Whether it has come to its end.

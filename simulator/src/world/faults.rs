@@ -8,7 +8,7 @@ use coterie_common::message::SeedId;
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 
-use super::{Happening, SeedHost, World};
+use super::{Happening, World};
 use crate::check::observed::Observed;
 use crate::model::host::Host;
 use crate::model::tcp::Packet;
@@ -48,7 +48,17 @@ impl World {
             Fault::LoseAt(host, percent) => {
                 self.traffic.network.lose_at(host.address(), f64::from(*percent) / 100.0);
             }
+            Fault::Firewall(peer, rule, sources) => {
+                for source in sources {
+                    self.traffic.network.add_firewall(source.address(), Host::Peer(*peer).address(), *rule);
+                }
+            }
+            Fault::Proxy(host, proxy) => self.traffic.network.set_proxy(host.address(), *proxy),
+            Fault::Impostor(peer) => self.start_impostor(*peer),
             Fault::Heal => self.heal_network(),
+            Fault::BackUpSeeds => self.back_up_seeds(),
+            Fault::RestoreSeeds(downtime) => self.restore_seeds(*downtime),
+            Fault::Revoke(peer) => self.revoke(*peer),
             Fault::KillAllSeeds => {
                 (0..self.seeds.len()).for_each(|index| self.end_process(Host::Seed(index)));
             }
@@ -101,6 +111,9 @@ impl World {
                 self.observe(&Observed::Parted { links });
             }
             Fault::Cut(..) => self.observe(&Observed::Parted { links: 1 }),
+            Fault::Firewall(_, _, sources) => {
+                self.observe(&Observed::Parted { links: sources.len().min(self.plan.swarm.max_neighbours) });
+            }
             other => self.observe(&Observed::Hit { hosts: self.hit_by(other) }),
         }
     }
@@ -109,7 +122,7 @@ impl World {
     fn hit_by(&self, fault: &Fault) -> usize {
         match fault {
             Fault::KillAllSeeds | Fault::Depose => self.seeds.len(),
-            Fault::Lose(_) => self.peers.len(),
+            Fault::Lose(_) | Fault::RestoreSeeds(_) => self.peers.len(),
             Fault::Trigger(Trigger::MassDeath(peers)) => peers.len(),
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
             Fault::Heal | Fault::Say(_) | Fault::Carry(_) => 0,
@@ -230,10 +243,12 @@ impl World {
         let life = process.core.as_ref().filter(|_| process.runs() && !self.load.starves());
         let life = life.map(Peer::life);
         let far = self.traffic.network.loss_at(process.address) > 0.2;
-        let reaches =
-            |seed: &SeedHost| !far && self.traffic.network.connects(seed.process.address, process.address);
-        let seeds: BTreeSet<SeedId> =
-            self.seeds.iter().filter(|seed| reaches(seed)).map(|seed| seed.id).collect();
+        let reaches = |seed: &Host| {
+            !far && self.traffic.network.connects(seed.address(), process.address)
+                && self.interception(*seed, process.address).is_none()
+        };
+        let seeds = self.seeds.iter().enumerate().filter(|(seed, _)| reaches(&Host::Seed(*seed)));
+        let seeds: BTreeSet<SeedId> = seeds.map(|(_, seed)| seed.id).collect();
         let address = process.address;
         self.checker.truth_mut().reaches(self.now, address, life.map(|life| (life, seeds)));
     }

@@ -1,5 +1,6 @@
 //! The loop of simulated time, and what effects do in it.
 
+mod backups;
 mod beginnings;
 mod directories;
 mod elections;
@@ -9,10 +10,13 @@ mod garbling;
 mod lies;
 mod logs;
 mod measuring;
+mod middleboxes;
 mod outboxes;
 mod peers;
 mod probing;
 mod queue;
+mod reads;
+mod revocations;
 mod seats;
 mod seeds;
 mod tampering;
@@ -20,7 +24,7 @@ mod triggers;
 mod turns;
 mod wires;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -33,6 +37,7 @@ use coterie_seed::core::{Input as SeedInput, Seed};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
+use backups::Backup;
 use directories::DirectoryCopy;
 use ending::RunPhase;
 use queue::{Happening, Queue};
@@ -87,6 +92,8 @@ struct SeedHost {
     put_away: Option<DirectoryCopy>,
     /// Whether it runs on a copy, and will end when it meets somebody who knows. The operator does not count on it.
     is_restored: bool,
+    /// The number of its last start before the latest restore of all seeds; 0 without a restore.
+    last_start_before_restore: u64,
 }
 
 /// Everything there is.
@@ -138,6 +145,10 @@ struct Operator {
     removed_at: Option<Instant>,
     /// The seed that was once started on another cluster's directory.
     mistaken_at: Option<usize>,
+    /// The latest backup of all seeds.
+    backup: Option<Backup>,
+    /// The peers at whose address a second process was started.
+    impersonated: BTreeSet<usize>,
 }
 
 /// What peers were made to say.
@@ -181,6 +192,8 @@ impl World {
                 directory_ids: (swarm.seeds + SPARE_SEEDS) as u64,
                 removed_at: None,
                 mistaken_at: None,
+                backup: None,
+                impersonated: BTreeSet::new(),
             },
             words: Words::default(),
             checker,
@@ -270,6 +283,8 @@ impl World {
             Happening::TriggerEnds(trigger) => self.end_trigger(&trigger),
             Happening::TriggerSpent { at_last } => self.spend_trigger(at_last),
             Happening::CalmDue => self.demand_calm(),
+            Happening::ImpostorRegisters { peer, life } => self.register_impostor(peer, life),
+            Happening::RevocationDue { member, life } => self.request_revocation(member, life),
             Happening::LogTick => self.log_tick(),
             Happening::Resume(host) => self.resume(host),
             Happening::Fault(fault) => self.fault(&fault),
@@ -395,6 +410,7 @@ impl SeedHost {
             copy: None,
             put_away: None,
             is_restored: false,
+            last_start_before_restore: 0,
         }
     }
 }

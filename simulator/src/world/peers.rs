@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use coterie_common::message::{ClusterId, LinkMessage, Rumor, SessionMessage};
-use coterie_common::{Address, Incarnation, Instant, MemberId, Message, Tags, Timestamp};
+use coterie_common::{Address, Epoch, Incarnation, Instant, MemberId, Message, Tags, Timestamp, Why};
 use coterie_peer::core::{Activity, Config, Effect, Input, Peer, SeedSlot};
 use rand::{Rng, RngExt};
 
+use super::tampering::tamper_with_reports;
 use super::turns::work_of_peer;
 use super::{Happening, SeedHost, Traffic, World};
 use crate::check::observed::Observed;
@@ -42,6 +43,7 @@ impl World {
         if was_dark {
             self.reset_former(host);
         }
+        self.checker.truth_mut().set_current(host.address());
         self.observe(&Observed::Started { host });
         let start = self.peers[index].start;
         self.step_peer(index, start, Input::Start);
@@ -83,14 +85,24 @@ impl World {
         let local = process.local(self.now);
         let Some(core) = &mut process.core else { return Work::default() };
         self.tally.steps += 1;
-        let (from, life, member) = (core.view().epoch, core.life(), core.incarnation());
-        let effects = core.step(local, input);
+        let (mut from, life, member) = (core.view().epoch, core.life(), core.incarnation());
+        let mut effects = core.step(local, input);
         core.verify();
         let (view, new_life, deadline) = (core.view(), core.life(), core.next_deadline());
+        let peer = process.address;
+        let is_reset = effects.iter().any(|effect| matches!(effect, Effect::EpochsReset));
+        if is_reset {
+            self.checker.observe(self.now, &Observed::EpochsReset { peer, start });
+            from = Epoch(0);
+        }
         if view.epoch != from {
             let told_by = told_on.and_then(|slot| cluster_told_on(&self.traffic, &self.seeds, (index, slot)));
-            let observed = Observed::Viewed { peer: process.address, start, from, view, told_by };
+            let observed = Observed::Viewed { peer, start, from, view, told_by };
             self.checker.observe(self.now, &observed);
+        }
+        if is_reset || view.epoch != from || effects.iter().any(|it| matches!(it, Effect::Changed { .. })) {
+            tamper_with_reports(self.plan.planted_bug, &mut effects);
+            self.checker.observe(self.now, &Observed::Reported { peer, effects: &effects, view });
         }
         let work = work_of_peer(&effects);
         for effect in effects {
@@ -102,6 +114,7 @@ impl World {
         if new_life != life {
             self.update_reached(index);
         }
+        self.update_staleness(index);
         self.show_state(index);
         let process = &mut self.peers[index];
         if process.core.is_some()
@@ -160,6 +173,9 @@ impl World {
                 if let Message::Session(SessionMessage::Register(_)) = message {
                     self.observe(&Observed::Registering { peer: host.address() });
                 }
+                if let Message::Session(request) = &message {
+                    self.observe(&Observed::Requested { peer: host.address(), request });
+                }
                 if let Some(id) = self.traffic.sessions.get(&(index, seed)).copied() {
                     self.send_message(id, host, message);
                 }
@@ -182,7 +198,11 @@ impl World {
             }
             Effect::Exit(result) => {
                 // Whoever joins believes a seed that it cannot.
-                assert!(result.is_ok() || self.plan.garbled.is_some(), "{host} gave up: {result:?}");
+                let is_misled = self.plan.garbled.is_some();
+                let in_use = Why::AddressInUse.as_str();
+                let is_displaced = self.operator.impersonated.contains(&index)
+                    && result.as_ref().is_err_and(|reason| reason.contains(in_use));
+                assert!(result.is_ok() || is_misled || is_displaced, "{host} gave up: {result:?}");
                 self.end_process(host);
             }
             Effect::Log(line) => self.note_line(host, &line),
@@ -191,6 +211,8 @@ impl World {
             Effect::CancelProbe(_)
             | Effect::Print(_)
             | Effect::Changed { .. }
+            | Effect::ChangesSkipped
+            | Effect::EpochsReset
             | Effect::TagsRefused { .. } => {}
         }
     }
@@ -213,7 +235,8 @@ impl World {
     /// One question to a juror, on a connection of its own.
     fn ask(&mut self, from: usize, juror: Address, message: LinkMessage) {
         let Some(Host::Peer(target)) = Host::at(juror) else { return };
-        let reachable = self.traffic.network.connects(self.peers[from].address, juror);
+        let reachable = self.traffic.network.connects(self.peers[from].address, juror)
+            && self.interception(Host::Peer(from), juror).is_none();
         if !reachable || self.peers.get(target).is_none_or(|process| process.core.is_none()) {
             return;
         }

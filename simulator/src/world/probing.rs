@@ -9,6 +9,7 @@ use coterie_seed::core::Input as SeedInput;
 use super::{Happening, World};
 use crate::check::observed::Observed;
 use crate::model::host::{Host, Start};
+use crate::model::middlebox::{Interception, Proxy};
 use crate::plan::planted_bug::PlantedBug;
 
 /// How often it is looked whether a process that stands still goes on.
@@ -46,6 +47,12 @@ impl World {
     fn connections_in_vain(&self, from: Host, order: &ProbeOrder) -> usize {
         let is_dark = Host::at(order.address).is_some_and(|host| self.is_dark(host));
         let opens_at = order.opens_at().len();
+        match self.interception(from, order.address) {
+            Some(Interception::Proxied(Proxy::Closes)) => return opens_at,
+            Some(Interception::Proxied(Proxy::StaysSilent)) => return opens_at.min(order.open_at_once()),
+            Some(Interception::Refused | Interception::Impostor(_)) => return 0,
+            None => {}
+        }
         match () {
             () if is_dark || !self.traffic.network.connects(from.address(), order.address) => opens_at,
             () if self.stands_still(*order) => opens_at.min(order.open_at_once()),
@@ -55,6 +62,9 @@ impl World {
 
     /// Whether the kernel over there opens a connection now, whoever listens.
     fn accepts(&self, from: Host, order: ProbeOrder) -> bool {
+        if let Some(interception) = self.interception(from, order.address) {
+            return interception != Interception::Refused;
+        }
         let host = Host::at(order.address).filter(|host| !self.is_dark(*host));
         host.is_some_and(|host| {
             self.process_runs(host) && self.traffic.network.connects(from.address(), order.address)
@@ -130,6 +140,14 @@ impl World {
     /// What a packet of a probe meets.
     fn finding(&self, from: Host, order: ProbeOrder) -> Finding {
         let Some(host) = Host::at(order.address) else { return Finding::Refused };
+        match self.interception(from, order.address) {
+            Some(Interception::Refused) => return Finding::Refused,
+            // A probe takes a connection that is closed without an answer for silence.
+            Some(Interception::Proxied(_)) => return Finding::Silent,
+            Some(Interception::Impostor(life)) if life == order.life => return Finding::Alive,
+            Some(Interception::Impostor(life)) => return Finding::OtherLife(life),
+            None => {}
+        }
         if !self.traffic.network.connects(from.address(), order.address) || self.is_dark(host) {
             return Finding::Silent;
         }

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::rc::Rc;
 
 use coterie_common::message::SeedId;
-use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder};
+use coterie_common::{Address, Finding, Instant, Life, MemberId, ProbeOrder};
 use coterie_peer::core::{Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Entry, Input as SeedInput};
 
@@ -102,6 +102,14 @@ pub(super) enum Happening {
         seed: usize,
         start: u64,
         entry: Box<Entry>,
+    },
+    ImpostorRegisters {
+        peer: usize,
+        life: Life,
+    },
+    RevocationDue {
+        member: MemberId,
+        life: Life,
     },
     LogTick,
     Resume(Host),

@@ -15,7 +15,7 @@ use crate::plan::fault::Fault;
 use crate::plan::planted_bug::PlantedBug;
 
 /// A session that no connection has: that of the operator, who does not wait for the answer.
-const OPERATOR: SessionId = SessionId(u64::MAX);
+pub(super) const OPERATOR: SessionId = SessionId(u64::MAX);
 
 /// How soon after an operator has asked for it a new seed is started.
 const STARTED_AFTER: Duration = Duration::from_millis(300);

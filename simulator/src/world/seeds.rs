@@ -155,11 +155,7 @@ impl World {
             Effect::Probe(order) => {
                 self.start_probe((host, start), None, order);
             }
-            Effect::ReadIndex(read) => {
-                let known = Some(self.seeds[index].replica.committed.saturating_sub(1) as u64);
-                let ready = Input::ReadReady { read, index: known };
-                self.after(Duration::from_millis(1), Happening::Seed(index, start, Box::new(ready)));
-            }
+            Effect::ReadIndex(read) => self.read_index(index, read),
             Effect::Log(line) => self.note_line(host, &line),
             Effect::Warn(text) => self.warned(host, &text),
             Effect::Reply { .. } => {}

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::{
-    CloseReason, LinkMessage, MeshMessage, OwnRequest, OwnWish, RumorId, SessionMessage, Subject,
+    CloseReason, LinkMessage, MeshMessage, OwnRequest, OwnWish, Roster, RumorId, SessionMessage, Subject,
+    Vote,
 };
 use coterie_common::{Change, Event, Finding, MemberId, Message, Why};
+use coterie_peer::core::{Effect, Peer};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
 
@@ -33,7 +35,7 @@ impl World {
                     (reply.refusal, reply.vote.finding) = (None, Finding::Silent);
                 }
                 let is_kept = reply.refusal.as_ref().is_some_and(|refusal| refusal.why == Why::Promised);
-                if is_kept && planted_bug == PlantedBug::PromisesAreBroken {
+                if is_kept && ignores_grant(planted_bug, &reply.vote) {
                     reply.refusal = None;
                 }
                 Some(Message::Mesh(MeshMessage::Vote(reply)))
@@ -109,6 +111,23 @@ impl World {
             (PlantedBug::RemovalsNameAddresses, SessionMessage::Changes { changes, .. }) => {
                 removals_name_addresses(changes);
             }
+            (PlantedBug::HistoryIsNotChecked, SessionMessage::Confirmed { epoch, is_member, .. }) => {
+                (epoch.0, *is_member) = (u64::MAX, true);
+            }
+            (
+                PlantedBug::HistoryIsNotChecked | PlantedBug::ListsAreNotCompared,
+                SessionMessage::List(roster),
+            ) => {
+                let view = self.peer_on(id)?.view();
+                let members = view.members().map(|member| (Arc::clone(member), 0)).collect();
+                *roster = Roster { epoch: view.epoch, members }.into();
+            }
+            (PlantedBug::ReadsAreStale, SessionMessage::Confirmed { epoch, .. }) => {
+                epoch.0 = epoch.0.saturating_sub(1);
+            }
+            (PlantedBug::ReadsDenyMembership, SessionMessage::Confirmed { epoch, is_member, .. }) => {
+                (epoch.0, *is_member) = (u64::MAX, false);
+            }
             (PlantedBug::VotersPromise, SessionMessage::Lease(lease)) => {
                 let member = self.member_on(id).map(|member| member.incarnation);
                 lease.promised = lease.promised.or(member);
@@ -134,8 +153,13 @@ impl World {
 
     /// Who is at the other end of a session, as it sees itself.
     fn member_on(&self, id: u64) -> Option<MemberId> {
+        self.peer_on(id)?.member()
+    }
+
+    /// The peer that opened a session.
+    fn peer_on(&self, id: u64) -> Option<&Peer> {
         let Host::Peer(peer) = self.traffic.connections.get(id)?.ends[0].host else { return None };
-        self.peers[peer].core.as_ref()?.member()
+        self.peers[peer].core.as_ref()
     }
 
     /// What a leader appends; nothing, if a planted bug loses it.
@@ -156,6 +180,29 @@ impl World {
         }
         Some(entry)
     }
+}
+
+/// Whether the planted bug lets a seed cast `vote` although it has granted the member a lease.
+fn ignores_grant(planted_bug: PlantedBug, vote: &Vote) -> bool {
+    match (planted_bug, &vote.subject) {
+        (PlantedBug::PromisesAreBroken, _) | (PlantedBug::JoinsIgnoreLeases, Subject::Admission { .. }) => {
+            true
+        }
+        (PlantedBug::RefusalsEndLeases, Subject::Death(_)) => vote.finding != Finding::Silent,
+        _ => false,
+    }
+}
+
+/// Removes from a peer's effects what the planted bug hides from the application.
+pub(super) fn tamper_with_reports(planted_bug: Option<PlantedBug>, effects: &mut Vec<Effect>) {
+    effects.retain_mut(|effect| match (planted_bug, effect) {
+        (Some(PlantedBug::ResetsAreNotReported), Effect::EpochsReset) => false,
+        (Some(PlantedBug::UpdatesAreNotReported), Effect::Changed { changes, .. }) => {
+            changes.retain(|change| !matches!(change.event, Event::Updated(_)));
+            true
+        }
+        _ => true,
+    });
 }
 
 /// A removal takes whoever has come to that address since, in the same push.

@@ -75,10 +75,17 @@ impl World {
         waits: bool,
     ) {
         let (here, there) = (from.address(), to.address());
+        if self.traffic.network.resets(here, there) && self.traffic.network.refuses(here, there) {
+            self.tally.marks.hit("connections_reset");
+            self.send_reset(id, side, (from, to));
+        }
         let passes = self.traffic.network.passes(here, there) && !self.is_dark(to);
         let delay = self.traffic.network.delay(here, there, &mut self.rng);
         let now = self.now;
         let Some(connection) = self.traffic.connections.get_mut(id) else { return };
+        if connection.is_dead_end {
+            return;
+        }
         if !passes || waits {
             return connection.stall(side, packet);
         }
@@ -164,8 +171,9 @@ impl World {
         }
         if !connection.is_open(side) || start != self.start_of(host) || !self.process_runs(host) {
             // Nobody reads it: the other end is told, after all that was sent to it before.
-            if matches!(packet, Packet::Message(_)) && connection.is_open(1 - side) {
-                let other = connection.ends[1 - side].host;
+            let other = connection.ends[1 - side].host;
+            let is_rejected = self.traffic.network.resets(host.address(), other.address());
+            if matches!(packet, Packet::Message(_)) && connection.is_open(1 - side) && !is_rejected {
                 let delay = self.traffic.network.delay(host.address(), other.address(), &mut self.rng);
                 let at = self.now + delay;
                 let Some(connection) = self.traffic.connections.get_mut(id) else { return };
@@ -213,7 +221,8 @@ impl World {
                     let there = Host::Seed(slot);
                     let is_answered = !self.is_dark(there)
                         && self.traffic.network.connects(host.address(), there.address());
-                    if is_answered && !self.process_runs(there) {
+                    let is_proxied = self.traffic.network.proxy(there.address()).is_some();
+                    if is_answered && !is_proxied && !self.process_runs(there) {
                         let last = self.seeds[index].directory().last;
                         let refuses = SeedInput::SeedRefuses { seed: other, last };
                         self.after(REFUSES_AFTER, Happening::Seed(index, start, Box::new(refuses)));
@@ -285,6 +294,15 @@ impl World {
     pub(super) fn dial(&mut self, from: usize, start: u64, address: Address) {
         let host = Host::Peer(from);
         let target = Host::at(address);
+        if let Some((target, interception)) = target.zip(self.interception(host, address))
+            && self.start_of(host) == start
+        {
+            let input = match self.open_intercepted((host, target), Use::Link, interception) {
+                Some(id) => PeerInput::Dialled { address, connection: ConnectionId(id) },
+                None => PeerInput::DialFailed { address, failure: DialFailure::Refused },
+            };
+            return self.step_peer(from, start, input);
+        }
         let silent =
             !self.traffic.network.connects(host.address(), address) || target.is_none_or(|t| self.is_dark(t));
         if silent {
@@ -307,6 +325,13 @@ impl World {
         let Some(seed) = Host::at(address) else { return };
         if self.start_of(host) != start || !self.process_runs(host) {
             return;
+        }
+        let interception = self.interception(host, address);
+        if let Some(id) =
+            interception.and_then(|it| self.open_intercepted((host, seed), Use::Session(slot), it))
+        {
+            self.traffic.sessions.insert((from, slot), id);
+            return self.step_peer(from, start, PeerInput::SessionUp { seed: slot });
         }
         if !self.traffic.network.connects(host.address(), seed.address()) || self.is_dark(seed) {
             let down = PeerInput::SessionDown { seed: slot, why: "is down".to_owned() };
