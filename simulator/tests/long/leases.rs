@@ -1,5 +1,5 @@
-//! A member that has a lease is not removed for its silence before that is over. Each clause of the rules that see to
-//! it is left out once, in worlds in which it matters: and somebody is.
+//! A member is not removed before its lease has ended. Each test leaves one rule out and shows that a member is then
+//! removed too early. `simulator/tests/leases` has the scenarios with firewalls, replacing joins and revocations.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn far_apart(lease: Duration) -> Swarm {
 fn removed(worlds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, bug: Option<PlantedBug>) -> Vec<u64> {
     let is_removed = |number: &u64| {
         let ran = run(&Plan { planted_bug: bug, ..plan(*number) }, Some("leases"));
-        ran.is_err_and(|violation| violation.what.contains("removed for its silence"))
+        ran.is_err_and(|violation| violation.what.contains("was removed"))
     };
     worlds.filter(is_removed).collect()
 }

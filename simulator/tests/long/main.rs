@@ -5,8 +5,10 @@
 
 mod doubts;
 mod garbled;
+mod history_load;
 mod leases;
 mod networks;
 mod races;
 mod regressions;
+mod restores;
 mod sweeps;

@@ -1,0 +1,21 @@
+//! Random plans with a restore of all seeds that once failed.
+
+use coterie_simulator::plan::Plan;
+use coterie_simulator::run::run;
+
+fn assert_passes(number: u64) {
+    let marks = run(&Plan::draw(number), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    assert!(marks.get("epoch_resets") > 0, "plan {number} no longer has a restore that loses changes");
+}
+
+/// A seed's late `Ended` about an incarnation of the discarded history made the peer give up its new incarnation.
+#[test]
+fn late_end_of_a_discarded_incarnation_is_ignored() {
+    assert_passes(4_643);
+}
+
+/// A removed peer delivered held messages while it rejoined, forgot them in the reset, and delivered them again.
+#[test]
+fn reset_during_rejoin_delivers_no_message_twice() {
+    assert_passes(8_507);
+}

@@ -1,0 +1,106 @@
+//! All seeds are restored from an older backup while the peers keep running.
+
+use std::time::Duration;
+
+use coterie_simulator::check::marks::Marks;
+use coterie_simulator::model::host::Host;
+use coterie_simulator::plan::Plan;
+use coterie_simulator::plan::fault::Fault;
+use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::swarm::Swarm;
+use coterie_simulator::run::run;
+
+const MS: Duration = Duration::from_millis(1);
+
+const PEERS: usize = 4;
+
+fn plan(mut faults: Vec<(u64, Fault)>) -> Plan {
+    faults.sort_by_key(|(at, _)| *at);
+    Plan::of(0, Swarm { chaos: 8_000 * MS, start_within: 500 * MS, ..Swarm::calm(3, PEERS) }, faults)
+}
+
+/// A backup at 2 s and a restore at 4 s, with these faults.
+fn restore_with(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+    let restore = [(2_000, Fault::BackUpSeeds), (4_000, Fault::RestoreSeeds(100 * MS))];
+    plan(restore.into_iter().chain(faults).collect())
+}
+
+fn marks(plan: &Plan) -> Marks {
+    run(plan, None).unwrap_or_else(|violation| panic!("{violation}")).marks
+}
+
+/// Asserts that `invariant` finds `bug` and that its message contains `message`.
+fn assert_found(plan: &Plan, bug: PlantedBug, invariant: &str, message: &str) {
+    let violation = run(&Plan { planted_bug: Some(bug), ..plan.clone() }, Some(invariant)).unwrap_err();
+    assert!(violation.invariant == invariant && violation.what.contains(message), "{violation}");
+}
+
+/// After the backup one member dies, one restarts and one changes its tags.
+#[test]
+fn peers_ahead_of_the_restored_seeds_rejoin() {
+    let plan = restore_with([
+        (2_500, Fault::Kill(Host::Peer(0))),
+        (2_600, Fault::Kill(Host::Peer(1))),
+        (2_700, Fault::Start(Host::Peer(1))),
+        (3_000, Fault::Carry(2)),
+    ]);
+    assert_eq!(marks(&plan).get("epoch_resets"), 3);
+    assert_found(&plan, PlantedBug::ResetsAreNotReported, "followers", "its follower has");
+}
+
+/// Peer 0 is cut off until the restored seeds have passed its epoch. Only the member list shows that it has tags
+/// which the new history lacks.
+#[test]
+fn peer_whose_epoch_was_passed_finds_the_restore() {
+    let seeds = (0..3).map(Host::Seed).collect();
+    let mut faults = vec![
+        (2_500, Fault::Carry(0)),
+        (3_900, Fault::Partition(seeds, vec![Host::Peer(0)])),
+        (6_500, Fault::Heal),
+    ];
+    faults.extend((0..3).map(|change| (6_000 + 100 * change, Fault::Carry(2))));
+    let plan = restore_with(faults);
+    assert_eq!(marks(&plan).get("epoch_resets"), PEERS as u64);
+    for bug in [PlantedBug::HistoryIsNotChecked, PlantedBug::ListsAreNotCompared] {
+        assert_found(&plan, bug, "restores", "the seeds have");
+    }
+}
+
+/// Peer 0 reconnects while it leaves, and gets a whole view without the tags that it set after the backup. No list of
+/// changes leads to that view, so `followers` fails if the peer takes it.
+#[test]
+fn leaving_peer_ignores_a_contradicting_view() {
+    let seeds = (0..3).map(Host::Seed).collect();
+    let mut faults = vec![
+        (2_500, Fault::Carry(0)),
+        (3_900, Fault::Partition(seeds, vec![Host::Peer(0)])),
+        (6_499, Fault::Leave(0)),
+        (6_500, Fault::Heal),
+    ];
+    faults.extend((0..8).map(|change| (5_600 + 100 * change, Fault::Carry(2))));
+    let mut plan = restore_with(faults);
+    // The seeds keep few changes, so they send whole views.
+    plan.swarm.is_crowded = true;
+    let marks = marks(&plan);
+    assert!(marks.get("views_whole") > 0);
+    assert_eq!(marks.get("epoch_resets"), PEERS as u64 - 1);
+}
+
+#[test]
+fn restore_that_loses_nothing_causes_no_rejoin() {
+    let marks = marks(&restore_with([]));
+    assert_eq!(marks.get("history_checks"), PEERS as u64);
+    assert_eq!((marks.get("epoch_resets"), marks.get("rejoins")), (0, 0));
+}
+
+#[test]
+fn restart_of_all_seeds_causes_no_rejoin() {
+    let starts = (0..3).map(|seed| (4_100, Fault::Start(Host::Seed(seed))));
+    let plan = plan(starts.chain([(3_000, Fault::Carry(0)), (4_000, Fault::KillAllSeeds)]).collect());
+    let marks = marks(&plan);
+    assert_eq!(marks.get("history_checks"), PEERS as u64);
+    assert_eq!((marks.get("epoch_resets"), marks.get("rejoins")), (0, 0));
+    assert_found(&plan, PlantedBug::ReadsAreStale, "restores", "reset its epochs");
+    assert_found(&plan, PlantedBug::ReadsDenyMembership, "restores", "no committed entry has removed it");
+    assert_found(&plan, PlantedBug::UpdatesAreNotReported, "followers", "its follower has");
+}
