@@ -43,9 +43,11 @@ pub(crate) struct Gossip {
 }
 
 impl Gossip {
-    /// This peer is another incarnation from now on: its messages are counted anew.
+    /// This peer is another incarnation from now on: its messages are counted anew. Messages that wait for their
+    /// origin to be known are dropped with the links that they came on. New neighbours offer them again.
     pub(crate) fn begin_anew(&mut self) {
         self.sequence = 0;
+        self.early.clear();
     }
 
     /// This peer is of another cluster from now on: nothing that was said in the former one is told in this.
