@@ -10,9 +10,9 @@ use crate::Incarnation;
 
 /// Comes with the PONG that repeats the same nonce, where members have leases.
 ///
-/// A seed that promises does not say for so long that the member is dead because it is silent. The seed counts that
-/// from when it answers, and the member from when it sent the PING: so it is over for the member first. While a
-/// majority has promised, every majority has a seed in it that does not vote for its death.
+/// A seed that grants a lease does not vote for the member's removal for that long. The seed counts from its answer and
+/// the member from its PING, so the lease ends at the member first. While a majority has granted it, every majority
+/// contains a seed that does not vote for the removal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// That of the PING.

@@ -155,6 +155,7 @@ impl Ballot {
     pub fn verdict(&self, now: Instant) -> Verdict {
         let yes_in = |set: &BTreeSet<SeedId>| set.iter().filter(|s| self.yes.contains_key(s)).count();
         let no_in = |set: &BTreeSet<SeedId>| set.iter().filter(|s| self.no.contains_key(s)).count();
+        let withheld_in = |set: &BTreeSet<SeedId>| self.withheld().filter(|seed| set.contains(seed)).count();
         let needed = |set: &BTreeSet<SeedId>| majority(set.len());
         // `all` is true for an empty list, hence the first condition. The time is checked last: a ballot that has
         // enough votes when its time is over is carried.
@@ -162,6 +163,9 @@ impl Ballot {
             Verdict::Carried
         } else if self.sets.iter().any(|set| no_in(set) > set.len() - needed(set)) {
             Verdict::Lost(commonest(&self.no))
+        } else if self.sets.iter().any(|set| withheld_in(set) > set.len() - needed(set)) {
+            // Without this the ballot would wait for a seed that is down, though its vote cannot make a majority.
+            Verdict::Undecided(Why::Promised.into())
         } else if self.sets.iter().flatten().all(|seed| self.has_answered(seed)) {
             Verdict::Undecided(commonest(&self.undecided))
         } else if now >= self.ends {
@@ -169,6 +173,16 @@ impl Ballot {
         } else {
             Verdict::Pending
         }
+    }
+
+    /// The seeds that withheld their vote because they have granted a lease.
+    fn withheld(&self) -> impl Iterator<Item = SeedId> {
+        self.undecided.iter().filter(|(_, refusal)| refusal.why == Why::Promised).map(|(seed, _)| *seed)
+    }
+
+    /// Whether a seed withheld its vote because it has granted a lease.
+    pub(crate) fn waits_for_lease(&self) -> bool {
+        self.withheld().next().is_some()
     }
 
     /// The yes votes, for the log. Those of the moment: a yes that comes later is not in the entry.

@@ -68,7 +68,10 @@ pub const COUNTERS: [(&str, &str); 45] = [
         "entries about the seeds' keys that were out of date, or that the former key had not signed",
     ),
     ("votes_unsigned", "votes that the seed has not signed in whose name they came, in a closed cluster"),
-    ("votes_withheld", "votes for the death of a member that this seed had promised a lease, or may have"),
+    (
+        "votes_withheld",
+        "death votes, replacing-join votes and revocations that this seed withheld because the member may hold a lease",
+    ),
     (
         "votes_without_evidence",
         "votes for a death that rested on nothing, or on what was found too long ago; they count as none",

@@ -58,6 +58,8 @@ pub(crate) struct Leadership {
     /// Whether this leader's heartbeats have long been answered too late: then the log takes no entry, though all seeds
     /// are there.
     is_unacknowledged: bool,
+    /// Why the log cannot commit, if the shell has found that it cannot.
+    commit_stall: Option<String>,
     /// The term in which the founding was proposed. None also when it failed, and is to be proposed again.
     founded_in: Option<u64>,
     succession: Succession,
@@ -99,6 +101,7 @@ impl Leadership {
             progress: LogProgress::new(config.printed),
             had_quorum: None,
             is_unacknowledged: false,
+            commit_stall: None,
             founded_in: None,
             succession: Succession::default(),
         }
@@ -160,6 +163,7 @@ impl Leadership {
             && self.leader.is_some_and(|leader| self.is_available(now, registry, leader))
             && registry.seed_sets().iter().all(of_set)
             && !self.is_unacknowledged
+            && self.commit_stall.is_none()
             && self.progress.lacks(now).is_none()
     }
 
@@ -273,6 +277,11 @@ impl Leadership {
     /// Whether no majority has acknowledged for long that this seed leads.
     pub(crate) fn note_unacknowledged(&mut self, is_so: bool) {
         self.is_unacknowledged = is_so;
+    }
+
+    /// Records why the log cannot commit, or that it can.
+    pub(crate) fn set_commit_stall(&mut self, why: Option<String>) {
+        self.commit_stall = why;
     }
 
     /// Keeps when this seed could last have anything decided. Asked at each upkeep.

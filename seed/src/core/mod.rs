@@ -262,6 +262,11 @@ impl Seed {
         self.leadership.note_unacknowledged(time.is_some_and(|time| time >= most));
     }
 
+    /// Records why the log cannot commit, or that it can. A seed whose log cannot commit is not ready.
+    pub fn set_commit_stall(&mut self, why: Option<String>) {
+        self.leadership.set_commit_stall(why);
+    }
+
     /// This is wrong below the core, and `why`; or it is not. It stands in one list with what the core finds itself.
     pub fn trouble(&mut self, what: &str, why: Option<String>) {
         self.cx.trouble(what, why);

@@ -27,6 +27,7 @@ use coterie_common::message::{
 use coterie_common::{Backoff, Incarnation, Instant, Line, MemberId, ProbeTarget, Refusal, Why};
 
 use super::death_ballot::{BallotState, DeathBallot, HELD_AGAIN_AFTER};
+use super::lease_wait;
 use super::on_their_way::OnTheirWay;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
 use crate::core::context::Context;
@@ -222,7 +223,7 @@ impl Deaths {
     /// Marks the ballots that are carried, and those that nobody could decide, which are held again after a pause;
     /// returns those that are lost. They stay open until the caller closes them. Those that are proposed are the log's.
     #[must_use]
-    pub(super) fn lost(&mut self, cx: &mut Context) -> Vec<(MemberId, Refusal)> {
+    pub(super) fn lost(&mut self, cx: &mut Context, registry: &Registry) -> Vec<(MemberId, Refusal)> {
         let mut lost = Vec::new();
         for (dead, open) in &mut self.open {
             if open.state != BallotState::Voting {
@@ -250,6 +251,11 @@ impl Deaths {
                         cx.log(Line::new("DEAD_UNDECIDED").with("dead", dead.address).show("reason", why));
                     }
                     open.put_off(cx);
+                    if let (true, BallotState::Waiting(until)) =
+                        (open.ballot.waits_for_lease(), &mut open.state)
+                    {
+                        *until = (*until).min(cx.now + lease_wait::pause(cx, registry));
+                    }
                 }
             }
         }

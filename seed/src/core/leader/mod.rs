@@ -17,6 +17,7 @@
 mod death_ballot;
 mod deaths;
 mod joiner_queue;
+mod lease_wait;
 mod on_their_way;
 mod own_requests;
 mod registrations;
@@ -111,8 +112,13 @@ impl Leader {
 
     /// A vote on a registration came. A carried ballot is proposed at once.
     #[must_use]
-    pub(crate) fn count_registration(&mut self, cx: &mut Context, reply: VoteReply) -> Settled {
-        self.registrations.count(cx, reply)
+    pub(crate) fn count_registration(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        reply: VoteReply,
+    ) -> Settled {
+        self.registrations.count(cx, registry, &mut self.on_their_way, reply)
     }
 
     /// The next registration whose time is over. Each is named once, also one that was decided long before; to be
@@ -123,8 +129,13 @@ impl Leader {
 
     /// Looks where a registration stands.
     #[must_use]
-    pub(crate) fn settle_registration(&mut self, cx: &mut Context, id: BallotId) -> Settled {
-        self.registrations.settle(cx, id)
+    pub(crate) fn settle_registration(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        id: BallotId,
+    ) -> Settled {
+        self.registrations.settle(cx, registry, &mut self.on_their_way, id)
     }
 
     /// What that registration was about has changed meanwhile, or its entry was not taken. Open, where no such ballot
@@ -219,8 +230,8 @@ impl Leader {
     /// Marks the ballots about deaths that are carried or undecided; returns those that are lost. The caller closes
     /// them, for it answers.
     #[must_use]
-    pub(crate) fn lost_deaths(&mut self, cx: &mut Context) -> Vec<(MemberId, Refusal)> {
-        self.deaths.lost(cx)
+    pub(crate) fn lost_deaths(&mut self, cx: &mut Context, registry: &Registry) -> Vec<(MemberId, Refusal)> {
+        self.deaths.lost(cx, registry)
     }
 
     /// Proposes the deaths that are carried. `hinted`: lives that this seed's probes are about to tell of.
@@ -233,15 +244,20 @@ impl Leader {
         self.deaths.propose_carried(cx, &mut self.on_their_way, (members, hinted));
     }
 
-    /// Whether a vote that some seed has cast may still end that life. Also while its ballot waits to be held again: a
-    /// member that renews its lease, and that nobody reaches, would be removed never.
-    pub(crate) fn is_death_pending(&self, member: MemberId) -> bool {
-        self.on_their_way.has(member) || self.deaths.is_open(member)
+    /// Whether a vote that some seed has cast may still remove `member`, by its death or by a join at its address. Also
+    /// true while such a ballot waits to be repeated: otherwise the member could renew its lease for ever.
+    pub(crate) fn is_removal_pending(&self, member: MemberId) -> bool {
+        self.on_their_way.has(member) || self.deaths.is_open(member) || self.registrations.replaces(member)
     }
 
-    /// The entry about that life, which came from this ballot, is applied, whatever came of it; or it never will be.
-    pub(crate) fn death_arrived(&mut self, dead: MemberId, ballot: BallotId) {
-        self.on_their_way.arrived(dead, ballot);
+    /// Whether the revocation of `member` by `seed` was proposed in this term and may still be applied.
+    pub(crate) fn is_revocation_pending(&self, seed: SeedId, member: MemberId) -> bool {
+        self.on_their_way.has_revocation(seed, member)
+    }
+
+    /// An entry was applied, whatever its outcome, or will never be in the log.
+    pub(crate) fn entry_resolved(&mut self, body: &Body) {
+        self.on_their_way.resolve(body);
     }
 
     /// The entry about that life, which came from this ballot, was not taken.
@@ -324,6 +340,7 @@ impl Leader {
 
     /// An operator has told a seed of whom the cluster is to be rid.
     pub(crate) fn revoke(&mut self, cx: &mut Context, revocation: Revocation, request: RequestId) {
+        self.on_their_way.insert_revocation(&revocation);
         self.seed_changes.revoke(cx, revocation, request);
     }
 
@@ -335,6 +352,9 @@ impl Leader {
     /// An entry about the seeds was not taken. Proposed again as it is: whether it still makes sense the registry
     /// tells.
     pub(crate) fn seed_change_failed(&mut self, cx: &mut Context, body: Body) {
+        if let Body::Revoke(revocation) = &body {
+            self.on_their_way.insert_revocation(revocation);
+        }
         self.seed_changes.failed(cx, body);
     }
 

@@ -13,15 +13,20 @@
 //! that is open, or is answered from the registry. What a ballot would replace is named in it: if somebody else came
 //! first, it is held again about what is there now.
 //!
+//! A join that replaces a member with a lease has to wait until the lease ends. The leader keeps such a ballot open and
+//! repeats it, so that the seeds do not renew the lease in between.
+//!
 //! Left out: a limit for each address. Sessions have one for what they may ask.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX, JOINERS_PROBED_MAX};
 use coterie_common::message::{Answer, BallotId, Candidate, RegisterProposal, SeedId, Subject, VoteReply};
-use coterie_common::{Address, Incarnation, Instant, Life, Refusal, Why, tag_bytes};
+use coterie_common::{Address, Incarnation, Instant, Life, MemberId, Refusal, Why, tag_bytes};
 
 use super::joiner_queue::{JoinerQueue, join};
+use super::lease_wait;
+use super::on_their_way::OnTheirWay;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
 use crate::core::context::Context;
 use crate::core::entry::Body;
@@ -32,7 +37,7 @@ use crate::core::request::RequestId;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Registrations {
     open: BTreeMap<BallotId, RegistrationBallot>,
-    /// How many of them are not proposed yet: the seeds look at their joiners.
+    /// How many of them the seeds are voting on. The seeds probe those joiners.
     asked: usize,
     queue: JoinerQueue,
     /// The ballot about each life: whoever asks again for one joins it.
@@ -40,6 +45,8 @@ pub(super) struct Registrations {
     /// All ballots have the same time, so they end in the order of their opening. A ballot that is over stays here
     /// until its time comes: to search for it costs more than to find it gone.
     expiry: VecDeque<(Instant, BallotId)>,
+    /// The ballots that wait for a lease to end, by the time at which each is repeated.
+    repeats: BTreeSet<(Instant, BallotId)>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,8 +57,17 @@ struct RegistrationBallot {
     ballot: Ballot,
     /// Each once, though it may be asked again while the ballot is open.
     requests: Vec<RequestId>,
-    /// From then on it has no end of its own: the log tells what came of it, or that it was not taken.
-    is_proposed: bool,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The seeds are voting.
+    Voting,
+    /// Seeds withheld their votes because the member to be replaced may hold a lease. The ballot is repeated then.
+    WaitsForLease(Instant),
+    /// The entry is proposed. The ballot has no timeout any more, because the log reports the outcome.
+    Proposed,
 }
 
 impl RegistrationBallot {
@@ -164,7 +180,7 @@ impl Registrations {
         let ends = cx.now + cx.config.patience.scale(BALLOT_TIME_MAX.get());
         let ballot = Ballot::new(registry.seed_sets().to_vec(), ends);
         self.by_life.insert((joiner.address, joiner.life), id);
-        let open = RegistrationBallot { joiner, replaces, ballot, requests, is_proposed: false };
+        let open = RegistrationBallot { joiner, replaces, ballot, requests, stage: Stage::Voting };
         let proposal = open.proposal(registry, id);
         self.open.insert(id, open);
         self.asked += 1;
@@ -174,13 +190,20 @@ impl Registrations {
 
     /// What that seed was asked to vote on and has not.
     pub(super) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
-        let awaited = self.open.iter().filter(|(_, open)| !open.is_proposed && open.ballot.is_owed_by(seed));
+        let awaited =
+            self.open.iter().filter(|(_, open)| open.stage == Stage::Voting && open.ballot.is_owed_by(seed));
         awaited.map(|(id, open)| Proposal::Registration(open.proposal(registry, *id))).collect()
     }
 
     /// A vote came. It counts if it is about that very life in that very ballot.
     #[must_use]
-    pub(super) fn count(&mut self, cx: &mut Context, reply: VoteReply) -> Settled {
+    pub(super) fn count(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        on_their_way: &mut OnTheirWay,
+        reply: VoteReply,
+    ) -> Settled {
         let id = reply.vote.ballot;
         // The ballot may be over: a majority has decided it before the last seed voted.
         let Some(open) = self.open.get_mut(&id) else { return Settled::Open };
@@ -189,26 +212,44 @@ impl Registrations {
             cx.count("votes_out_of_place");
             return Settled::Open;
         }
-        self.settle(cx, id)
+        self.settle(cx, registry, on_their_way, id)
     }
 
     /// Looks where a ballot stands; proposes the entry of one that is carried.
     #[must_use]
-    pub(super) fn settle(&mut self, cx: &mut Context, id: BallotId) -> Settled {
+    pub(super) fn settle(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        on_their_way: &mut OnTheirWay,
+        id: BallotId,
+    ) -> Settled {
         let Some(open) = self.open.get_mut(&id) else {
             // Its time is over, and it was decided before that.
             return Settled::Open;
         };
-        if open.is_proposed {
-            return Settled::Open;
+        match open.stage {
+            Stage::Voting => {}
+            Stage::WaitsForLease(until) if cx.now >= until => return self.outdated(cx, id),
+            Stage::WaitsForLease(_) | Stage::Proposed => return Settled::Open,
         }
         match open.ballot.verdict(cx.now) {
             Verdict::Pending => Settled::Open,
             Verdict::Carried => {
-                open.is_proposed = true;
+                open.stage = Stage::Proposed;
                 self.asked -= 1;
                 let (candidate, replaces, votes) = (open.joiner.clone(), open.replaces, open.ballot.votes());
+                if replaces != Incarnation::NONE {
+                    on_their_way.sets_out(MemberId { address: candidate.address, incarnation: replaces }, id);
+                }
                 cx.propose(Body::Join { ballot: id, candidate, replaces, votes });
+                Settled::Open
+            }
+            Verdict::Undecided(_) if open.ballot.waits_for_lease() => {
+                let until = cx.now + lease_wait::pause(cx, registry);
+                open.stage = Stage::WaitsForLease(until);
+                self.asked -= 1;
+                self.repeats.insert((until, id));
                 Settled::Open
             }
             // Another life came to that address meanwhile: nothing that the joiner could know or change, so it is not
@@ -242,13 +283,22 @@ impl Registrations {
         let ballot = self.open.remove(&id)?;
         let named = self.by_life.remove(&(ballot.joiner.address, ballot.joiner.life));
         assert_eq!(named, Some(id), "the ballot about {}", ballot.joiner.address);
-        self.asked -= usize::from(!ballot.is_proposed);
+        self.asked -= usize::from(ballot.stage == Stage::Voting);
         Some(ballot)
+    }
+
+    /// Whether an open ballot is about a join that would replace `member`.
+    pub(super) fn replaces(&self, member: MemberId) -> bool {
+        let at_address = self.by_life.range((member.address, Life(0))..=(member.address, Life(u64::MAX)));
+        at_address.filter_map(|(_, id)| self.open.get(id)).any(|open| open.replaces == member.incarnation)
     }
 
     /// The next ballot whose time is over, or that is over already. A ballot that is proposed is named, too: whoever
     /// settles it sees that the log has it.
     pub(super) fn next_due(&mut self, now: Instant) -> Option<BallotId> {
+        if self.repeats.first().is_some_and(|(at, _)| *at <= now) {
+            return self.repeats.pop_first().map(|(_, id)| id);
+        }
         let (at, id) = self.expiry.front().copied()?;
         if at > now && self.open.contains_key(&id) {
             return None;
@@ -274,7 +324,7 @@ impl Registrations {
             assert_eq!(joiner, Some(*life), "ballot {id} about a life, and that life");
         }
         self.open.values().for_each(|open| open.ballot.verify());
-        let asked = self.open.values().filter(|open| !open.is_proposed).count();
+        let asked = self.open.values().filter(|open| open.stage == Stage::Voting).count();
         assert_eq!(asked, self.asked, "ballots on which the seeds are to vote, and their count");
         self.queue.verify();
         let waiting = self.queue.len();
@@ -282,17 +332,25 @@ impl Registrations {
             waiting == 0 || !self.has_room(),
             "{waiting} joiners wait, and the seeds are asked about {asked}"
         );
-        self.open.values().filter(|open| open.is_proposed).for_each(|open| open.ballot.assert_carried());
+        self.open
+            .values()
+            .filter(|open| open.stage == Stage::Proposed)
+            .for_each(|open| open.ballot.assert_carried());
         let unasked = self.open.iter().find(|(_, open)| open.requests.is_empty());
         assert!(unasked.is_none(), "a ballot for which nobody asked: {unasked:?}");
         let expires: BTreeSet<BallotId> = self.expiry.iter().map(|(_, id)| *id).collect();
-        let forgotten = self.open.iter().find(|(id, open)| !open.is_proposed && !expires.contains(id));
+        let forgotten = self.open.iter().find(|(id, open)| match open.stage {
+            Stage::Voting => !expires.contains(id),
+            Stage::WaitsForLease(until) => !self.repeats.contains(&(until, **id)),
+            Stage::Proposed => false,
+        });
         assert!(forgotten.is_none(), "a ballot never ends: {forgotten:?}");
     }
 
     /// When the first ballot's time is over.
     pub(super) fn deadline(&self) -> Instant {
-        self.expiry.front().map_or(Instant::NEVER, |(at, _)| *at)
+        let first = [self.expiry.front(), self.repeats.first()];
+        first.into_iter().flatten().map(|(at, _)| *at).min().unwrap_or(Instant::NEVER)
     }
 }
 

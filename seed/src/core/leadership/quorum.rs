@@ -68,7 +68,7 @@ impl Leadership {
                 "the other seeds answer too late for the log: start all with a longer --patience".to_owned(),
             );
         }
-        let late = self.progress.lacks(now)?;
+        let Some(late) = self.progress.lacks(now) else { return self.commit_stall.clone() };
         Some(format!("entry {late} is committed, and {} applied", registry.applied()))
     }
 }

@@ -55,7 +55,10 @@ impl Seed {
     pub(super) fn on_request(&mut self, request: RequestId, forwarded: ForwardedRequest) {
         if !self.leadership.leads() || self.registry.cluster().is_none() {
             // Its owner may have heard of the new leader sooner than the leader itself.
-            self.forwarding.keep_early(self.cx.now, request, forwarded);
+            // A revocation is not kept: its seed may restart and grant a lease again before this seed leads.
+            if !matches!(forwarded, ForwardedRequest::Revoke(_)) {
+                self.forwarding.keep_early(self.cx.now, request, forwarded);
+            }
             return self.cx.count("errands_before_leading");
         }
         match forwarded {
@@ -215,7 +218,7 @@ impl Seed {
         self.cx.log(line);
         match reply.vote.subject {
             Subject::Admission { .. } => {
-                let settled = self.leader.count_registration(&mut self.cx, reply);
+                let settled = self.leader.count_registration(&mut self.cx, &self.registry, reply);
                 self.on_settled(settled);
             }
             Subject::Death(dead) => self.leader.count_death(&mut self.cx, dead, reply),
@@ -264,7 +267,7 @@ impl Seed {
 
     pub(in crate::core) fn settle_registrations(&mut self) {
         while let Some(id) = self.leader.next_registration_due(self.cx.now) {
-            let settled = self.leader.settle_registration(&mut self.cx, id);
+            let settled = self.leader.settle_registration(&mut self.cx, &self.registry, id);
             self.on_settled(settled);
         }
         while let Some(opened) = self.leader.next_registration(&self.cx, &self.registry) {
@@ -305,7 +308,7 @@ impl Seed {
         }
         loop {
             // The lost first: with them gone, fewer are waited for.
-            for (dead, refusal) in self.leader.lost_deaths(&mut self.cx) {
+            for (dead, refusal) in self.leader.lost_deaths(&mut self.cx, &self.registry) {
                 self.reject_death(dead, &refusal);
             }
             let pace = self.pace();

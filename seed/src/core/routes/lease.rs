@@ -1,19 +1,26 @@
-//! Leases: by what the seeds promise, a member knows by itself for how long it is one.
+//! Leases: a member knows from the seeds' grants for how long it remains a member.
 //!
 //! ```text
-//! member                      seed                                      leader
-//!   | Ping -------------------> | VotePending: may my vote end it? -----> | no ballot about it, no entry on its way
-//!   | <-- Pong, Lease(none)     | <------------------------ NoVotePending |
+//! member                      seed                                       leader
+//!   | Ping -------------------> | VotePending: can my vote remove it? ---> | no ballot or entry that removes it
+//!   | <-- Pong, Lease(none)     | <------------------------- NoVotePending |
 //!   | Ping -------------------> |
-//!   | <-- Pong, Lease(promised) | says "dead" of it for no silence, until that is over
+//!   | <-- Pong, Lease(granted)  | supports no removal of the member until the grant ends
 //! ```
+//!
+//! Three things remove a member that did not ask to leave: its death, a join at its address, and a revocation. Each
+//! needs a majority of the seeds, and so does a lease. A seed that wants to support a removal first stops renewing its
+//! grant and then waits until the grant has ended. No probe result shortens the wait, because a firewall or a proxy can
+//! forge a refused connection and a closed session.
 
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
-use coterie_common::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
-use coterie_common::{Finding, MemberId, Why, Wire};
+use coterie_common::message::{
+    Cause, Lease, MeshMessage, Revoked, SeedId, SessionMessage, Subject, VoteReply,
+};
+use coterie_common::{Address, MemberId, Refusal, Why, Wire};
 
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
@@ -35,7 +42,7 @@ impl Seed {
         if time.is_zero() || wire != Wire::Native {
             return;
         }
-        let member = self.sessions.member_on(to).filter(|member| self.registry.member(*member).is_some());
+        let member = self.sessions.member_on(to).filter(|member| self.can_hold_lease(*member));
         let promised = member.filter(|member| self.registry.votes(me) && self.may_promise(*member, time));
         let voters = self.registry.seed_sets().to_vec();
         let lease =
@@ -43,8 +50,27 @@ impl Seed {
         self.cx.want(Effect::Promise { to, lease });
     }
 
+    /// The longest lease that this seed may have granted, also in an earlier run with other options.
+    fn longest_lease(&self) -> Duration {
+        self.registry.lease().max(self.cx.config.lease)
+    }
+
+    /// Whether seeds can grant leases to `member`. The JSON protocol has no leases.
+    fn can_hold_lease(&self, member: MemberId) -> bool {
+        let is_native = self.registry.member(member).is_some_and(|member| member.wire == Wire::Native);
+        is_native && !self.longest_lease().is_zero()
+    }
+
+    /// Whether `member` may still hold a grant from this seed.
+    fn has_granted(&self, member: MemberId) -> bool {
+        self.can_hold_lease(member) && self.voter.is_bound(self.cx.now, member, self.longest_lease())
+    }
+
     /// Promises it, if this seed may.
     fn may_promise(&mut self, member: MemberId, time: Duration) -> bool {
+        if self.voter.is_revoking(member) {
+            return false;
+        }
         let Err(number) = self.voter.promise(&self.cx, time, member) else { return true };
         match self.leadership.leader() {
             Some(leader) if leader == self.leadership.me() => {
@@ -63,7 +89,10 @@ impl Seed {
     /// entry of its own term: whatever former leaders have in the log is applied as well.
     pub(super) fn on_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64) {
         let is_member = self.leadership.leads() && self.registry.member(member).is_some();
-        if !is_member || self.leader.is_death_pending(member) {
+        // A seed that restarts forgets that it supports a revocation. The log and the leader remember.
+        let has_revoked = self.registry.was_told_to_revoke(from, Revoked::Member(member))
+            || self.leader.is_revocation_pending(from, member);
+        if !is_member || has_revoked || self.leader.is_removal_pending(member) {
             return;
         }
         let term = self.leadership.term();
@@ -82,24 +111,65 @@ impl Seed {
         }
     }
 
-    /// What this seed says, given what it has promised.
+    /// Turns a yes vote that would remove a member into [`Why::Promised`] while this seed's grant to it lasts. Stops
+    /// renewing the grant in either case.
     pub(super) fn as_promised(&mut self, mut reply: VoteReply) -> VoteReply {
-        // What was promised before the seeds had other options counts, too.
-        let longest = self.registry.lease().max(self.cx.config.lease);
-        let (None, Subject::Death(dead)) = (&reply.refusal, &reply.vote.subject) else { return reply };
-        if longest.is_zero() {
+        let removed = match reply.vote.subject {
+            Subject::Death(dead) => dead,
+            Subject::Admission { address, replaces, .. } => MemberId { address, incarnation: replaces },
+        };
+        // A vote counts even if this seed runs without leases: it may grant them once the log records one.
+        if reply.refusal.is_some() || self.registry.member(removed).is_none() {
             return reply;
         }
-        let dead = *dead;
-        // A process that is gone does nothing any more. But a firewall may refuse in its place: while it has a session
-        // here, it may live.
-        let is_gone = reply.vote.finding != Finding::Silent && self.sessions.last_heard(dead).is_none();
-        if !is_gone && self.voter.is_bound(self.cx.now, dead, longest) {
+        if self.has_granted(removed) {
             self.cx.count("votes_withheld");
             reply.refusal = Some(Why::Promised.into());
         }
-        self.voter.spoke_against(dead, reply.vote.ballot);
+        self.voter.spoke_against(removed, reply.vote.ballot);
         reply
+    }
+
+    /// Stops renewing the lease of a member that an operator revokes. Returns whether the revocation has to wait for
+    /// the grant to end. In that case the operator gets [`Why::Promised`] now and the result later, on the same session.
+    pub(super) fn withhold_revocation(&mut self, session: SessionId, member: MemberId) -> bool {
+        self.voter.stop_granting(member);
+        if !self.has_granted(member) {
+            return false;
+        }
+        self.cx.count("votes_withheld");
+        self.voter.withhold_revocation(member, session, |session| self.sessions.is_there(session));
+        let lease = self.longest_lease();
+        let detail = format!(
+            "{} may hold a lease; this seed records the revocation when the lease ends, within {lease:?}",
+            member.address
+        );
+        let refusal = SessionMessage::Revocation(Err(Refusal::new(Why::Promised, detail)));
+        self.sessions.send(&mut self.cx, session, refusal);
+        true
+    }
+
+    /// Sends the withheld revocations whose grants have ended to the leader.
+    pub(super) fn release_revocations(&mut self) {
+        for member in self.voter.withheld_revocations() {
+            if !self.has_granted(member) {
+                for session in self.voter.release_revocation(member) {
+                    self.on_revoke(session, Revoked::Member(member));
+                }
+            }
+        }
+    }
+
+    /// The reason why a join at `address` is still undecided, if the likely reason is the previous member's lease.
+    pub(super) fn lease_delays_join(&self, address: Address) -> Option<Refusal> {
+        let previous = self.registry.at(address)?.id;
+        (self.takes_part() && self.has_granted(previous)).then(|| {
+            let lease = self.longest_lease();
+            Refusal::new(
+                Why::Promised,
+                format!("the previous member at {address} may hold a lease of {lease:?}"),
+            )
+        })
     }
 
     /// Has the seeds look at each member whose pings stay away from the leader: whoever acts in its place waits until

@@ -43,6 +43,7 @@ impl Seed {
         let outcome = self.registry.apply(index, entry);
         let is_its_own = outcome.changes.iter().all(|change| change.epoch.0 == index);
         assert!(is_its_own, "entry {index} made changes of another epoch: {:?}", outcome.changes);
+        self.leader.entry_resolved(&entry.body);
         self.log_changes(index, &outcome.changes);
         // First what is pushed, then what ends, then the answers: an answer flushes what was noted.
         self.sessions.note(&outcome.changes);
@@ -229,7 +230,6 @@ impl Seed {
 
     /// The log has decided about deaths: of those that it took, each ended with its change.
     fn on_deaths_applied(&mut self, records: &[DeathRecord], applied: &Applied) {
-        records.iter().for_each(|record| self.leader.death_arrived(record.dead, record.ballot));
         let left_out = match applied {
             Applied::Died { left_out } => left_out,
             // Nobody may die before the founding.

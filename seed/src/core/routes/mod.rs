@@ -17,7 +17,6 @@ use coterie_common::{Refusal, Why};
 
 use super::Seed;
 use super::effect::Input;
-use super::entry::Body;
 use super::forwarding::{Caller, PendingRequest};
 use super::request::RequestId;
 
@@ -45,9 +44,7 @@ impl Seed {
             Input::Committed(commits) => self.on_committed(commits),
             Input::Restored(registry) => self.on_restored(*registry),
             Input::ProposalFailed(entry) => {
-                if let Body::Deaths(records) = &entry.body {
-                    records.iter().for_each(|record| self.leader.death_arrived(record.dead, record.ballot));
-                }
+                self.leader.entry_resolved(&entry.body);
                 self.on_proposal_failed(entry);
             }
             Input::ProposalLost(entry) => self.on_proposal_failed(entry),

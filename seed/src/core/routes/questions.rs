@@ -119,6 +119,11 @@ impl Seed {
             _ if !is_there => Why::NotMember.into(),
             (Some(cluster), Some(key)) if self.registry.is_closed() => {
                 let revocation = Revocation::new(cluster, &key.secret, self.leadership.me(), revoked);
+                if let Revoked::Member(member) = revoked
+                    && self.withhold_revocation(id, member)
+                {
+                    return;
+                }
                 return self.forward(ForwardedRequest::Revoke(revocation), Caller::Session(id));
             }
             (Some(_) | None, _) => {

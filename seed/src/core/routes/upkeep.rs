@@ -42,6 +42,7 @@ impl Seed {
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);
         self.sessions.expire_reads(&mut self.cx);
+        self.release_revocations();
         self.forward_due();
         self.leadership.found_if_first(&mut self.cx, &self.registry);
         let conducts = self.leadership.leads() && self.registry.cluster().is_some();
@@ -96,6 +97,12 @@ impl Seed {
             }
         }
         for request in undecided {
+            if let ForwardedRequest::Register(joiner) = &request.forwarded
+                && let Some(refusal) = self.lease_delays_join(joiner.address)
+            {
+                self.answer(request, Answer::Refused(refusal));
+                continue;
+            }
             let detail = match request.forwarded {
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {
                     // That nobody could decide is no verdict. Who reports or leaves asks again by itself.

@@ -27,6 +27,7 @@ mod joiner;
 mod looking;
 mod probes;
 mod promises;
+mod revocations;
 mod vote;
 
 use std::cmp::Ordering;
@@ -47,10 +48,12 @@ use inability::Inability;
 use looking::{lasts, serves};
 use probes::{ProbePurpose, ProbeResult, SeedProbes};
 use promises::Promises;
+use revocations::Revocations;
 use vote::{cannot_tell, nothing_found, vote, vote_on_death, vote_on_joiner};
 
 use crate::core::ballot::Proposal;
 use crate::core::context::Context;
+use crate::core::effect::SessionId;
 use crate::core::registry::Registry;
 
 /// How long a leader goes slowly after most sessions fell silent: they are ended meanwhile, and their members missed.
@@ -73,6 +76,7 @@ pub(crate) struct Voter {
     health: LocalHealth,
     inability: Inability,
     promises: Promises,
+    revocations: Revocations,
 }
 
 /// What follows from a probe that has ended.
@@ -246,7 +250,7 @@ impl Voter {
         self.promises.may_promise(now, question, term);
     }
 
-    /// Whether this seed has promised not to say yet that this life is dead because it is silent, or may have.
+    /// Whether `member` may still hold a grant from this seed.
     pub(crate) fn is_bound(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
         self.promises.binds(now, member, longest)
     }
@@ -261,7 +265,37 @@ impl Voter {
         self.promises.is_lapsing(member)
     }
 
-    /// This seed votes for the death of that life, or would but for its promise.
+    /// Stops granting leases to `member` for good, because an operator revokes it.
+    pub(crate) fn stop_granting(&mut self, member: MemberId) {
+        self.revocations.insert(member);
+    }
+
+    /// Whether an operator has asked this seed to revoke `member`.
+    pub(crate) fn is_revoking(&self, member: MemberId) -> bool {
+        self.revocations.contains(member)
+    }
+
+    /// Keeps the revocation that `session` asked for until the grant to `member` has ended.
+    pub(crate) fn withhold_revocation(
+        &mut self,
+        member: MemberId,
+        session: SessionId,
+        is_open: impl Fn(SessionId) -> bool,
+    ) {
+        self.revocations.withhold(member, session, is_open);
+    }
+
+    /// The members whose revocation is withheld.
+    pub(crate) fn withheld_revocations(&self) -> Vec<MemberId> {
+        self.revocations.withheld()
+    }
+
+    /// Stops withholding the revocation of `member`, and returns the sessions that asked for it.
+    pub(crate) fn release_revocation(&mut self, member: MemberId) -> BTreeSet<SessionId> {
+        self.revocations.release(member)
+    }
+
+    /// This seed votes for the removal of `member`, or would but for its grant.
     pub(crate) fn spoke_against(&mut self, member: MemberId, ballot: BallotId) {
         self.promises.spoke_against(member, ballot);
     }
@@ -274,6 +308,7 @@ impl Voter {
     /// That life is over.
     pub(crate) fn life_ended(&mut self, member: MemberId) {
         self.promises.forget(member);
+        self.revocations.forget(member);
     }
 
     // ---- this seed itself ----

@@ -1,14 +1,14 @@
-//! What this seed has promised members that have a lease: not to say that they are dead because they are silent.
+//! The leases that this seed has granted. A grant is a promise not to vote for the member's removal until it ends.
 //!
-//! A member acts as one while a majority of the voters has promised it that, and a death takes the votes of a
-//! majority: so some seed would have to break its word. Two things must not cross for that.
+//! A member is active while it holds grants from a majority of the voters, and a removal takes the votes of a majority.
+//! The two majorities share a seed, so two rules suffice:
 //!
-//! *Who has promised does not vote.* Nor does a seed vote on silence that may have promised and forgotten it: it has
-//! just started, or the voters have just changed, and others counted before.
+//! *A seed that has granted does not vote.* A seed that has just started may have forgotten a grant, and after a change
+//! of voters a member may count the grants of the former ones. In both cases the seed waits for one lease.
 //!
-//! *Who has voted does not promise*, until nothing can follow from that vote any more. Only the leader knows when: its
-//! entry may be on its way to the log. So the leader is asked before the first promise to each life, and again after
-//! each vote against it. A seed that has just started has voted on everybody, as far as it knows.
+//! *A seed that has voted does not grant*, until the vote can have no effect any more. Only the leader knows when,
+//! because its entry may be on the way to the log. So the seed asks the leader before the first grant to each member,
+//! and again after each vote against it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use coterie_common::knob::Knob;
 use coterie_common::message::BallotId;
 use coterie_common::{Instant, MemberId};
 
-/// For so much of a lease, in percent, does a seed say nothing about silence that may have forgotten what it promised.
+/// For so much of a lease, in percent, a seed that may have forgotten its grants votes for no removal.
 /// All of it is what it takes; a knob, so that a world without it shows what it is for.
 const FORGOTTEN_FOR: Knob<u32> = Knob::new("FORGOTTEN_FOR", 100).at_least(100);
 
@@ -37,7 +37,7 @@ pub(super) struct Promises {
 
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    /// Until when this seed says of nobody's silence that this life is dead. Kept when it may not be renewed.
+    /// When the grant ends. Kept when it may not be renewed.
     until: Instant,
     /// Whether no vote of this seed can end that life any more, as the leader has said since the last.
     may_renew: bool,
@@ -107,7 +107,7 @@ impl Promises {
         }
     }
 
-    /// Whether this seed must not say yet that this life is dead because it is silent. `longest`: the longest lease
+    /// Whether this seed must not vote for the member's removal yet. `longest`: the longest lease
     /// that it, or another in its place, may have promised.
     pub(super) fn binds(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
         let forgotten_for = longest * FORGOTTEN_FOR.get() / 100;
@@ -115,7 +115,7 @@ impl Promises {
         now < self.counts_since + forgotten_for || is_promised
     }
 
-    /// This seed votes for the death of that life, or would but for its promise. That is not renewed until the leader
+    /// This seed votes for the removal of that member, or would but for its promise. That is not renewed until the leader
     /// says that the doubt is over: else a member that pings, and that nobody else reaches, would be a member for ever.
     pub(super) fn spoke_against(&mut self, member: MemberId, ballot: BallotId) {
         if let Some(promise) = self.made.get_mut(&member) {

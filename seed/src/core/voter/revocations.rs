@@ -1,0 +1,54 @@
+//! The members that operators have asked this seed to revoke.
+//!
+//! A seed's revocation stays in the registry until a majority has added theirs, so it never expires. The seed therefore
+//! never grants such a member a lease again, and withholds the revocation until its last grant has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::MemberId;
+
+use crate::core::effect::SessionId;
+
+/// The revocations of this run of the seed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Revocations {
+    /// The members that get no more grants.
+    members: BTreeSet<MemberId>,
+    /// The revocations that wait for a grant to end, with the sessions that wait for the result.
+    withheld: BTreeMap<MemberId, BTreeSet<SessionId>>,
+}
+
+impl Revocations {
+    pub(super) fn insert(&mut self, member: MemberId) {
+        self.members.insert(member);
+    }
+
+    pub(super) fn contains(&self, member: MemberId) -> bool {
+        self.members.contains(&member)
+    }
+
+    /// Adds `session` to those that wait. Drops closed sessions first, so that repeated requests do not pile up.
+    pub(super) fn withhold(
+        &mut self,
+        member: MemberId,
+        session: SessionId,
+        is_open: impl Fn(SessionId) -> bool,
+    ) {
+        let sessions = self.withheld.entry(member).or_default();
+        sessions.retain(|session| is_open(*session));
+        sessions.insert(session);
+    }
+
+    pub(super) fn withheld(&self) -> Vec<MemberId> {
+        self.withheld.keys().copied().collect()
+    }
+
+    pub(super) fn release(&mut self, member: MemberId) -> BTreeSet<SessionId> {
+        self.withheld.remove(&member).unwrap_or_default()
+    }
+
+    /// Forgets a member that has ended. Sessions that wait for its revocation still get their answer.
+    pub(super) fn forget(&mut self, member: MemberId) {
+        self.members.remove(&member);
+    }
+}
