@@ -9,7 +9,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
+use crate::codec::to_bytes;
+use crate::limits::SUCCESSOR_INDEX_GAP;
+use crate::line::hex;
 use crate::{Address, Certainty, Epoch, Line, Member, MemberId, Tags, Timestamp};
 
 /// What became of one life.
@@ -163,6 +167,26 @@ impl View {
         }
     }
 
+    /// Whether one history of the log can have produced both views. `ended` is what came with the newer one, if anything.
+    ///
+    /// Two views of one cluster only contradict each other if its seeds were restored from an older copy. Views on both
+    /// sides of `--force-new-cluster` are never compared, because the lost seeds may have committed more.
+    pub fn is_consistent_with(&self, other: &View, ended: &[Ended]) -> bool {
+        let (older, newer) = if self.epoch <= other.epoch { (self, other) } else { (other, self) };
+        if newer.epoch.0 - older.epoch.0 >= SUCCESSOR_INDEX_GAP / 2 {
+            return true;
+        }
+        // In one history every difference belongs to a later epoch, and `apply` ignores all others.
+        let mut replayed = older.clone();
+        replayed.apply(newer.epoch, older.difference(newer, ended));
+        replayed == *newer
+    }
+
+    /// A hash of the epoch and of every member with its run ID and tags, as 32 hexadecimal digits.
+    pub fn digest(&self) -> String {
+        hex(&Sha256::digest(to_bytes(self))[..16])
+    }
+
     /// The line that tells of this view, and of what has come and gone since the last one.
     pub fn line(&self, since: Tally) -> Line {
         let line = Line::new("VIEW").with("epoch", self.epoch).with("members", self.len());
@@ -309,6 +333,37 @@ mod tests {
         let mut replayed = before;
         replayed.apply(after.epoch, changes);
         assert_eq!(replayed, after);
+    }
+
+    #[test]
+    fn views_of_one_history_are_consistent() {
+        let older = View::new(Epoch(9), [member(1, 4), member(2, 5)]);
+        let retagged =
+            Member { tags: [("a".into(), "b".into())].into(), updated: Epoch(11), ..(*member(2, 5)).clone() };
+        let newer = View::new(Epoch(14), [member(1, 12), Arc::new(retagged), member(3, 14)]);
+        let ended = [Ended { id: member(1, 4).id, epoch: Epoch(10), how: Ending::Left }];
+        assert!(older.is_consistent_with(&older, &[]));
+        assert!(older.is_consistent_with(&newer, &ended) && newer.is_consistent_with(&older, &[]));
+    }
+
+    #[test]
+    fn views_of_different_histories_are_inconsistent() {
+        let view = View::new(Epoch(9), [member(1, 4), member(2, 5)]);
+        let other_run = Arc::new(Member { life: Life(77), ..(*member(2, 5)).clone() });
+        let ended_early = [Ended { id: member(2, 5).id, epoch: Epoch(7), how: Ending::Left }];
+        let others = [
+            (View::new(Epoch(9), [member(1, 4)]), &[][..]),
+            (View::new(Epoch(9), [member(1, 4), other_run]), &[]),
+            (View::new(Epoch(12), [member(1, 4), member(2, 5), member(3, 8)]), &[]),
+            (View::new(Epoch(12), [member(1, 4)]), &ended_early),
+            (View::new(Epoch(6), [member(1, 4)]), &[]),
+        ];
+        for (other, ended) in others {
+            assert!(!view.is_consistent_with(&other, ended), "{other}");
+            assert_ne!(view.digest(), other.digest());
+        }
+        let successor = View::new(Epoch(6 + SUCCESSOR_INDEX_GAP), [member(1, 4), member(3, 6)]);
+        assert!(view.is_consistent_with(&successor, &[]));
     }
 
     #[test]

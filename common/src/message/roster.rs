@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Address, Epoch, Incarnation, Life, Member, codec};
+use crate::{Address, Epoch, Incarnation, Life, Member, View, codec};
 
 /// The members at an epoch, with their degrees in the overlay as far as the seed knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,11 @@ pub struct Roster {
 }
 
 impl Roster {
+    /// The members without their degrees.
+    pub fn view(&self) -> View {
+        View::new(self.epoch, self.members.iter().map(|(member, _)| Arc::clone(member)))
+    }
+
     /// Whether that life, and nobody else, stands at that address.
     pub fn has(&self, (address, incarnation): (Address, Incarnation), life: Life) -> bool {
         let there = self.members.iter().filter(|(member, _)| member.id.address == address);

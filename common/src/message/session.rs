@@ -176,8 +176,7 @@ pub enum SessionMessage {
     PastRequest,
     /// Seed: this, the oldest first. Comes in parts, of which the last is empty.
     Past(Vec<Past>),
-    /// Anybody: this is why I may ask. In a closed cluster a seed tells strangers nothing, unless they are on its own
-    /// host.
+    /// Anybody: this is why I may ask. In a closed cluster a seed tells strangers nothing.
     Show(Box<Pass>),
     /// Operator: this one is to be let in no more.
     Revoke(Revoked),

@@ -4,6 +4,7 @@
 mod certificate;
 pub mod check;
 pub mod connection;
+pub mod departures;
 pub mod diagnostics;
 mod failure;
 pub mod guard;

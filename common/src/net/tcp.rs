@@ -99,6 +99,8 @@ mod real {
     /// Listens at `address`. SO_REUSEADDR lets a restarted node have its port while old connections linger.
     pub fn bind(address: SocketAddr) -> io::Result<Bound> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+        // On Windows the option would let a second process bind a port that is in use.
+        #[cfg(not(windows))]
         socket.set_reuse_address(true)?;
         // Those that are accepted have it from this one.
         limit_segments(&SockRef::from(&socket), SEGMENT_BYTES);

@@ -224,6 +224,11 @@ pub enum Effect {
         /// What changed.
         changes: Vec<Change>,
     },
+    /// The next [`Effect::Changed`] comes from a whole view. It omits members that joined and ended in between.
+    ChangesSkipped,
+    /// The seeds have another history than the view: they were restored from an older copy, or formed a new cluster.
+    /// The view is empty now, and later epochs may repeat earlier ones.
+    EpochsReset,
     /// The peer may take itself for a member until then, whatever it hears or does not hear meanwhile; or it may not.
     /// Never said where the seeds promise no leases.
     Active(Option<Activity>),

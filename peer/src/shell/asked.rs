@@ -19,12 +19,16 @@ impl coterie_outlets::AskedNode for AskedPeer {
         Box::pin(async move {
             // What has changed before anybody listened; and again, whenever too much has.
             while let Some(look) = handle.look().await {
-                known.send_modify(|known| known.begin(look.view));
+                // A peer without a view has not joined yet, or is rejoining.
+                if !look.view.is_empty() {
+                    known.send_modify(|known| known.begin(look.view));
+                }
                 loop {
                     match events.recv().await {
                         Ok(PeerEvent::Changed { epoch, changes, .. }) => {
                             known.send_modify(|known| known.change(epoch, &changes));
                         }
+                        Ok(PeerEvent::Skipped) => known.send_modify(KnownMembers::skip),
                         Ok(PeerEvent::Message(_) | PeerEvent::TagsRefused { .. }) => {}
                         Ok(PeerEvent::Anew) | Err(RecvError::Lagged(_)) => break,
                         Err(RecvError::Closed) => return,
@@ -68,6 +72,11 @@ impl coterie_outlets::AskedNode for AskedPeer {
             handle.broadcast(content).await;
             Ok(())
         })
+    }
+
+    fn set_warning(&self, what: String, why: Option<String>) -> Later<()> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.set_warning(what, why).await })
     }
 
     fn leave(&self) -> Later<()> {

@@ -83,6 +83,7 @@ enum Arrival {
     Seeds(oneshot::Sender<Vec<String>>),
     /// Its user has something to tell the core.
     Told(Input),
+    Warning(String, Option<String>),
     Stop,
 }
 
@@ -125,8 +126,10 @@ struct Speech {
     crowded: BTreeMap<ConnectionId, CrowdedLink>,
     /// What they are told.
     happenings: broadcast::Sender<PeerEvent>,
-    /// Of which cluster the view was that they were told of last.
-    cluster: Option<ClusterId>,
+    /// The cluster and the value of `epoch_resets` at the last view that subscribers were sent.
+    history: Option<(Option<ClusterId>, u64)>,
+    /// How often the core has discarded its view because the seeds have another history.
+    epoch_resets: u64,
     /// For how long they may take this peer for a member.
     activity: ActivityClock,
 }
@@ -212,7 +215,14 @@ impl Node {
                 under_way: BTreeMap::new(),
             },
             connections: BTreeMap::new(),
-            speech: Speech { words, crowded: BTreeMap::new(), happenings, cluster: None, activity },
+            speech: Speech {
+                words,
+                crowded: BTreeMap::new(),
+                happenings,
+                history: None,
+                epoch_resets: 0,
+                activity,
+            },
             visitors: Visitors::default(),
             sessions: BTreeMap::new(),
             last_number: 0,

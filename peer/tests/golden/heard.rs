@@ -145,6 +145,13 @@ impl Player {
                 let ended = words.from(2).0.iter().filter(|w| w.contains('@')).map(|e| ended(e)).collect();
                 SessionMessage::Whole { roster: roster(number(words.at(1))).into(), ended }
             }
+            // `confirmed 6001#5 9 member`, or `gone`
+            "confirmed" => SessionMessage::Confirmed {
+                member: id(words.at(1)),
+                epoch: Epoch(number(words.at(2))),
+                is_member: words.at(3) == "member",
+            },
+            "list" => SessionMessage::List(roster(number(words.at(1))).into()),
             "rejected" => SessionMessage::Rejected { dead: id(words.at(1)), refusal: refusal(words.from(2)) },
             "refused-tags" => {
                 SessionMessage::TagsRefused { tags: tags(words.at(1)), refusal: refusal(words.from(2)) }

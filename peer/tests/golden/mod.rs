@@ -13,6 +13,7 @@
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  what became of a probe, of a question
 //! ```
 //! Seeds answer the pings of their sessions, unseen, until `hush s0`; so do neighbours from `auto c1` on.
+//! Seeds answer reads with the peer's own view, unseen, until `s0 scripted-reads`.
 
 mod heard;
 mod script;
@@ -56,6 +57,8 @@ struct Player {
     heirs: BTreeSet<usize>,
     /// Seeds that can have nothing decided, as they say when they are pinged.
     powerless: BTreeSet<usize>,
+    /// The seeds whose answers to reads are in the script. The others answer with the peer's own view.
+    scripted_reads: BTreeSet<usize>,
 }
 
 impl Player {
@@ -72,6 +75,7 @@ impl Player {
             clusters: BTreeMap::new(),
             heirs: BTreeSet::new(),
             powerless: BTreeSet::new(),
+            scripted_reads: BTreeSet::new(),
         }
     }
 
@@ -222,6 +226,12 @@ impl Player {
                     };
                     Some(Input::Session { seed: *seed, message })
                 }
+                Effect::Tell { seed, message: Message::Session(request) }
+                    if !self.scripted_reads.contains(&seed.0) =>
+                {
+                    self.answer_read(request)
+                        .map(|answer| Input::Session { seed: *seed, message: Message::Session(answer) })
+                }
                 Effect::Tell { seed, message: Message::Ping { nonce } } if !self.hushed.contains(&seed.0) => {
                     let message = Message::Pong {
                         nonce: *nonce,
@@ -258,6 +268,21 @@ impl Player {
         lines
     }
 
+    /// The answer of a seed that has the same view as the peer, if `request` is a read.
+    fn answer_read(&self, request: &SessionMessage) -> Option<SessionMessage> {
+        let view = self.core.view();
+        match request {
+            SessionMessage::Confirm(member) => {
+                Some(SessionMessage::Confirmed { member: *member, epoch: view.epoch, is_member: true })
+            }
+            SessionMessage::ListRequest { .. } => {
+                let members = view.members().map(|member| (Arc::clone(member), 0)).collect();
+                Some(SessionMessage::List(Roster { epoch: view.epoch, members }.into()))
+            }
+            _ => None,
+        }
+    }
+
     // ---- reading ----
 
     /// What a seed does or says; of which cluster it is, is kept for when it is asked.
@@ -268,6 +293,10 @@ impl Player {
                 if words.has("goes-on") {
                     self.heirs.insert(seed.0);
                 }
+                None
+            }
+            "scripted-reads" => {
+                self.scripted_reads.insert(seed.0);
                 None
             }
             "powerless" => {

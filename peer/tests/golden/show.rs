@@ -58,8 +58,10 @@ impl Player {
             }
             Effect::Changed { epoch, changes } => {
                 let changes: Vec<String> = changes.iter().map(show_change).collect();
-                format!("changed {epoch} {}", changes.join(" "))
+                format!("changed {epoch} {}", changes.join(" ")).trim_end().to_owned()
             }
+            Effect::ChangesSkipped => "changes skipped".to_owned(),
+            Effect::EpochsReset => "epochs reset".to_owned(),
             Effect::Active(activity) => {
                 activity.map_or("inactive".to_owned(), |it| format!("active until {}", show_time(it.until)))
             }
@@ -141,6 +143,8 @@ impl Player {
             SessionMessage::Open { member, life, epoch } => {
                 format!("open {member} life={} epoch={epoch}", self.life(*life))
             }
+            SessionMessage::Confirm(member) => format!("confirm {member}"),
+            SessionMessage::ListRequest { .. } => "list-request".to_owned(),
             SessionMessage::ChangesSince(epoch) => format!("changes-since {epoch}"),
             SessionMessage::Hint { suspect, cause } => format!("hint {suspect} {cause}"),
             SessionMessage::Report(report) => show_report(report),

@@ -241,6 +241,7 @@ pub(crate) fn refusal(words: Words<'_>) -> Refusal {
         Why::Alive,
         Why::CannotProbe,
         Why::Superseded,
+        Why::Promised,
     ];
     let why = all.into_iter().find(|why| why.as_str() == words.at(0));
     Refusal::new(why.unwrap_or_else(|| panic!("{:?} is no reason", words.at(0))), words.from(1).text())

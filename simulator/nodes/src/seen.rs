@@ -388,6 +388,8 @@ impl Seen {
             peer::Effect::Close(_)
             | peer::Effect::Dial { .. }
             | peer::Effect::Changed { .. }
+            | peer::Effect::ChangesSkipped
+            | peer::Effect::EpochsReset
             | peer::Effect::TagsRefused { .. }
             | peer::Effect::OpenSession { .. }
             | peer::Effect::CloseSession(_)

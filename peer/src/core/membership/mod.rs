@@ -36,6 +36,7 @@ use phase::{Phase, Removals};
 use wished_tags::WishedTags;
 
 use crate::core::context::Context;
+use crate::core::effect::Effect;
 
 /// How often a peer that cannot join says so.
 const WAITING_SAID_EVERY: Knob<Duration> = Knob::new("WAITING_SAID_EVERY", Duration::from_secs(10));
@@ -354,8 +355,15 @@ impl Membership {
     pub(crate) fn follow(&mut self, cx: &mut Context, cluster: ClusterId) {
         assert!(self.is_joining(), "it follows cluster {cluster} in the phase {:?}", self.phase);
         self.go_on_in(cx, cluster);
-        (self.view, self.degrees) = (View::default(), BTreeMap::new());
+        self.forget_view(cx);
         self.take_another_life(cx);
+    }
+
+    /// Discards the view, because the seeds have another history. The peer must not be a member.
+    pub(crate) fn forget_view(&mut self, cx: &mut Context) {
+        (self.view, self.degrees) = (View::default(), BTreeMap::new());
+        self.former = FormerLives::default();
+        cx.want(Effect::EpochsReset);
     }
 
     /// The cluster goes on as that one: says so. Nothing else changes, for the numbers of its log go on, too.

@@ -25,14 +25,14 @@ impl Peer {
             Registration::Admitted { incarnation, roster } => {
                 let cluster = self.seeds.cluster_of(seed);
                 let Some(cluster) = cluster else { panic!("it registered with a seed of no cluster") };
+                self.check_admission(seed, incarnation, &roster);
                 self.membership.admitted(self.cx.now, cluster, incarnation);
-                self.seeds.admitted(seed);
+                let took_view = roster.epoch >= self.membership.view().epoch;
+                self.seeds.admitted(self.cx.now, seed, took_view);
                 self.seeds.note_own(&self.cx, cluster, seed);
                 // Each life draws anew; dialling waits until JOINED is said.
                 self.overlay.draw_wanted(&mut self.cx);
-                let from = self.seeds.name_of(seed);
-                let news = self.membership.take_whole(&mut self.cx, from, roster.into_inner(), &[]);
-                self.on_news(news);
+                self.take_whole(seed, roster.into_inner(), &[]);
             }
             Registration::Refused(refusal) => self.on_refused(seed, &refusal),
         }
@@ -99,6 +99,8 @@ impl Peer {
             }
             LeaveDue::GiveUp => self.finish(),
         }
+        let own = self.membership.id().filter(|_| self.membership.is_member());
+        self.seeds.poll_history(&mut self.cx, own, self.membership.view());
         let (unwell, _) = self.failure.strain(self.cx.now);
         self.seeds.settle(&mut self.cx, self.membership.incarnation(), unwell);
     }

@@ -7,6 +7,7 @@
 //! Weighed and left out: events between rooms. They would hide who hears of what, and in which order; the order
 //! of effects is what the scripts compare.
 
+mod history;
 mod membership;
 mod neighbours;
 mod seeds;

@@ -4,7 +4,7 @@
 //! may overlap or come late, so everything is held against the epoch that is known already.
 
 use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
-use coterie_common::{Change, Epoch, Event, Incarnation, MemberId, Message};
+use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -31,7 +31,9 @@ impl Peer {
                 let pong = self.membership.pong(nonce, self.takes_part());
                 self.seeds.tell(&mut self.cx, seed, pong);
             }
-            Message::Pong { .. } => {}
+            Message::Pong { nonce, ready, .. } => {
+                self.seeds.handle_pong(seed, Instant::from_nanos(nonce), ready);
+            }
             Message::Close(reason) => self.on_session_closed(seed, &reason),
             Message::Session(message) => self.on_session_message(seed, message),
             Message::Link(_)
@@ -50,13 +52,20 @@ impl Peer {
         if let CloseReason::OtherCluster(cluster) | CloseReason::Succeeded(cluster) = reason {
             return self.on_greeted_by(seed, (*cluster, matches!(reason, CloseReason::Succeeded(_))));
         }
+        if let CloseReason::Ended(epoch) = reason
+            && self.end_contradicts_view(seed, *epoch)
+        {
+            return self.reset_epochs(*epoch);
+        }
         self.seeds.close(&mut self.cx, seed, &format!("closed the session: {reason}"));
         if *reason == CloseReason::Full {
             self.seeds.is_full(&mut self.cx, seed);
         }
-        // A close that is older than this incarnation is about the one before it.
+        // A close that is older than this incarnation is about the one before it. If that is unclear, the next session
+        // reports the end again.
         if let (CloseReason::Ended(epoch), Some(incarnation)) = (reason, self.membership.incarnation())
             && epoch.0 > incarnation.0
+            && !self.seeds.may_end_former_incarnation(seed)
         {
             self.on_removed(*epoch, incarnation, 1);
         }
@@ -81,10 +90,12 @@ impl Peer {
             }
             SessionMessage::Whole { roster, ended } => {
                 self.cx.count("views_whole");
-                let from = self.seeds.name_of(seed);
-                let news = self.membership.take_whole(&mut self.cx, from, roster.into_inner(), &ended);
-                self.on_news(news);
+                self.handle_whole(seed, roster.into_inner(), &ended);
             }
+            SessionMessage::Confirmed { member, epoch, is_member } => {
+                self.handle_confirmed(seed, member, epoch, is_member);
+            }
+            SessionMessage::List(roster) => self.handle_list(seed, &roster),
             SessionMessage::Rejected { dead, refusal } => {
                 self.failure.report_rejected(&mut self.cx, dead, &refusal);
             }
@@ -110,7 +121,6 @@ impl Peer {
             | SessionMessage::Open { .. }
             | SessionMessage::Observe { .. }
             | SessionMessage::ListRequest { .. }
-            | SessionMessage::List(_)
             | SessionMessage::ChangesSince(_)
             | SessionMessage::Hint { .. }
             | SessionMessage::Report(_)
@@ -120,7 +130,6 @@ impl Peer {
             | SessionMessage::ChangeSeeds(_)
             | SessionMessage::SeedsChanged(_)
             | SessionMessage::Confirm(_)
-            | SessionMessage::Confirmed { .. }
             | SessionMessage::EvidenceRequest(_)
             | SessionMessage::Evidence(_)
             | SessionMessage::StatusRequest
@@ -191,7 +200,7 @@ impl Peer {
 
     /// This peer, alive, has been removed: it comes back as another life; unless it was about to leave anyway. Nobody
     /// is argued with: what the log says is so, though it was wrong about this peer.
-    fn on_removed(&mut self, epoch: Epoch, incarnation: Incarnation, together: usize) {
+    pub(super) fn on_removed(&mut self, epoch: Epoch, incarnation: Incarnation, together: usize) {
         if self.membership.is_leaving() {
             return self.finish();
         }
@@ -205,7 +214,7 @@ impl Peer {
     }
 
     /// Links first, then what was watched on them.
-    fn leave_links(&mut self) {
+    pub(super) fn leave_links(&mut self) {
         self.overlay.drop_everything(&mut self.cx, &CloseReason::Rejoining);
         self.failure.all_links_gone();
         self.failure.begin_anew(&mut self.cx);

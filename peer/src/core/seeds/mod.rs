@@ -16,6 +16,7 @@
 
 mod clusters;
 mod following;
+mod history;
 mod lease;
 mod reasons;
 mod registration;
@@ -31,6 +32,8 @@ use rand::{Rng, RngExt};
 
 use clusters::Clusters;
 pub(crate) use clusters::Followed;
+pub(crate) use history::Comparison;
+use history::HistoryCheck;
 use lease::HeldLeases;
 use reasons::Reasons;
 use registration::RegistrationAttempt;
@@ -50,6 +53,7 @@ pub(crate) struct SeedSessions {
     /// Invariant: under way only at a seed whose session is open.
     registration: RegistrationAttempt,
     leases: HeldLeases,
+    history: HistoryCheck,
 }
 
 impl SeedSessions {
@@ -62,6 +66,7 @@ impl SeedSessions {
             reasons: Reasons::default(),
             registration: RegistrationAttempt::new(),
             leases: HeldLeases::default(),
+            history: HistoryCheck::default(),
         }
     }
 
@@ -101,6 +106,7 @@ impl SeedSessions {
         self.slots.get_mut(seed).left(cx.now, cx.rng.random());
         self.registration.end_at(seed);
         self.leases.end(seed);
+        self.history.session_ended(cx.now, seed);
     }
 
     // ---- sessions ----
@@ -122,6 +128,7 @@ impl SeedSessions {
         self.slots.get_mut(seed).lost(cx.now, cx.rng.random());
         self.registration.end_at(seed);
         self.leases.end(seed);
+        self.history.session_ended(cx.now, seed);
         if self.greeted().next().is_none() {
             self.clusters.nobody_is_there();
         }
@@ -237,6 +244,7 @@ impl SeedSessions {
     pub(crate) fn forget_introductions(&mut self, cx: &mut Context) {
         for slot in self.slots.iter_mut() {
             if let SessionState::Up { introduced, .. } = &mut slot.state {
+                slot.names_unverified_incarnation |= *introduced && !slot.is_verified;
                 *introduced = false;
             }
         }
@@ -320,8 +328,10 @@ impl SeedSessions {
         self.registration.wait_until(at);
     }
 
-    /// The registration succeeded, at a seed that knows this member from now on.
-    pub(crate) fn admitted(&mut self, seed: SeedSlot) {
+    /// The registration succeeded, at a seed that knows this member from now on. `took_view` is false if the peer keeps
+    /// a view that is newer than the seed's.
+    pub(crate) fn admitted(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
+        self.verify_by_admission(now, seed, took_view);
         self.registration.granted();
         self.introduce(seed);
     }
@@ -366,7 +376,7 @@ impl SeedSessions {
 
     /// When something is due, for a peer of that cluster that still has to register or does not.
     pub(crate) fn deadline(&self, now: Instant, own: Option<ClusterId>, has_to_register: bool) -> Instant {
-        let sessions = self.slots.deadline(now, self.quorum());
+        let sessions = self.slots.deadline(now, self.quorum()).min(self.history.deadline());
         let other = own.and_then(|own| self.other_cluster(now, own));
         let follows = other.map_or(Instant::NEVER, |other| other.due());
         let due = sessions.min(follows).min(self.leases.told().unwrap_or(Instant::NEVER));

@@ -63,6 +63,12 @@ pub(super) struct Slot {
     pub(super) leads: bool,
     /// How unwell this peer said on it that it is. Well, where it said nothing.
     pub(super) unwell_told: u32,
+    /// Whether the seed's last pong on this session said that it is ready.
+    pub(super) is_ready: bool,
+    /// Whether the seed is known, on this session, to have the history of this peer's view.
+    pub(super) is_verified: bool,
+    /// Whether this peer introduced a former incarnation on this session while the session was not verified.
+    pub(super) names_unverified_incarnation: bool,
 }
 
 impl Slot {
@@ -81,6 +87,9 @@ impl Slot {
             lease: Duration::ZERO,
             leads: false,
             unwell_told: LocalHealth::WELL,
+            is_ready: false,
+            is_verified: false,
+            names_unverified_incarnation: false,
         }
     }
 
@@ -111,6 +120,7 @@ impl Slot {
         // Another run of that seed may have few sessions, and bears no more than usual.
         (self.ping_every, self.lease) = (Duration::ZERO, Duration::ZERO);
         (self.leads, self.unwell_told) = (false, LocalHealth::WELL);
+        (self.is_ready, self.is_verified, self.names_unverified_incarnation) = (false, false, false);
     }
 
     /// This peer did not listen for so long.

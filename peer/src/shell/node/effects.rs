@@ -48,10 +48,9 @@ impl Node {
                 let _ = self.speech.happenings.send(PeerEvent::Message(rumor));
             }
             Effect::Changed { epoch, changes } => {
-                let (members, cluster) = (self.core.view().len(), self.core.cluster());
-                if std::mem::replace(&mut self.speech.cluster, cluster)
-                    .is_some_and(|was| Some(was) != cluster)
-                {
+                let members = self.core.view().len();
+                let history = (self.core.cluster(), self.speech.epoch_resets);
+                if self.speech.history.replace(history).is_some_and(|previous| previous != history) {
                     let _ = self.speech.happenings.send(PeerEvent::Anew);
                 }
                 let _ = self.speech.happenings.send(PeerEvent::Changed {
@@ -60,6 +59,10 @@ impl Node {
                     changes: changes.into(),
                 });
             }
+            Effect::ChangesSkipped => {
+                let _ = self.speech.happenings.send(PeerEvent::Skipped);
+            }
+            Effect::EpochsReset => self.speech.epoch_resets += 1,
             Effect::Active(activity) => self.speech.activity.set(&self.clock, activity),
             Effect::TagsRefused { tags, why } => {
                 tracing::warn!("the tags are not changed: {why}");

@@ -26,9 +26,11 @@ pub enum PeerEvent {
         /// What led to it from the view before.
         changes: Arc<[Change]>,
     },
-    /// It is of another cluster from now on, or its cluster goes by another name: no epoch of before says anything. Who
-    /// follows the view looks at it anew.
+    /// The view does not continue the previous one: the cluster has another name, or its seeds were restored. A
+    /// subscriber must read the view again.
     Anew,
+    /// The next `Changed` comes from a whole view. It omits members that joined and ended in between.
+    Skipped,
     /// The seeds have no room for the tags that it is to carry.
     TagsRefused {
         /// Which.
@@ -43,6 +45,8 @@ pub enum PeerEvent {
 pub struct Look {
     /// Its view.
     pub view: View,
+    /// How often it has discarded its view because the seeds have another history.
+    pub epoch_resets: u64,
     /// Its incarnation, while it is a member.
     pub incarnation: Option<Incarnation>,
     /// The peers it is linked with.
@@ -112,6 +116,11 @@ impl Handle {
         let (reply, seeds) = oneshot::channel();
         self.arrivals.send(Arrival::Seeds(reply)).await.ok()?;
         seeds.await.ok()
+    }
+
+    /// Sets or clears the health warning about `what`.
+    pub async fn set_warning(&self, what: String, why: Option<String>) {
+        let _ = self.arrivals.send(Arrival::Warning(what, why)).await;
     }
 
     /// Leaves the cluster and ends.

@@ -36,6 +36,7 @@ impl Node {
             Arrival::Look(reply) => {
                 let _ = reply.send(Look {
                     view: self.core.view().clone(),
+                    epoch_resets: self.speech.epoch_resets,
                     incarnation: self.core.incarnation(),
                     neighbours: self.core.neighbours().collect(),
                     counters: self.core.counters().clone(),
@@ -48,6 +49,7 @@ impl Node {
                 let _ = reply.send(self.core.seeds());
             }
             Arrival::Told(input) => self.step(input),
+            Arrival::Warning(what, why) => self.core.trouble(&what, why),
             Arrival::Stop => {
                 // What was said before is said.
                 while let Ok(content) = self.speech.words.1.try_recv() {

@@ -1,0 +1,113 @@
+//! What a peer does when its seeds turn out to have another history than its view. `seeds/history` explains the check.
+
+use coterie_common::message::Roster;
+use coterie_common::{Ended, Epoch, Incarnation, Line, MemberId};
+
+use crate::core::Peer;
+use crate::core::effect::{Effect, SeedSlot};
+use crate::core::seeds::Comparison;
+
+impl Peer {
+    /// Handles the answer to a linearizable read about `member`.
+    pub(super) fn handle_confirmed(
+        &mut self,
+        seed: SeedSlot,
+        member: MemberId,
+        epoch: Epoch,
+        is_member: bool,
+    ) {
+        if self.membership.id() != Some(member) {
+            return;
+        }
+        match self.seeds.handle_confirmed(&mut self.cx, seed, self.membership.view(), epoch, is_member) {
+            Comparison::Consistent => {}
+            Comparison::Removed => self.on_removed(epoch, member.incarnation, 1),
+            Comparison::Diverged => self.reset_epochs(epoch),
+        }
+    }
+
+    /// Handles the answer to a list request.
+    pub(super) fn handle_list(&mut self, seed: SeedSlot, roster: &Roster) {
+        let found = self.seeds.handle_list(&mut self.cx, seed, self.membership.view(), &roster.view());
+        if found == Comparison::Diverged {
+            self.reset_epochs(roster.epoch);
+        }
+    }
+
+    /// Handles a whole view, which a seed sends when it no longer has all the changes that this peer missed.
+    pub(super) fn handle_whole(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
+        if self.contradicts_view(seed, &roster, ended) {
+            // A leaving peer does not rejoin. It keeps its view, because no changes lead to the seed's.
+            if self.membership.is_leaving() {
+                return;
+            }
+            let was_member = self.membership.is_member();
+            self.reset_epochs(roster.epoch);
+            if was_member {
+                return;
+            }
+        }
+        self.take_whole(seed, roster, ended);
+    }
+
+    /// Discards the view if the admission that `seed` reports cannot belong to the view's history.
+    pub(super) fn check_admission(&mut self, seed: SeedSlot, incarnation: Incarnation, roster: &Roster) {
+        let view = self.membership.view();
+        let own = MemberId { address: self.cx.me, incarnation };
+        let reuses_epoch = incarnation.0 <= view.epoch.0 && view.get(own).is_none();
+        if (reuses_epoch && !self.seeds.is_verified(seed)) || self.contradicts_view(seed, roster, &[]) {
+            self.reset_epochs(roster.epoch);
+        }
+    }
+
+    /// Whether `seed` says that this member ended at an epoch at which the view still has it.
+    pub(super) fn end_contradicts_view(&self, seed: SeedSlot, ended_at: Epoch) -> bool {
+        self.membership.is_member()
+            && ended_at <= self.membership.view().epoch
+            && !self.seeds.is_verified(seed)
+            && self.seeds.is_newer_than_admission(seed)
+    }
+
+    /// Whether a committed view contradicts this peer's. That needs no linearizable read: an old view of the same
+    /// history never does.
+    fn contradicts_view(&self, seed: SeedSlot, roster: &Roster, ended: &[Ended]) -> bool {
+        let view = self.membership.view();
+        !view.is_empty() && !self.seeds.is_verified(seed) && !view.is_consistent_with(&roster.view(), ended)
+    }
+
+    /// Takes a whole view, and reports that changes were skipped if it replaces an earlier one.
+    pub(super) fn take_whole(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
+        let had_view = self.membership.view().epoch != Epoch(0);
+        let from = self.seeds.name_of(seed);
+        let news = self.membership.take_whole(&mut self.cx, from, roster, ended);
+        if let Some(news) = news.as_ref().filter(|_| had_view) {
+            self.cx.want(Effect::ChangesSkipped);
+            if news.changes().is_empty() {
+                self.cx.want(Effect::Changed { epoch: self.membership.view().epoch, changes: Vec::new() });
+            }
+        }
+        self.on_news(news);
+    }
+
+    /// Discards everything that came from the former history. A member rejoins with a new incarnation. `seeds_epoch` is
+    /// the epoch that the seeds reported.
+    pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
+        let (own_epoch, members) = (self.membership.view().epoch, self.membership.view().len());
+        self.cx.count("epoch_resets");
+        self.cx.log(Line::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
+        self.cx.warn(format!(
+            "the seeds' view at epoch {seeds_epoch} does not continue this peer's view at epoch {own_epoch}. The seeds \
+             were probably restored from an older copy, so epochs and incarnations may repeat. Rejoining"
+        ));
+        if self.membership.is_member() {
+            self.leave_links();
+            // All members rejoin at about the same time, so the pause is that of a crowd.
+            let pause = self.membership.begin_anew(&mut self.cx, members);
+            self.seeds.begin_anew(&mut self.cx);
+            self.seeds.ask_after(self.cx.now + pause);
+        }
+        self.seeds.forget_history();
+        self.membership.forget_view(&mut self.cx);
+        self.gossip.forget_everything();
+    }
+}

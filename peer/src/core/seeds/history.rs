@@ -1,0 +1,252 @@
+//! Checks that the seeds still have the history that this peer's view came from.
+//!
+//! If all seeds are restored from an older copy, the cluster keeps its name and reuses epochs for other changes. A
+//! restore restarts every seed, so a session that has stayed open proves that none happened. Such a session is
+//! *verified*. A member without a verified session runs this check against one ready seed:
+//!
+//! ```text
+//! peer                              seed
+//!   | Confirm(own id) --------------> |   a linearizable read
+//!   | <------------- Confirmed(epoch) |   older than the view: the seeds were restored
+//!   | ListRequest ------------------> |
+//!   | <---------------- Changes, List |   contradicts the view: the seeds were restored
+//! ```
+//!
+//! The first step is cheap and finds most restores. The second finds those where the seeds have already passed the
+//! peer's epoch again. A lagging seed cannot cause a false alarm, because it answers the read only after it has caught
+//! up. A read that fails is repeated.
+//!
+//! Each step starts after a random delay that grows with the cluster, which bounds the load on the seeds. A verified
+//! session vouches for other sessions, so a failover or a rolling restart usually needs no check.
+
+use std::time::Duration;
+
+use coterie_common::knob::Knob;
+use coterie_common::limits::REGISTRATION_TIME_MAX;
+use coterie_common::message::SessionMessage;
+use coterie_common::{Address, Epoch, Instant, MemberId, Message, View};
+use rand::RngExt;
+
+use super::SeedSessions;
+use super::session::SessionState;
+use crate::core::context::Context;
+use crate::core::effect::SeedSlot;
+
+/// All members together send at most this many reads per second, on average.
+const READS_PER_SECOND: Knob<u32> = Knob::new("READS_PER_SECOND", 1_000);
+
+/// All members together ask for at most this many list entries per second, on average. That takes about a tenth of a
+/// core, divided among the seeds.
+const LISTED_PER_SECOND: Knob<u32> = Knob::new("LISTED_PER_SECOND", 1_000_000);
+
+/// The pause after a step that failed or was inconclusive.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The progress of the check.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HistoryCheck {
+    step: Step,
+    /// No check starts before this time.
+    not_before: Instant,
+    /// When this peer was last admitted.
+    admitted: Instant,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    /// No check is needed, or no seed is ready.
+    #[default]
+    Idle,
+    ReadDue {
+        at: Instant,
+    },
+    /// The read was sent when the view was at `epoch`.
+    Reading {
+        seed: SeedSlot,
+        epoch: Epoch,
+        until: Instant,
+    },
+    ListDue {
+        seed: SeedSlot,
+        at: Instant,
+    },
+    Listing {
+        seed: SeedSlot,
+        until: Instant,
+    },
+}
+
+/// What a seed's answer says about its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// The answer agrees with the view, or was not asked for.
+    Consistent,
+    /// The seeds have removed this member after the epoch of its view.
+    Removed,
+    /// The seeds have another history than the view.
+    Diverged,
+}
+
+impl HistoryCheck {
+    /// Abandons a check that uses the session with `ended`.
+    pub(super) fn session_ended(&mut self, now: Instant, ended: SeedSlot) {
+        if let Step::Reading { seed, .. } | Step::ListDue { seed, .. } | Step::Listing { seed, .. } =
+            self.step
+            && seed == ended
+        {
+            self.retry(now);
+        }
+    }
+
+    fn retry(&mut self, now: Instant) {
+        (self.step, self.not_before) = (Step::Idle, now + RETRY_AFTER);
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        match self.step {
+            Step::Idle => Instant::NEVER,
+            Step::ReadDue { at } | Step::ListDue { at, .. } => at,
+            Step::Reading { until, .. } | Step::Listing { until, .. } => until,
+        }
+    }
+}
+
+/// A random delay before a read, for a cluster of `members`.
+fn read_delay(cx: &mut Context, members: usize) -> Duration {
+    Duration::from_secs_f64(members as f64 / f64::from(READS_PER_SECOND.get()) * cx.rng.random::<f64>())
+}
+
+/// A random delay before a list request, for a cluster of `members`.
+fn list_delay(cx: &mut Context, members: usize) -> Duration {
+    Duration::from_secs_f64(
+        (members as f64).powi(2) / f64::from(LISTED_PER_SECOND.get()) * cx.rng.random::<f64>(),
+    )
+}
+
+impl SeedSessions {
+    /// Whether the seed is known to have the history of this peer's view.
+    pub(crate) fn is_verified(&self, seed: SeedSlot) -> bool {
+        let slot = self.slots.get(seed);
+        slot.is_verified && matches!(slot.state, SessionState::Up { .. })
+    }
+
+    /// Marks the session that admitted this peer as verified, if the peer took its view from the admission.
+    pub(super) fn verify_by_admission(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
+        self.slots.get_mut(seed).is_verified |= took_view;
+        self.history.admitted = now;
+    }
+
+    /// Whether an `Ended` on this session may be about a former incarnation from a discarded history. Restored seeds
+    /// report their present epoch for such an incarnation, so the epoch does not tell which one has ended.
+    pub(crate) fn may_end_former_incarnation(&self, seed: SeedSlot) -> bool {
+        self.slots.get(seed).names_unverified_incarnation
+    }
+
+    /// Whether the session was opened after the last admission, so that the seed knows no earlier incarnation on it.
+    pub(crate) fn is_newer_than_admission(&self, seed: SeedSlot) -> bool {
+        matches!(self.slots.get(seed).state, SessionState::Up { since, .. } if since > self.history.admitted)
+    }
+
+    /// Handles the answer to a ping sent at `pinged`. If a verified seed was ready after another ready seed's session
+    /// was opened, then both belong to one quorum and have one history.
+    pub(crate) fn handle_pong(&mut self, seed: SeedSlot, pinged: Instant, is_ready: bool) {
+        self.slots.get_mut(seed).is_ready = is_ready;
+        if is_ready && self.is_verified(seed) {
+            for slot in self.slots.iter_mut() {
+                let was_open = matches!(slot.state, SessionState::Up { since, .. } if since <= pinged);
+                slot.is_verified |= was_open && slot.is_ready;
+            }
+        }
+    }
+
+    /// Forgets what was learned from the former history: the verified sessions, and the seed list.
+    pub(crate) fn forget_history(&mut self) {
+        self.slots.iter_mut().for_each(|slot| slot.is_verified = false);
+        self.slots.begin_anew();
+    }
+
+    /// Starts or continues the check. `own` is `None` while this peer joins or leaves.
+    pub(crate) fn poll_history(&mut self, cx: &mut Context, own: Option<MemberId>, view: &View) {
+        let Some(own) = own.filter(|_| !self.open().any(|seed| self.is_verified(seed))) else {
+            self.history.step = Step::Idle;
+            return;
+        };
+        let ready = self.introduced().find(|seed| self.slots.get(*seed).is_ready);
+        if self.history.step == Step::Idle && ready.is_some() {
+            let at = cx.now.max(self.history.not_before) + read_delay(cx, view.len());
+            self.history.step = Step::ReadDue { at };
+        }
+        if cx.now < self.history.deadline() {
+            return;
+        }
+        // The seed gives up a read after `REGISTRATION_TIME_MAX`.
+        let until = cx.now + REGISTRATION_TIME_MAX.get() + RETRY_AFTER;
+        match (self.history.step, ready) {
+            (Step::ReadDue { .. }, Some(seed)) => {
+                cx.count("history_checks");
+                self.tell(cx, seed, Message::Session(SessionMessage::Confirm(own)));
+                self.history.step = Step::Reading { seed, epoch: view.epoch, until };
+            }
+            (Step::ListDue { seed, .. }, _) => {
+                // The seed leaves the asker out of the list. No member has this address, so the list is complete.
+                let asker = Some(Address::new([0, 0, 0, 0].into(), 1));
+                self.tell(cx, seed, Message::Session(SessionMessage::ListRequest { asker }));
+                self.history.step = Step::Listing { seed, until };
+            }
+            // A late answer on this session could be taken for the answer to the next request.
+            (Step::Reading { seed, .. } | Step::Listing { seed, .. }, _) => {
+                self.close(cx, seed, "did not answer a read");
+            }
+            (Step::ReadDue { .. } | Step::Idle, _) => self.history.step = Step::Idle,
+        }
+    }
+
+    /// Compares the answer to the read with the view.
+    #[must_use]
+    pub(crate) fn handle_confirmed(
+        &mut self,
+        cx: &mut Context,
+        from: SeedSlot,
+        view: &View,
+        read_epoch: Epoch,
+        is_member: bool,
+    ) -> Comparison {
+        let Step::Reading { seed, epoch, .. } = self.history.step else { return Comparison::Consistent };
+        if seed != from {
+            return Comparison::Consistent;
+        }
+        // Another seed may have pushed newer changes since the read was sent, so the view's present epoch proves nothing.
+        if read_epoch < epoch || (!is_member && read_epoch <= view.epoch) {
+            return Comparison::Diverged;
+        }
+        if !is_member {
+            return Comparison::Removed;
+        }
+        self.history.step = Step::ListDue { seed, at: cx.now + list_delay(cx, view.len()) };
+        Comparison::Consistent
+    }
+
+    /// Compares the seed's list with the view. The seed sends its pending changes first, so the epochs are usually equal.
+    #[must_use]
+    pub(crate) fn handle_list(
+        &mut self,
+        cx: &mut Context,
+        from: SeedSlot,
+        view: &View,
+        list: &View,
+    ) -> Comparison {
+        if !matches!(self.history.step, Step::Listing { seed, .. } if seed == from) {
+            return Comparison::Consistent;
+        }
+        if !view.is_consistent_with(list, &[]) {
+            return Comparison::Diverged;
+        }
+        if list.epoch == view.epoch {
+            self.slots.get_mut(from).is_verified = true;
+        } else {
+            let at = cx.now + RETRY_AFTER + list_delay(cx, view.len());
+            self.history.step = Step::ListDue { seed: from, at };
+        }
+        Comparison::Consistent
+    }
+}
