@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod consensus;
+mod damaged_store;
 mod far_apart;
 mod golden;
 mod large;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use futures_util::stream::BoxStream;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, InitializeError, RaftError};
 use openraft::raft::WriteResult;
-use openraft::{Instant, RaftMetrics, ReadPolicy};
+use openraft::{ChangeMembers, Instant, RaftMetrics, ReadPolicy};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -71,6 +72,8 @@ pub struct Consensus {
     server: Server,
     carrier: Arc<dyn Carrier>,
     proposals: mpsc::UnboundedSender<Vec<Entry>>,
+    /// The last term in which this seed began to transfer its leadership, or 0.
+    transferred_in: Arc<AtomicU64>,
 }
 
 impl std::fmt::Debug for Consensus {
@@ -106,7 +109,7 @@ impl Consensus {
         tokio::spawn(tell_of_leaders(me, raft.clone(), server.led_in(), notices.clone()));
         tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
         tokio::spawn(ticks::keep(raft.clone(), options.clone(), server.followed()));
-        let consensus = Consensus { me, server, raft, carrier, proposals };
+        let consensus = Consensus { me, server, raft, carrier, proposals, transferred_in: Arc::default() };
         tokio::spawn(pulse::watch(consensus.clone(), store, options.heartbeat, notices));
         Ok(consensus)
     }
@@ -164,6 +167,27 @@ impl Consensus {
         self.raft.change_membership(voters, false).await.map(drop).map_err(text)
     }
 
+    /// The learners that `is_seed` rejects, if this seed leads and no change of voters is in progress. A seed that was
+    /// added and then removed before it got a vote stays behind as a learner.
+    pub fn stale_learners(&self, is_seed: impl Fn(SeedId) -> bool) -> BTreeSet<SeedId> {
+        if !self.leads() {
+            return BTreeSet::new();
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        if membership.get_joint_config().len() > 1 {
+            return BTreeSet::new();
+        }
+        membership.learner_ids().map(SeedId).filter(|learner| !is_seed(*learner)).collect()
+    }
+
+    /// Stops replicating to these learners.
+    pub async fn remove_learners(&self, learners: BTreeSet<SeedId>) -> Result<(), String> {
+        let change = ChangeMembers::RemoveNodes(learners.iter().map(|learner| learner.0).collect());
+        self.raft.change_membership(change, false).await.map(drop).map_err(|error| error.to_string())
+    }
+
     /// Waits until a new seed has about all of the log. While the log is short, openraft would give
     /// a vote to a seed that has nothing. If that seed then goes away, every change may need its vote.
     async fn catches_up(&self, seed: u64) -> Result<(), String> {
@@ -189,6 +213,14 @@ impl Consensus {
         let acknowledged = metrics.last_quorum_acked?;
         let mut voters = metrics.membership_config.membership().voter_ids();
         voters.any(|id| id != self.me.0).then(|| acknowledged.elapsed())
+    }
+
+    /// Whether this seed still leads in a term in which it began to transfer its leadership. openraft never cancels a
+    /// transfer, so the seed accepts no entries until another seed is elected.
+    pub fn is_transferring(&self) -> bool {
+        self.leads()
+            && self.transferred_in.load(Ordering::Relaxed)
+                == self.raft.metrics().borrow_watched().current_term
     }
 
     /// What a follower has acknowledged, as far as this seed knows because it leads.
@@ -228,10 +260,11 @@ impl Consensus {
         true
     }
 
-    /// Hands leadership to the follower that has the most of the log, if this seed leads. Returns when another does, or
+    /// Hands leadership to the voter that has the most of the log, if this seed leads. Returns when another does, or
     /// when that takes too long.
     pub(super) async fn hand_over(&self, lag_max: u64) {
         let Some(transfer_target) = self.transfer_target(lag_max) else { return };
+        self.transferred_in.store(self.metrics().current_term, Ordering::Relaxed);
         let moved = async {
             let _ = self.raft.trigger().transfer_leader(transfer_target).await;
             self.until(false).await
@@ -245,15 +278,17 @@ impl Consensus {
         let _ = self.raft.shutdown().await;
     }
 
-    /// The follower that has the most of the log, which is mostly one that is alive: handing over to a dead one would
-    /// leave the cluster without a leader for longer than a plain failover.
+    /// The voter that has the most of the log, which is mostly one that is alive: handing over to a dead one would
+    /// leave the cluster without a leader for longer than a plain failover. A learner cannot be elected, and a seed that
+    /// is losing its vote would have to step down again.
     fn transfer_target(&self, lag_max: u64) -> Option<u64> {
         if !self.leads() {
             return None;
         }
         let metrics = self.metrics();
         let replication = metrics.replication?;
-        let others = replication.into_iter().filter(|(id, _)| *id != self.me.0);
+        let voters = metrics.membership_config.membership().get_joint_config().last()?;
+        let others = replication.into_iter().filter(|(id, _)| *id != self.me.0 && voters.contains(id));
         let (transfer_target, matched) = others.max_by_key(|(_, matched)| matched.map(|id| id.index))?;
         let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
         (lag <= lag_max).then_some(transfer_target)
@@ -362,3 +397,6 @@ async fn tell(how: fn(Entry) -> Notice, entries: Vec<Entry>, notices: &mpsc::Sen
 fn is_too_new(error: &ClientWriteError<Types>) -> bool {
     matches!(error, ClientWriteError::ForwardToLeader(to) if to.reason == ForwardReason::LeaseExpired)
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,6 +9,7 @@
 //! than go on with a log that has a hole.
 
 mod directory;
+mod file;
 mod format;
 mod successor;
 mod traits;
@@ -24,6 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use coterie_common::codec::{from_own_bytes, to_bytes};
 use coterie_common::message::{Candidate, History, LogPosition, OwnRequest, OwnWish, SeedId, TagUpdate};
 use coterie_common::{Histogram, tag_bytes};
+pub use file::is_damaged;
 use openraft::EntryPayload;
 pub use redb::StorageBackend;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
@@ -105,34 +107,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn opening(error: redb::DatabaseError) -> io::Error {
-    match error {
-        redb::DatabaseError::DatabaseAlreadyOpen => io::Error::other("in use by another process"),
-        other => disk(other),
-    }
-}
-
-/// Makes the file under another name first: one that a full disk left half made could never be opened again.
-fn make_file(directory: &Path, path: &Path) -> io::Result<()> {
-    let new = directory.join("log.redb.new");
-    match Database::create(&new) {
-        Ok(database) => drop(database),
-        Err(redb::DatabaseError::DatabaseAlreadyOpen) => {
-            return Err(opening(redb::DatabaseError::DatabaseAlreadyOpen));
-        }
-        Err(error) => {
-            // An earlier attempt left it half made. It was never anybody's log. If there is none, `error` is the cause.
-            std::fs::remove_file(&new).map_err(|_| opening(error))?;
-            drop(Database::create(&new).map_err(opening)?);
-        }
-    }
-    std::fs::rename(&new, path)?;
-    // Other systems do not open a directory as a file.
-    #[cfg(unix)]
-    std::fs::File::open(directory)?.sync_all()?;
-    Ok(())
-}
-
 fn disk(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
 }
@@ -153,19 +127,14 @@ pub(super) fn invalid(why: String) -> io::Error {
 }
 
 impl Store {
-    /// Opens the log in `directory`, which is made if it is not there.
+    /// Opens the log in `directory`, which is made if it is not there. Refuses a damaged file: see [`is_damaged`].
     pub fn open(directory: &Path) -> io::Result<Self> {
-        std::fs::create_dir_all(directory)?;
-        let path = directory.join("log.redb");
-        if !path.exists() {
-            make_file(directory, &path)?;
-        }
-        Self::start(Database::open(path).map_err(opening)?)
+        Self::start(file::open(directory)?)
     }
 
     /// Opens the log on something that behaves like a file, or misbehaves like a disk.
     pub fn open_on(backend: impl StorageBackend) -> io::Result<Self> {
-        Self::start(Database::builder().create_with_backend(backend).map_err(disk)?)
+        Self::start(file::open_on(backend)?)
     }
 
     fn start(database: Database) -> io::Result<Self> {

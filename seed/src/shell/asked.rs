@@ -56,6 +56,11 @@ impl coterie_outlets::AskedNode for AskedSeed {
         })
     }
 
+    fn set_warning(&self, what: String, why: Option<String>) -> Later<()> {
+        let handle = self.handle.clone();
+        Box::pin(async move { handle.set_warning(what, why).await })
+    }
+
     fn leave(&self) -> Later<()> {
         let handle = self.handle.clone();
         Box::pin(async move { handle.stop().await })

@@ -3,6 +3,7 @@
 mod accepting;
 mod callers;
 mod changes;
+mod commits;
 mod config;
 mod connections;
 mod directories;
@@ -12,6 +13,7 @@ mod ending;
 mod greetings;
 mod handle;
 mod log;
+mod recovery;
 mod seats;
 mod shortages;
 mod traffic;
@@ -39,9 +41,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use callers::Callers;
+use commits::CommitWatch;
 use config::config_of;
 use connections::Connections;
-use directories::{Directories, is_a_copy};
+use directories::Directories;
 use disk::DiskWatch;
 use ending::{Reason, Shutdown};
 use greetings::Greetings;
@@ -55,6 +58,8 @@ use crate::raft::{self, Consensus, LogThread, Notice, StateRequest, Store};
 
 pub use changes::ChangesFrom;
 pub use handle::Handle;
+#[cfg(feature = "cli")]
+pub(super) use recovery::clear_copy_mark;
 
 /// How often a seed that cannot begin says for whom it waits, and a refused connection why.
 const SAID_EVERY: Duration = Duration::from_secs(10);
@@ -130,6 +135,7 @@ enum Arrival {
     Look(oneshot::Sender<Look>),
     TakeSnapshot,
     NotWritten(std::io::Error),
+    Warning(String, Option<String>),
     Stop,
     Stopped,
 }
@@ -160,7 +166,13 @@ pub fn start(
 }
 
 fn open(options: &Options) -> Result<Store, Failure> {
-    let store = Store::open(&options.data).map_err(|error| unusable(&options.data, &error))?;
+    let store = Store::open(&options.data).map_err(|error| {
+        if raft::store::is_damaged(&error) {
+            recovery::is_damaged(options, &error)
+        } else {
+            unusable(&options.data, &error)
+        }
+    })?;
     // Seeds may have been added since the list was written.
     if let Some(history) = store.history() {
         options.guard.learn(keys_of(history.seats.values()));
@@ -222,6 +234,7 @@ struct Node {
 struct NodeLog {
     store: Store,
     disk: DiskWatch,
+    commits: CommitWatch,
     /// When the disk, and whatever else may be wrong below the core, is looked at next.
     next_look: Instant,
     thread: LogThread,
@@ -251,7 +264,7 @@ impl Node {
         let identity = store.identity(Identity { id: rank, directory_id }).map_err(of_data)?;
         check_own_seat(&store, identity, &options)?;
         if let Some(doubt) = store.copy_mark().map_err(of_data)? {
-            return Err(is_a_copy(&options, &doubt));
+            return Err(recovery::is_a_copy(&options, &store, &doubt));
         }
         let directories = Directories::begin(&store, process).map_err(of_data)?;
         let ids = seeds_in_force(ids, store.history().as_ref());

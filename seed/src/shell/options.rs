@@ -18,7 +18,7 @@ use coterie_common::{Address, Role, Wire, majority};
 use coterie_outlets::OutletArgs;
 
 use super::asked::AskedSeed;
-use super::node::{ChangesFrom, Options, ProbeMode, run};
+use super::node::{ChangesFrom, Options, ProbeMode, clear_copy_mark, run};
 use crate::raft;
 
 /// The options of a seed, as typed.
@@ -67,8 +67,13 @@ pub struct SeedArgs {
     #[arg(long, value_name = "CLUSTER", env = "COTERIE_FORCE_NEW_CLUSTER", conflicts_with = "form_without")]
     force_new_cluster: Option<String>,
 
-    /// Who may change the seeds (seed-add, seed-remove, seed-replace): programs on this host, nobody (where a proxy
-    /// runs on it, behind which may be anybody), or all that reach it
+    /// Start although another seed has reported this data directory as a copy. Give the number from the error message.
+    /// Use it only if the report is wrong: a seed on an older copy can lose committed changes [example: 3]
+    #[arg(long, value_name = "NUMBER", env = "COTERIE_CLEAR_COPY_MARK")]
+    clear_copy_mark: Option<u64>,
+
+    /// From where this seed accepts seed-add, seed-remove, seed-replace and revoke: its own host, nowhere, or anywhere.
+    /// In a secure cluster the command also needs this seed's key file
     #[arg(long, value_enum, default_value_t = ChangesFrom::Host, env = "COTERIE_CHANGES_FROM")]
     changes_from: ChangesFrom,
 
@@ -162,6 +167,9 @@ impl SeedArgs {
             guard: guard.clone(),
             key,
         };
+        if let Some(run) = self.clear_copy_mark {
+            clear_copy_mark(&options, run)?;
+        }
         run(listener, options, stop_signal(), |handle| {
             let asked = AskedSeed { handle: handle.clone(), local, guard: guard.clone() };
             outlets.open(Role::Seed, local, guard, Arc::new(asked))

@@ -7,7 +7,7 @@ use coterie_common::message::DirectoryState;
 use tokio::sync::oneshot;
 
 use super::writer::Write;
-use super::{Identity, Store, Written, lock, position, read};
+use super::{Identity, META, Store, Written, disk, lock, position, read};
 use crate::core::directories::KnownDirectories;
 
 impl Store {
@@ -35,9 +35,14 @@ impl Store {
         Ok(identity)
     }
 
+    /// How many times a seed has started on this directory.
+    pub fn runs(&self) -> io::Result<u64> {
+        Ok(self.meta("run")?.map(|bytes| read(&bytes)).transpose()?.unwrap_or(0))
+    }
+
     /// A seed starts on this directory; returns how many have done so. On disk before anybody is told.
     pub fn begin_run(&self) -> io::Result<u64> {
-        let before: u64 = self.meta("run")?.map(|bytes| read(&bytes)).transpose()?.unwrap_or(0);
+        let before = self.runs()?;
         self.write_meta("run", &to_bytes(&(before + 1)))?;
         Ok(before + 1)
     }
@@ -62,6 +67,13 @@ impl Store {
     /// one start more than the original, and pass for it.
     pub fn mark_as_copy(&self, doubt: &str) -> io::Result<()> {
         self.write_meta("copy", &to_bytes(&doubt))
+    }
+
+    /// Removes the mark, at an operator's request.
+    pub fn clear_copy_mark(&self) -> io::Result<()> {
+        let write = self.shared.database.begin_write().map_err(disk)?;
+        write.open_table(META).map_err(disk)?.remove("copy").map_err(disk)?;
+        write.commit().map_err(disk)
     }
 
     /// Why this directory was found to be a copy, if it was.

@@ -1,8 +1,8 @@
-//! From where the seeds may be changed, and somebody revoked; and who is told anything in a closed cluster.
+//! Access control on sessions: who may change the seeds or revoke, and who may read in a secure cluster.
 //!
-//! Whoever may do that has the cluster. Of a stranger a seed knows only from where it speaks, for operators
-//! have no keys: so it takes such requests from programs on its own host, where an operator is. Who speaks as a seed is
-//! believed; in a closed cluster that wants the seed's key.
+//! In a secure cluster only a key or a token grants a right. A source address grants none, because every connection
+//! through a proxy or a sidecar comes from the loopback. An insecure cluster has no keys, so there `--changes-from` is
+//! the only check.
 
 use coterie_common::clock::wall;
 use coterie_common::message::{Candidate, CloseReason, Pass, SessionMessage};
@@ -26,22 +26,33 @@ pub enum ChangesFrom {
 const FROM_HOST: &str = "this seed takes changes of the seeds from programs on its own host only, if at all: run coterie \
                          there, or start it with another --changes-from";
 
-/// And who asks in a closed cluster from elsewhere.
-const CLOSED: &str = "this cluster is closed: whoever asks from another host needs a token (--token-file)";
+/// The reason for refusing a change from a connection without this seed's key.
+const NEEDS_KEY: &str = "in a secure cluster this needs the key of the seed that is asked: run coterie on that seed's host, \
+                         with --key-file if the key is not in the current directory or beside the seed list";
+
+/// The reason for refusing a read from a connection without a credential.
+const CLOSED: &str =
+    "this cluster is closed: a request needs a token (--token-file) or a seed's key (--key-file)";
 
 impl Node {
     fn is_from_this_host(&self, id: u64) -> bool {
         self.connections.get(id).is_some_and(|connection| connection.outbox.is_from_this_host())
     }
 
-    /// Whoever is on this host may ask, and other seeds, members, and those who have a token.
+    /// Whether the other end has proven this seed's own key. That is an operator on its host, or the seed's HTTP server.
+    fn has_own_key(&self, id: u64) -> bool {
+        let proven = self.connections.get(id).and_then(|connection| connection.key);
+        self.options.key.as_ref().is_some_and(|own| proven == Some(own.secret.public()))
+    }
+
+    /// Whether the connection may read: it has a seed's key, a member's key, or a token.
     fn may_ask(&self, id: u64) -> Result<(), Refusal> {
         let (Some(connection), registry) = (self.connections.get(id), self.core.registry()) else {
             return Ok(());
         };
         // Without a key the cluster is open.
         let Some(key) = connection.key.filter(|_| self.options.wants_tokens) else { return Ok(()) };
-        if self.is_from_this_host(id) || registry.seeds().values().any(|seat| seat.key == Some(key)) {
+        if self.has_own_key(id) || registry.seeds().values().any(|seat| seat.key == Some(key)) {
             return Ok(());
         }
         registry.may_ask(key, &connection.pass, wall())
@@ -66,6 +77,13 @@ impl Node {
             }
             // Who was removed asks for that before it joins again, and may do without.
             SessionMessage::ChangesSince(_) => return self.may_ask(id).is_err(),
+            // A removed member has proven the key of its run ID. It may learn that it was removed, and nothing else.
+            SessionMessage::Open { member, life, .. }
+                if self.core.registry().is_ended(member.address, *life)
+                    && !self.core.registry().may_be_member(*member) =>
+            {
+                return false;
+            }
             // By whom this seed has not heard of yet, its log being behind.
             SessionMessage::Open { member, .. } if self.core.registry().member(*member).is_none() => {}
             SessionMessage::Observe { .. }
@@ -114,9 +132,14 @@ impl Node {
             ChangesFrom::Host => self.is_from_this_host(id),
             ChangesFrom::Anywhere => true,
         };
-        if !takes {
-            self.say(id, &Message::Session(answer(Refusal::new(Why::NotAllowed, FROM_HOST))));
-        }
-        !takes
+        let why = if !takes {
+            FROM_HOST
+        } else if self.options.guard.is_closed() && !self.has_own_key(id) {
+            NEEDS_KEY
+        } else {
+            return false;
+        };
+        self.say(id, &Message::Session(answer(Refusal::new(Why::NotAllowed, why))));
+        true
     }
 }

@@ -11,11 +11,10 @@ use coterie_common::limits::{
     DIRECTORY_TOLD_EVERY, OLDER_RUN_ANSWER_HOLDS, OLDER_RUN_TIME_MAX, directory_told_at_least,
 };
 use coterie_common::message::{CloseReason, DirectoryState, History, MeshMessage, SeedHello, SeedId};
-use coterie_common::net::Failure;
 use coterie_common::{Instant, Message};
 
 use super::connections::Speaker;
-use super::{Arrival, Node, Options};
+use super::{Arrival, Node};
 use crate::core::directories::KnownDirectories;
 use crate::raft::Store;
 
@@ -46,14 +45,6 @@ impl Directories {
             asked: BTreeMap::new(),
         })
     }
-}
-
-/// Another seed knows, or has known before, that this one runs on a copy.
-pub(super) fn is_a_copy(options: &Options, doubt: &str) -> Failure {
-    let (data, own) = (options.data.display(), &options.own);
-    Failure::running(format!(
-        "data directory {data} is a copy of another: {doubt}. Empty it and run coterie seed-replace {own}"
-    ))
 }
 
 impl Speaker {

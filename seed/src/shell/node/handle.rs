@@ -38,6 +38,11 @@ impl Handle {
         let _ = self.arrivals.send(Arrival::TakeSnapshot).await;
     }
 
+    /// Sets or clears the health warning about `what`.
+    pub async fn set_warning(&self, what: String, why: Option<String>) {
+        let _ = self.arrivals.send(Arrival::Warning(what, why)).await;
+    }
+
     /// Stops the seed in order.
     pub async fn stop(&self) {
         let _ = self.arrivals.send(Arrival::Stop).await;

@@ -13,6 +13,7 @@ use coterie_common::net::task::report;
 use coterie_common::seed_list::SeedEntry;
 use tokio::sync::{mpsc, watch};
 
+use super::commits::CommitWatch;
 use super::connections::Speaker;
 use super::disk::DiskWatch;
 use super::{Arrival, Node, NodeLog, SAID_EVERY, SAID_MAX};
@@ -30,6 +31,7 @@ impl NodeLog {
         Ok(NodeLog {
             store,
             disk: DiskWatch::default(),
+            commits: CommitWatch::default(),
             next_look: Instant::START,
             thread: LogThread::start().map_err(Failure::running)?,
             consensus: watch::Sender::new(None),

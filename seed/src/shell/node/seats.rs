@@ -76,10 +76,13 @@ fn entries<'a>(seeds: impl Iterator<Item = (SeedId, &'a str)>) -> BTreeMap<SeedI
 }
 
 impl Node {
-    /// Once a seed has what is decided, nobody is a seed to it but by the log.
+    /// Once a seed has what is decided, nobody is a seed to it but by the log. A removed seed keeps its key until
+    /// it has lost its vote, because the change of voters may need that vote.
     pub(super) fn know_seeds(&self) {
-        if self.core.takes_part() {
-            self.options.guard.know(keys_of(self.core.registry().seeds().values()));
+        let registry = self.core.registry();
+        let is_settled = registry.removed_seeds().keys().all(|seed| registry.is_gone(*seed));
+        if self.core.takes_part() && is_settled {
+            self.options.guard.know(keys_of(registry.seeds().values()));
         }
     }
 

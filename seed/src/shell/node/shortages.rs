@@ -19,6 +19,7 @@ impl Node {
             self.log.next_look = now + LOOKS_EVERY;
             self.note_shortages();
             self.look_at_log();
+            self.watch_commits();
         }
     }
 

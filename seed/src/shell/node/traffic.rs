@@ -9,8 +9,8 @@ use coterie_common::net::task::report;
 use coterie_common::{Message, Wire};
 
 use super::connections::{ConnectionKind, Speaker};
-use super::directories::is_a_copy;
 use super::ending::Reason;
+use super::recovery::is_a_copy;
 use super::seats::keys_of;
 use super::{Arrival, Node, log_stopped};
 use crate::core::hello::welcome;
@@ -111,6 +111,7 @@ impl Node {
             }
             // The log would find it out with the next entry, which may be long in coming.
             Arrival::NotWritten(error) => return Err(log_stopped(&self.options.data, &error)),
+            Arrival::Warning(what, why) => self.core.trouble(&what, why),
             Arrival::Stop => self.stop(Reason::Asked),
             Arrival::Stopped => self.ending.complete(),
         }
@@ -172,12 +173,15 @@ impl Node {
                 Ok(())
             }
             (
-                ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_),
+                ConnectionKind::MeshOut(seed) | ConnectionKind::MeshIn(seed),
                 Message::Close(CloseReason::DirectoryCopy(doubt)),
             ) => {
+                let reporter =
+                    self.greetings.entry(seed).map_or_else(|| seed.to_string(), ToString::to_string);
+                let report = format!("{doubt} (reported by seed {reporter})");
                 // Whether that can be written or not, it ends.
-                let _ = self.log.store.mark_as_copy(&doubt);
-                Err(is_a_copy(&self.options, &doubt))
+                let _ = self.log.store.mark_as_copy(&report);
+                Err(is_a_copy(&self.options, &self.log.store, &report))
             }
             (ConnectionKind::MeshOut(seed), Message::Close(reason)) => {
                 self.not_connected(seed, Some(format!("closed the connection: {reason}")));

@@ -1,0 +1,85 @@
+use super::*;
+use crate::core::entry::Body;
+
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// A network on which no other seed answers.
+struct Unreachable;
+
+impl Carrier for Unreachable {
+    fn call(&self, _: SeedId, _: Bytes) -> oneshot::Receiver<Bytes> {
+        oneshot::channel().1
+    }
+}
+
+/// Starts the log of a single voter, and waits until it leads.
+async fn single_voter(directory: &std::path::Path) -> Consensus {
+    let (owner, mut requests) = mpsc::channel(16);
+    let (notices, mut notified) = mpsc::channel(16);
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                Some(request) = requests.recv() => if let StateRequest::Apply(_, done) = request {
+                    let _ = done.send(());
+                },
+                Some(notice) = notified.recv() => if let Notice::Pulse(felt) = notice {
+                    let _ = felt.send(());
+                },
+                else => return,
+            }
+        }
+    });
+    let (store, options) = (Store::open(directory).unwrap(), Options::new(crate::raft::HEARTBEAT));
+    let form = Some(vec![SeedId(0)]);
+    let log = Consensus::start((SeedId(0), &options), store, owner, Arc::new(Unreachable), form, notices)
+        .await
+        .unwrap();
+    assert!(timeout(DEADLINE, log.until(true)).await.unwrap());
+    commit(&log).await;
+    log
+}
+
+/// Commits an entry. A new leader refuses entries for a moment, so this retries.
+async fn commit(log: &Consensus) {
+    let committed = async {
+        while log.raft.client_write(Entry::new(Body::Lease(Duration::ZERO))).await.is_err() {
+            sleep(NEW_LEADER_WAIT).await;
+        }
+    };
+    timeout(DEADLINE, committed).await.expect("the log commits");
+}
+
+#[tokio::test]
+async fn single_voter_keeps_leading_beside_a_learner() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = single_voter(directory.path()).await;
+    log.raft.add_learner(7, (), false).await.unwrap();
+    log.raft
+        .wait(Some(DEADLINE))
+        .metrics(|now| now.replication.as_ref().is_some_and(|to| to.contains_key(&7)), "")
+        .await
+        .unwrap();
+    log.hand_over(u64::MAX).await;
+    commit(&log).await;
+    assert!(!log.is_transferring());
+}
+
+#[tokio::test]
+async fn learner_that_is_no_seed_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = single_voter(directory.path()).await;
+    for learner in [7, 8] {
+        log.raft.add_learner(learner, (), false).await.unwrap();
+    }
+    let has_learners = async |expected: &[u64]| {
+        let has = |now: &RaftMetrics<Types>| {
+            now.membership_config.membership().learner_ids().eq(expected.iter().copied())
+        };
+        log.raft.wait(Some(DEADLINE)).metrics(has, "").await.unwrap();
+    };
+    has_learners(&[7, 8]).await;
+    let stale = log.stale_learners(|seed| seed != SeedId(7));
+    assert_eq!(stale, [SeedId(7)].into());
+    log.remove_learners(stale).await.unwrap();
+    has_learners(&[8]).await;
+}
