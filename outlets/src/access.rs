@@ -1,8 +1,17 @@
-//! Who may change something.
+//! Access control for HTTP requests.
 //!
-//! A browser on this host sends requests for any page that it shows, so a local request may not be the user's
-//! wish. It names the page's site in `Origin`, which must be this server, named by IP address: a DNS name may
-//! point to this host now that pointed to a stranger's a minute ago.
+//! | request | allowed |
+//! |---|---|
+//! | write, with `--http-token` | with the token |
+//! | write, without it | insecure cluster: if local. Secure cluster: never |
+//! | read under `/v1/`, secure cluster | if local, or with the token |
+//! | any other read | always |
+//!
+//! A request is *local* if it comes from this host and has no forwarding header. A proxy need not add such a header,
+//! so in a secure cluster being local never allows a write.
+//!
+//! A browser on this host sends requests for any page that it shows, so a write must not come from another site. The
+//! `Origin` header must name this server by its IP address, because a DNS name can be pointed at this host.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,26 +38,63 @@ impl Ends {
     }
 }
 
-/// Before each request that changes something.
-pub(crate) async fn may_change(
+/// Headers by which proxies name their client or themselves, besides those that begin with `x-forwarded-`.
+const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy-external-address"];
+
+/// Whether the request comes from a program on this host and not through a proxy.
+fn is_local(request: &Request) -> bool {
+    let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || FORWARDING_HEADERS.contains(&name);
+    request.extensions().get::<Ends>().copied().is_some_and(Ends::are_on_one_host)
+        && !request.headers().keys().any(|name| is_forwarding(name.as_str()))
+}
+
+/// Whether the request carries `token` as a bearer token. The comparison takes the same time wherever they differ.
+fn has_token(request: &Request, token: &str) -> bool {
+    let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let Some((scheme, sent)) = header.and_then(|value| value.split_once(' ')) else { return false };
+    let difference = sent.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
+    scheme.eq_ignore_ascii_case("bearer") && sent.len() == token.len() && difference == 0
+}
+
+/// Checks a write. The error says what the client must supply.
+fn check_write(request: &Request, token: Option<&str>, is_secure: bool) -> Result<(), &'static str> {
+    if is_of_another_site(request.headers()) {
+        return Err("a page of another site may change nothing here");
+    }
+    match token {
+        Some(token) if has_token(request, token) => Ok(()),
+        Some(_) => Err("a write needs the token of --http-token, as `Authorization: Bearer TOKEN`"),
+        None if is_secure => {
+            Err("in a secure cluster a write needs a token; start this node with --http-token")
+        }
+        None if is_local(request) => Ok(()),
+        None => Err(
+            "a write from another host or through a proxy needs a token; start this node with --http-token",
+        ),
+    }
+}
+
+/// Checks a read. The error says what the client must supply.
+fn check_read(request: &Request, token: Option<&str>, is_secure: bool) -> Result<(), &'static str> {
+    let is_public = !is_secure || !request.uri().path().starts_with("/v1/");
+    if is_public || is_local(request) || token.is_some_and(|token| has_token(request, token)) {
+        return Ok(());
+    }
+    Err(
+        "in a secure cluster a request through a proxy needs the token of --http-token, as `Authorization: Bearer TOKEN`",
+    )
+}
+
+/// Middleware for every request.
+pub(crate) async fn authorize(
     State(shared): State<HttpState>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let ends = request.extensions().get::<Ends>().copied();
-    let is_of_this_host = ends.is_some_and(Ends::are_on_one_host);
-    let headers = request.headers();
-    let said = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let token = said(AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-    let knows_token = shared.options.token.as_deref().is_some_and(|own| token == Some(own));
-    let refused = |why: &str| Err(Problem(StatusCode::FORBIDDEN, why.to_owned()));
-    match () {
-        () if is_of_another_site(headers) => refused("a page of another site may change nothing here"),
-        () if !is_of_this_host && !knows_token => {
-            refused("only programs on this host may, or who knows the token")
-        }
-        () => Ok(next.run(request).await),
-    }
+    let check = if request.method().is_safe() { check_read } else { check_write };
+    check(&request, shared.options.token.as_deref(), shared.options.guard.is_closed())
+        .map_err(|why| Problem(StatusCode::FORBIDDEN, why.to_owned()))?;
+    Ok(next.run(request).await)
 }
 
 /// Whether a page has sent it that is not of this server.
@@ -73,6 +119,52 @@ mod tests {
         let are =
             ["127.0.0.1", "::ffff:127.0.0.1", "10.0.0.7", "10.0.0.8"].map(|at| ends(at).are_on_one_host());
         assert_eq!(are, [true, true, true, false]);
+    }
+
+    const TOKEN: (&str, &str) = ("authorization", "Bearer secret");
+
+    fn request(remote: &str, path: &str, headers: &[(&str, &str)]) -> Request {
+        let ends = Ends { here: "127.0.0.1".parse().unwrap(), remote: remote.parse().unwrap() };
+        let request = Request::builder().uri(path).extension(ends);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        request.body(axum::body::Body::empty()).unwrap()
+    }
+
+    #[test]
+    fn configured_token_is_required_for_every_write() {
+        for remote in ["127.0.0.1", "10.0.0.8"] {
+            let allows = |headers: &[_]| {
+                check_write(&request(remote, "/v1/leave", headers), Some("secret"), false).is_ok()
+            };
+            assert!(allows(&[TOKEN]) && allows(&[TOKEN, ("x-forwarded-for", "10.0.0.9")]));
+            assert!(!allows(&[]));
+            for wrong in ["Bearer secre", "Bearer secrets", "Bearer secrez", "Bearer ", "Basic secret"] {
+                assert!(!allows(&[("authorization", wrong)]), "{wrong}");
+            }
+        }
+    }
+
+    #[test]
+    fn write_without_token_needs_a_local_request_and_an_insecure_cluster() {
+        let allows = |remote, headers: &[_], is_secure| {
+            check_write(&request(remote, "/v1/leave", headers), None, is_secure).is_ok()
+        };
+        assert!(allows("127.0.0.1", &[], false));
+        assert!(!allows("127.0.0.1", &[], true) && !allows("10.0.0.8", &[], false));
+        for header in ["Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-IP", "Via"] {
+            assert!(!allows("127.0.0.1", &[(header, "127.0.0.1")], false), "{header}");
+        }
+    }
+
+    #[test]
+    fn forwarded_read_of_a_secure_cluster_needs_the_token() {
+        let forwarded = ("x-forwarded-for", "10.0.0.9");
+        let allows = |path, headers: &[_], is_secure| {
+            check_read(&request("127.0.0.1", path, headers), Some("secret"), is_secure).is_ok()
+        };
+        assert!(!allows("/v1/members", &[forwarded], true));
+        assert!(allows("/v1/members", &[forwarded, TOKEN], true) && allows("/v1/members", &[], true));
+        assert!(allows("/metrics", &[forwarded], true) && allows("/v1/members", &[forwarded], false));
     }
 
     #[test]

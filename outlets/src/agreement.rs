@@ -7,7 +7,7 @@ use axum::extract::State;
 use coterie_common::message::{MemberProgress, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, Guard};
-use coterie_common::{Address, Epoch, LocalHealth};
+use coterie_common::{Address, Epoch, LocalHealth, View};
 use futures_util::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -25,6 +25,10 @@ pub(crate) struct AgreementJson {
     nodes: usize,
     /// Those that do not have it.
     behind: Vec<BehindJson>,
+    /// A hash of this node's view, including its epoch.
+    digest: String,
+    /// The seeds whose view contradicts this node's. Members report only their epoch, so they are not compared.
+    diverged: Vec<String>,
     /// The members that are not well by their own measure, each with its score: from 2 to 8.
     unwell: BTreeMap<String, u32>,
 }
@@ -39,18 +43,31 @@ struct BehindJson {
 }
 
 /// What a seed says of itself and of the members that hold sessions there.
-async fn ask(guard: &Guard, seed: &str) -> Result<(Epoch, Vec<MemberProgress>), Failure> {
+struct Report {
+    epoch: Epoch,
+    members: Vec<MemberProgress>,
+    /// Missing if the seed refuses to list its members, as it does before it has known a leader.
+    view: Option<View>,
+}
+
+async fn ask(guard: &Guard, seed: &str) -> Result<Report, Failure> {
     let mut session = Observer::open(guard, seed).await?;
-    let own = session.status().await?.epoch;
+    let epoch = session.status().await?.epoch;
     let part = |message| match message {
         SessionMessage::Progress(part) => Some(part),
         _ => None,
     };
-    Ok((own, ask_for_parts(&mut session, SessionMessage::ProgressRequest, part).await?))
+    let members = ask_for_parts(&mut session, SessionMessage::ProgressRequest, part).await?;
+    let is_list = |message| match message {
+        SessionMessage::List(roster) => Some(roster.view()),
+        _ => None,
+    };
+    let view = session.ask(SessionMessage::ListRequest { asker: None }, is_list).await.ok();
+    Ok(Report { epoch, members, view })
 }
 
 /// Whether all nodes have the newest view.
-#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, body = AgreementJson), Problem))]
+#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that lag or have another view", body = AgreementJson), Problem))]
 pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<AgreementJson>, Problem> {
     let seeds = shared.seeds().any_status().await?.seeds;
     let told =
@@ -59,7 +76,7 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
     let view = shared.view()?;
     let mut members: BTreeMap<Address, Epoch> = BTreeMap::new();
     let mut unwell: BTreeMap<String, u32> = BTreeMap::new();
-    for member in told.iter().flatten().flat_map(|(_, members)| members) {
+    for member in told.iter().flatten().flat_map(|report| &report.members) {
         let known = members.entry(member.address).or_default();
         *known = (*known).max(member.epoch);
         if member.unwell > LocalHealth::WELL {
@@ -67,7 +84,12 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
             *score = member.unwell.max(*score);
         }
     }
-    let seeds = seeds.into_iter().zip(told).map(|((seed, _), told)| (seed, told.map(|(own, _)| own)));
+    let contradicts =
+        |report: &Report| report.view.as_ref().is_some_and(|theirs| !view.is_consistent_with(theirs, &[]));
+    let diverged = seeds.iter().zip(&told).filter(|(_, report)| report.as_ref().is_some_and(contradicts));
+    let diverged = diverged.map(|((seed, _), _)| seed.clone()).collect();
+    let seeds =
+        seeds.into_iter().zip(told).map(|((seed, _), report)| (seed, report.map(|report| report.epoch)));
     let members = view
         .members()
         .map(|member| (member.id.address.to_string(), members.get(&member.id.address).copied()));
@@ -78,5 +100,12 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
         .iter()
         .filter(is_behind)
         .map(|(address, epoch)| BehindJson { address: address.clone(), epoch: epoch.map(|epoch| epoch.0) });
-    Ok(Json(AgreementJson { epoch: newest.0, nodes: nodes.len(), behind: behind.collect(), unwell }))
+    Ok(Json(AgreementJson {
+        epoch: newest.0,
+        nodes: nodes.len(),
+        behind: behind.collect(),
+        digest: view.digest(),
+        diverged,
+        unwell,
+    }))
 }

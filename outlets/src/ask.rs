@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use coterie_common::message::{ClusterId, Evidence, SeedStatus, SessionMessage};
+use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
+use coterie_common::net::departures::Departures;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, Guard};
 use coterie_common::{MemberId, Past};
@@ -76,13 +77,24 @@ impl AskedSeeds<'_> {
         self.ask(SessionMessage::EvidenceRequest(dead), is_answer).await
     }
 
-    /// The cluster that they are seeds of. One that waits for a seat knows of none, and then the next is asked.
-    pub(crate) async fn cluster(self) -> Result<ClusterId, Problem> {
-        let is_named = |message| match message {
-            SessionMessage::Status(status) => status.cluster,
-            _ => None,
-        };
-        self.ask(SessionMessage::StatusRequest, is_named).await
+    /// The departures that the first seed to answer remembers.
+    pub(crate) async fn departures(self, is_linearizable: bool) -> Result<Departures, Problem> {
+        let mut why = "this node knows no seed".to_owned();
+        for seed in self.node.seeds().await {
+            let read = async {
+                let mut seed = Observer::open(self.guard, &seed).await?;
+                if is_linearizable {
+                    Departures::read_linearizable(&mut seed).await
+                } else {
+                    Departures::read(&mut seed).await
+                }
+            };
+            match read.await {
+                Ok(record) => return Ok(record),
+                Err(failure) => why = failure.to_string(),
+            }
+        }
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
     /// How the first of them is that answers.

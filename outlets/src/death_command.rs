@@ -10,15 +10,17 @@ use std::time::Duration;
 
 use coterie_common::message::ClusterId;
 use coterie_common::net::Guard;
+use coterie_common::net::departures::Departures;
 use coterie_common::{Ended, Ending, Epoch, MemberId, Tags};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::ask::AskedSeeds;
+use crate::death_checkpoint::Checkpoint;
 use crate::deaths::{EndedJson, EvidenceJson};
 use crate::handler::start;
-use crate::kept_file::replace;
+use crate::hook_health::HookHealth;
 use crate::known::KnownMembers;
 use crate::node::AskedNode;
 
@@ -32,20 +34,15 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// death sooner than another.
 const EVIDENCE_TRIES: u32 = 5;
 
-/// Up to where all deaths are dealt with, those of that epoch too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Done {
-    cluster: ClusterId,
-    epoch: Epoch,
-}
-
 /// What is run for each death.
 #[derive(Debug)]
 pub(crate) struct DeathCommand {
     command: String,
     /// Where it is kept up to where all is done.
     file: Option<PathBuf>,
-    done: Option<Done>,
+    done: Option<Checkpoint>,
+    /// The node has seen that nobody died between `done` and this epoch.
+    quiet_through: Epoch,
     /// The first epoch that this node knew of. Who never ran the command begins after it.
     first: Option<Epoch>,
 }
@@ -53,13 +50,8 @@ pub(crate) struct DeathCommand {
 impl DeathCommand {
     /// With what an earlier process has left in the file. One that cannot be read is not taken for none.
     pub(crate) fn new(command: String, file: Option<PathBuf>) -> Result<Self, String> {
-        let done = match file.as_ref().map(std::fs::read_to_string) {
-            None => None,
-            Some(Ok(text)) => Some(parse(&text).ok_or("it does not say up to where deaths are dealt with")?),
-            Some(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => None,
-            Some(Err(error)) => return Err(error.to_string()),
-        };
-        Ok(DeathCommand { command, file, done, first: None })
+        let done = file.as_deref().map(Checkpoint::read).transpose()?.flatten();
+        Ok(DeathCommand { command, file, done, quiet_through: Epoch(0), first: None })
     }
 
     /// Follows `known` for as long as somebody tells of it.
@@ -67,93 +59,96 @@ impl DeathCommand {
         mut self,
         (guard, node): (Guard, Arc<dyn AskedNode>),
         mut known: watch::Receiver<KnownMembers>,
+        health: Arc<HookHealth>,
     ) {
-        let (mut said, mut told) = (String::new(), None);
+        let (hook, mut told) = (format!("--on-death {}", self.command), None);
         loop {
             let latest = known.borrow_and_update().clone();
             let epoch = latest.view().epoch;
-            let dealt_with = match (epoch, &mut self.done) {
-                (Epoch(0), _) => Ok(()),
+            let result = if epoch == Epoch(0) {
+                Ok(())
+            } else if self.done.is_some() && !latest.may_have_died_since(told) {
                 // The seeds are not asked for each join.
-                (_, Some(done)) if !latest.may_have_died_since(told) => {
-                    done.epoch = done.epoch.max(epoch);
-                    Ok(())
-                }
-                _ => self.deal_with(AskedSeeds { guard: &guard, node: &*node }, epoch).await,
+                self.quiet_through = epoch;
+                Ok(())
+            } else {
+                self.deal_with(AskedSeeds { guard: &guard, node: &*node }, epoch).await
             };
-            match dealt_with {
-                Ok(()) => {
-                    told = Some(latest.newest());
-                    said.clear();
-                    if known.changed().await.is_err() {
-                        return;
-                    }
+            let result = result.map_err(|why| format!("{why}; later deaths wait"));
+            health.record(&hook, &result);
+            if result.is_ok() {
+                told = Some(latest.newest());
+                if known.changed().await.is_err() {
+                    return;
                 }
-                Err(_) if known.has_changed().is_err() => return,
-                Err(why) => {
-                    if said != why {
-                        tracing::warn!(
-                            "--on-death {}: {why}; it is tried again, and later deaths wait",
-                            self.command
-                        );
-                        said = why;
-                    }
-                    sleep(RETRY_AFTER).await;
-                }
+            } else if known.has_changed().is_err() {
+                return;
+            } else {
+                sleep(RETRY_AFTER).await;
             }
         }
     }
 
-    /// Runs the command for each death up to that epoch, the first first.
+    /// Runs the command for each death that is not handled yet, oldest first. `epoch` is that of the node's view.
     async fn deal_with(&mut self, seeds: AskedSeeds<'_>, epoch: Epoch) -> Result<(), String> {
-        let first = *self.first.get_or_insert(epoch);
-        let cluster = seeds.cluster().await.map_err(|problem| problem.1)?;
-        let before = match self.done.filter(|done| done.cluster == cluster) {
-            Some(done) => done.epoch,
-            None => first,
-        };
-        let past = seeds.past().await.map_err(|problem| problem.1)?;
-        if past.first().is_none_or(|latest| latest.epoch < epoch) {
+        self.first.get_or_insert(epoch);
+        let mut record = seeds.departures(false).await.map_err(|problem| problem.1)?;
+        if self.done.is_some_and(|done| done.cluster == record.cluster && !done.is_in(&record)) {
+            // The seed may only be lagging.
+            record = seeds.departures(true).await.map_err(|problem| problem.1)?;
+        }
+        if record.epoch() < epoch {
             return Err(format!("the seed that answers has not heard of epoch {epoch} yet"));
         }
-        if past.last().is_some_and(|oldest| oldest.epoch > before) {
+        let before = self.resume_in(&record, epoch)?;
+        if record.has_gap_after(before.max(self.quiet_through)) {
             tracing::warn!("--on-death: the seeds have forgotten who died soon after epoch {before}");
         }
-        for then in past.into_iter().rev().filter(|then| then.epoch > before) {
-            let deaths = then.ended.into_iter().filter(|(life, _)| matches!(life.how, Ending::Died(_)));
-            let deaths: Vec<(Ended, Tags)> = deaths.collect();
+        for then in record.past.iter().filter(|then| then.epoch > before) {
+            let deaths = then.ended.iter().filter(|(life, _)| matches!(life.how, Ending::Died(_)));
+            let deaths: Vec<&(Ended, Tags)> = deaths.collect();
             for (life, tags) in &deaths {
-                let told = describe(cluster, *life, tags.clone(), evidence(seeds, life.id).await?)?;
+                let told = describe(record.cluster, *life, tags.clone(), evidence(seeds, life.id).await?)?;
                 start(&self.command, &told, TIME_MAX).map_err(|error| error.to_string())?.await?;
             }
             // Only when all of them are: several may have died in one epoch.
             if !deaths.is_empty() {
-                self.write(Done { cluster, epoch: then.epoch })?;
+                self.write(Checkpoint::at(&record, then.epoch))?;
             }
         }
-        let done = Done { cluster, epoch: epoch.max(before) };
-        if self.done.is_none_or(|done| done.cluster != cluster) {
-            self.write(done)?;
-        }
         // Not in the file: without deaths it would be written for each join.
-        self.done = Some(done);
+        self.done = Some(Checkpoint::at(&record, record.epoch()));
         Ok(())
     }
 
-    fn write(&mut self, done: Done) -> Result<(), String> {
+    /// Returns the epoch of `record` up to which all deaths are handled. Moves the checkpoint if it belongs to another
+    /// cluster or to a history that a restore has discarded.
+    fn resume_in(&mut self, record: &Departures, view_epoch: Epoch) -> Result<Epoch, String> {
+        let before = match self.done {
+            Some(done) if done.cluster == record.cluster && done.is_in(record) => return Ok(done.epoch),
+            Some(done) if done.cluster == record.cluster => {
+                let fork = done.fork_in(record).unwrap_or(view_epoch);
+                tracing::warn!(
+                    "--on-death: the seeds were restored from a copy older than epoch {}; continuing after epoch {fork}",
+                    done.epoch
+                );
+                fork
+            }
+            // In another cluster the command starts with the first epoch that this node saw.
+            _ => self.first.unwrap_or(view_epoch).min(view_epoch),
+        };
+        self.quiet_through = before;
+        self.write(Checkpoint::at(record, before))?;
+        Ok(before)
+    }
+
+    fn write(&mut self, done: Checkpoint) -> Result<(), String> {
         if let Some(file) = &self.file {
-            let text = format!("{:032x} {}\n", u128::from_be_bytes(done.cluster.0), done.epoch);
-            replace(file, &text).map_err(|error| format!("{}: {error}", file.display()))?;
+            done.write(file)?;
         }
         self.done = Some(done);
         Ok(())
     }
-}
-
-fn parse(text: &str) -> Option<Done> {
-    let (cluster, epoch) = text.trim().split_once(' ')?;
-    let cluster = ClusterId(u128::from_str_radix(cluster, 16).ok()?.to_be_bytes());
-    Some(Done { cluster, epoch: Epoch(epoch.parse().ok()?) })
 }
 
 /// How that death was found; none, if the seeds have forgotten it.

@@ -1,6 +1,7 @@
 //! Who died, and how each death was found.
 
 use axum::Json;
+use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use coterie_common::message::{Evidence, JurorVote, SeedFinding, Stages};
 use coterie_common::{Ended, Ending, Tags, Timestamp};
@@ -135,13 +136,13 @@ impl EvidenceJson {
 
 /// The lives that are over, the last first, as far as the seeds remember them. With the members, whose numbers are the
 /// epochs in which they joined, they tell who was in the cluster at each epoch since.
-#[utoipa::path(get, path = "/v1/ended", responses((status = 200, body = [EndedJson]), Problem))]
+#[utoipa::path(get, path = "/v1/ended", responses((status = 200, description = "The departures, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn ended(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
     Ok(Json(shared.ended().await?.map(|(life, tags)| EndedJson::new(life, tags)).collect()))
 }
 
 /// Who died lately, the last first.
-#[utoipa::path(get, path = "/v1/deaths", responses((status = 200, body = [EndedJson]), Problem))]
+#[utoipa::path(get, path = "/v1/deaths", responses((status = 200, description = "The deaths, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn deaths(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
     let died = shared.ended().await?.filter(|(life, _)| matches!(life.how, Ending::Died(_)));
     Ok(Json(died.map(|(life, tags)| EndedJson::new(life, tags)).collect()))
@@ -152,12 +153,13 @@ pub(crate) async fn deaths(State(shared): State<HttpState>) -> Result<Json<Vec<E
     get,
     path = "/v1/deaths/{incarnation}",
     params(("incarnation" = u64, Path, description = "the number of the life that died")),
-    responses((status = 200, body = EvidenceJson), Problem)
+    responses((status = 200, description = "The evidence of the death", body = EvidenceJson), Problem)
 )]
 pub(crate) async fn death(
     State(shared): State<HttpState>,
-    Path(incarnation): Path<String>,
+    incarnation: Result<Path<String>, PathRejection>,
 ) -> Result<Json<EvidenceJson>, Problem> {
+    let Path(incarnation) = incarnation?;
     let wrong = |_| Problem::wrong(format!("{incarnation:?} is not an incarnation, a whole number"));
     let number: u64 = incarnation.parse().map_err(wrong)?;
     let is_it =

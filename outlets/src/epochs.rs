@@ -17,7 +17,7 @@ pub(crate) struct EpochJson {
 }
 
 /// When each epoch was made, the last first, as far as the seeds remember it.
-#[utoipa::path(get, path = "/v1/epochs", responses((status = 200, body = [EpochJson]), Problem))]
+#[utoipa::path(get, path = "/v1/epochs", responses((status = 200, description = "The epochs, newest first", body = [EpochJson]), Problem))]
 pub(crate) async fn epochs(State(shared): State<HttpState>) -> Result<Json<Vec<EpochJson>>, Problem> {
     let past = shared.seeds().past().await?.into_iter();
     Ok(Json(

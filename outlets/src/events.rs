@@ -29,7 +29,7 @@ const TOLD_AFTER: Duration = Duration::from_millis(10);
     get,
     path = "/v1/events",
     params(("Last-Event-ID" = Option<String>, Header, description = "the id of the event that was told last")),
-    responses((status = 200, body = String, content_type = "text/event-stream"), Problem)
+    responses((status = 200, description = "A stream of server-sent events", body = String, content_type = "text/event-stream"), Problem)
 )]
 pub(crate) async fn events(
     State(shared): State<HttpState>,

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use coterie_common::View;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Failure, Guard};
@@ -13,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::known::KnownMembers;
 
 /// How long until a session that has ended is opened again. A seed that has not been led yet ends each at once.
-const REOPEN_EVERY: Duration = Duration::from_secs(1);
+const REOPEN_EVERY: Duration = Duration::from_millis(100);
 
 /// Keeps `known` as that seed has it, for ever.
 pub async fn follow_seed(guard: Guard, seed: String, known: std::sync::Arc<watch::Sender<KnownMembers>>) {
@@ -36,9 +35,7 @@ async fn listen(session: &mut Observer, known: &watch::Sender<KnownMembers>) -> 
         };
         match message? {
             SessionMessage::Whole { roster, .. } => {
-                let members = roster.into_inner();
-                let view = View::new(members.epoch, members.members.into_iter().map(|(member, _)| member));
-                known.send_modify(|known| known.begin(view));
+                known.send_modify(|known| known.begin(roster.view()));
             }
             SessionMessage::Changes { previous, epoch, changes } => {
                 let told = known.borrow().view().epoch;

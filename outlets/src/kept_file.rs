@@ -9,11 +9,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use coterie_common::{Member, View};
-use minijinja::syntax::SyntaxConfig;
-use minijinja::{Environment, UndefinedBehavior, context};
 
-/// The name under which a template knows itself.
-const TEMPLATE: &str = "template";
+use crate::template::Template;
 
 /// By its first line a file of hosts is known again.
 const HOSTS_HEAD: &str = "# The members of this cluster. Written anew when they change.\n";
@@ -33,7 +30,7 @@ pub(crate) struct KeptFile {
 #[derive(Debug)]
 enum Form {
     Hosts,
-    Template(Box<Environment<'static>>),
+    Template(Box<Template>),
 }
 
 impl KeptFile {
@@ -46,20 +43,23 @@ impl KeptFile {
     pub(crate) fn of_template(names: &str) -> Result<Self, String> {
         let (from, path) = names.split_once(':').ok_or("must be IN:OUT, two files")?;
         let source = std::fs::read_to_string(from).map_err(|error| format!("{from}: {error}"))?;
-        let mut templates = Environment::new();
-        templates.set_undefined_behavior(UndefinedBehavior::Strict);
-        let lines =
-            SyntaxConfig::builder().keep_trailing_newline(true).trim_blocks(true).lstrip_blocks(true).build();
-        templates.set_syntax(lines.map_err(|error| error.to_string())?);
-        templates.add_template_owned(TEMPLATE, source).map_err(|error| format!("{from}: {error}"))?;
-        Ok(KeptFile { path: path.into(), form: Form::Template(Box::new(templates)), text: None })
+        let template = Template::new(source).map_err(|error| format!("{from}: {error}"))?;
+        Ok(KeptFile { path: path.into(), form: Form::Template(Box::new(template)), text: None })
+    }
+
+    /// Names the file by its option, for warnings.
+    pub(crate) fn option(&self) -> String {
+        match self.form {
+            Form::Hosts => "--hosts-file".to_owned(),
+            Form::Template(_) => format!("--template for {}", self.path.display()),
+        }
     }
 
     /// Writes it anew, if these members make another text of it.
     pub(crate) fn update(&mut self, view: &View) -> Result<(), String> {
         let text = match &self.form {
             Form::Hosts => hosts(view),
-            Form::Template(templates) => render(templates, view)?,
+            Form::Template(template) => template.render(view)?,
         };
         if self.text.is_none() && matches!(self.form, Form::Hosts) && is_somebody_elses(&self.path) {
             return Err(format!("{}: it has other hosts in it, which would be lost", self.path.display()));
@@ -94,24 +94,6 @@ pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     file.as_file().sync_all()?;
     file.persist(path)?;
     Ok(())
-}
-
-fn render(templates: &Environment<'static>, view: &View) -> Result<String, String> {
-    let member = |member: &Member| {
-        let address = member.id.address;
-        context! {
-            address => address.to_string(),
-            ip => address.ip().to_string(),
-            port => address.port(),
-            incarnation => member.id.incarnation.0,
-            tags => member.tags.clone(),
-        }
-    };
-    let members: Vec<_> = view.members().map(|it| member(it)).collect();
-    let template = templates.get_template(TEMPLATE).map_err(|error| error.to_string())?;
-    template
-        .render(context! { epoch => view.epoch.0, members => members })
-        .map_err(|error| format!("the template: {error}"))
 }
 
 fn hosts(view: &View) -> String {

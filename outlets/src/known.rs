@@ -38,18 +38,29 @@ pub struct KnownMembers {
     floor: Epoch,
     /// Drawn whenever the steps begin anew. Who was told something under another number needs the whole view.
     story: u64,
+    /// Whether `view` came from the node. The view of a cluster that nobody has joined yet is empty, at epoch 0.
+    is_loaded: bool,
+    /// The last epoch after which the steps omit members that joined and ended in between.
+    skipped_after: Option<Epoch>,
 }
 
 impl KnownMembers {
     /// These are the members now. How that came about is not known.
     pub fn begin(&mut self, view: View) {
+        self.is_loaded = true;
         // The same is told again: no reader has to begin anew.
         if *self.view == view {
             return;
         }
         let chance = entropy();
         let story = u64::from_le_bytes(std::array::from_fn(|place| chance[place]));
-        *self = KnownMembers { floor: view.epoch, story, view: Arc::new(view), steps: VecDeque::new() };
+        *self = KnownMembers {
+            floor: view.epoch,
+            story,
+            view: Arc::new(view),
+            is_loaded: true,
+            ..KnownMembers::default()
+        };
     }
 
     /// This has changed.
@@ -73,6 +84,16 @@ impl KnownMembers {
         }
     }
 
+    /// Records that the next change omits members that joined and ended since the present view.
+    pub fn skip(&mut self) {
+        self.skipped_after = Some(self.view.epoch);
+    }
+
+    /// Whether the node has supplied a view.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
     /// All members.
     pub fn view(&self) -> &Arc<View> {
         &self.view
@@ -90,6 +111,9 @@ impl KnownMembers {
     /// Whether somebody has died since a reader was told everything, or may have.
     pub(crate) fn may_have_died_since(&self, told: Option<Bookmark>) -> bool {
         let Some(told) = told.filter(|told| self.has_steps_since(told)) else { return true };
+        if self.skipped_after >= Some(told.epoch) {
+            return true;
+        }
         let later = self.steps.iter().rev().take_while(|step| step.epoch > told.epoch);
         later.flat_map(|step| step.changes.iter()).any(|change| matches!(change.event, Event::Died(..)))
     }
@@ -145,7 +169,11 @@ mod tests {
         let [Change { event: Event::Left(id), .. }] = left(6) else { panic!("somebody has left") };
         known.change(Epoch(6), &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }]);
         assert!(known.may_have_died_since(before) && known.may_have_died_since(None));
-        assert!(!known.may_have_died_since(Some(known.newest())));
+        let before = Some(known.newest());
+        assert!(!known.may_have_died_since(before));
+        known.skip();
+        known.change(Epoch(9), &left(9));
+        assert!(known.may_have_died_since(before) && !known.may_have_died_since(Some(known.newest())));
     }
 
     /// The reader was told only what came later, and kept the dead of the former cluster for ever.

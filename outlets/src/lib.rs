@@ -5,8 +5,7 @@
 //! slowly misses nothing and holds up nobody: each reader takes up what is new when it has taken the last, and one
 //! that was away for long is told the whole view.
 //!
-//! Without keys everybody may read. What changes something has to come from this host, or know a token; and never
-//! from a page of another site (`access`).
+//! `access` says who may read and write over HTTP.
 
 mod access;
 mod agreement;
@@ -14,12 +13,14 @@ mod ask;
 mod bookmark;
 mod confirmed;
 mod content;
+mod death_checkpoint;
 mod death_command;
 mod deaths;
 mod epochs;
 mod events;
 mod follow;
 mod handler;
+mod hook_health;
 mod impatient;
 mod keeper;
 mod kept_file;
@@ -36,6 +37,7 @@ mod page;
 mod problem;
 mod seeds;
 mod server;
+mod template;
 
 pub use confirmed::when_confirmed;
 pub use deaths::EvidenceJson;

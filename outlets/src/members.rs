@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::header::{ETAG, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
@@ -80,18 +80,21 @@ pub(crate) struct LivesJson {
         ("wait" = Option<String>, Query, pattern = "^[0-9]{1,3}(ms|s)$",
             description = "how long to wait for a newer one, as `30s`; a minute at most")
     ),
-    responses((status = 200, body = ViewJson), (status = 304, description = "Nothing has changed"), Problem)
+    responses((status = 200, description = "The view", body = ViewJson), (status = 304, description = "Nothing has changed"), Problem)
 )]
 pub(crate) async fn view(
     State(shared): State<HttpState>,
     wish: Result<Query<Wish>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let Query(wish) = wish.map_err(|error| Problem::wrong(error.body_text()))?;
+    let Query(wish) = wish?;
     // A proxy that packs the answer makes a weak tag of it: `W/"9-4f"`.
     let known = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
     let tag: Option<Bookmark> = headers.get(IF_NONE_MATCH).and_then(|tag| known(tag.to_str().ok()?));
     let mut known = shared.known.subscribe();
+    // The client has this node's present view. If the seeds are restored meanwhile, the next epoch may be any number.
+    let current = Some(known.borrow().newest()).filter(|newest| wish.epoch == Some(newest.epoch.0));
+    let has_changed = |known: &KnownMembers| current.is_some_and(|current| known.newest() != current);
     if let Some(wait) = wish.wait {
         let wait = humantime::parse_duration(&wait)
             .map_err(|error| Problem::wrong(format!("wait={wait}: {error} (write 30s)")))?;
@@ -99,14 +102,16 @@ pub(crate) async fn view(
         let is_newer = |known: &KnownMembers| match (wish.epoch, &tag) {
             // After the seeds have begun anew epochs count from one again.
             (None, Some(tag)) => known.newest() != *tag,
-            (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default(),
+            (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default() || has_changed(known),
         };
         // Whoever waits in vain is told so below.
         let _ = timeout(wait.min(WAIT_MAX), known.wait_for(is_newer)).await;
     }
     let view = shared.view()?;
     let newest = shared.known.borrow().newest();
-    let is_known = wish.epoch.map_or(tag == Some(newest), |epoch| epoch == view.epoch.0);
+    let is_known = wish
+        .epoch
+        .map_or(tag == Some(newest), |epoch| epoch == view.epoch.0 && !has_changed(&known.borrow()));
     let tag = [(ETAG, format!("\"{newest}\""))];
     Ok(match is_known {
         true => (StatusCode::NOT_MODIFIED, tag).into_response(),
@@ -114,11 +119,38 @@ pub(crate) async fn view(
     })
 }
 
-/// The members alone.
-#[utoipa::path(get, path = "/v1/members", responses((status = 200, body = [MemberJson]), Problem))]
-pub(crate) async fn members(State(shared): State<HttpState>) -> Result<Response, Problem> {
+/// A tag as `KEY=VALUE`.
+#[derive(ToSchema)]
+#[schema(pattern = "^[^=]+=")]
+#[expect(dead_code, reason = "it describes a query parameter")]
+struct TagFilter(String);
+
+/// The members, without the epoch.
+#[utoipa::path(
+    get,
+    path = "/v1/members",
+    params((
+        "tag" = inline(Option<Vec<TagFilter>>), Query,
+        description = "Lists only members with this tag, as `role=cache`. If repeated, a member must have all of them"
+    )),
+    responses((status = 200, description = "The members that have all the given tags", body = [MemberJson]), Problem)
+)]
+pub(crate) async fn members(
+    State(shared): State<HttpState>,
+    query: Result<Query<Vec<(String, String)>>, QueryRejection>,
+) -> Result<Response, Problem> {
+    let Query(query) = query?;
+    let filters = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
+        let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
+        tag.ok_or_else(|| Problem::wrong(format!("tag={filter}: expected KEY=VALUE, as in tag=role=cache")))
+    });
+    let filters: Vec<(&str, &str)> = filters.collect::<Result<_, _>>()?;
     let view = shared.view()?;
-    Ok(Json(ViewJson::from(&*view).members).into_response())
+    let mut members = ViewJson::from(&*view).members;
+    members.retain(|member| {
+        filters.iter().all(|(key, value)| member.tags.get(*key).is_some_and(|own| own == value))
+    });
+    Ok(Json(members).into_response())
 }
 
 /// One member, and the lives that were at its address before.
@@ -126,12 +158,13 @@ pub(crate) async fn members(State(shared): State<HttpState>) -> Result<Response,
     get,
     path = "/v1/members/{address}",
     params(("address" = String, Path, description = "as `10.0.0.7:6001`")),
-    responses((status = 200, body = LivesJson), Problem)
+    responses((status = 200, description = "The member at the address and its predecessors", body = LivesJson), Problem)
 )]
 pub(crate) async fn member(
     State(shared): State<HttpState>,
-    Path(address): Path<String>,
+    address: Result<Path<String>, PathRejection>,
 ) -> Result<Json<LivesJson>, Problem> {
+    let Path(address) = address?;
     let parsed: Address =
         address.parse().map_err(|_| Problem::wrong(format!("{address:?} is not an address, `ip:port`")))?;
     let view = shared.view()?;

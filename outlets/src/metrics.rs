@@ -31,7 +31,7 @@ impl Collector for Scrape {
 #[utoipa::path(
     get,
     path = "/metrics",
-    responses((status = 200, content((String = "text/plain"), (String = "application/openmetrics-text"))), Problem)
+    responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text"))), Problem)
 )]
 pub(crate) async fn metrics(
     State(shared): State<HttpState>,
@@ -39,12 +39,13 @@ pub(crate) async fn metrics(
 ) -> Result<Response, Problem> {
     let mut numbers = shared.node.numbers().await;
     let view = shared.known.borrow().view().clone();
-    let is_ready = shared.takes_part().await.is_ok();
+    let is_ready = shared.check_ready().await.is_ok();
     numbers.extend([
         Number::gauge("epoch", "The number of the view that this node knows", view.epoch.0),
         Number::gauge("members", "Members in it", view.len() as u64),
         Number::gauge("ready", "Whether it takes part: 1, or 0", u64::from(is_ready)),
     ]);
+    numbers.extend(shared.options.hooks.metrics());
     let mut registry = Registry::with_prefix("coterie");
     registry.register_collector(Box::new(Scrape(numbers)));
     let wants_open =

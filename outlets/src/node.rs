@@ -28,6 +28,9 @@ pub trait AskedNode: fmt::Debug + Send + Sync + 'static {
     /// Has something said to every member, or says why not.
     fn say(&self, content: Bytes) -> Later<Result<(), String>>;
 
+    /// Sets or clears the node's health warning about `what`.
+    fn set_warning(&self, what: String, why: Option<String>) -> Later<()>;
+
     /// Has it leave, or stop.
     fn leave(&self) -> Later<()>;
 }

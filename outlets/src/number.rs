@@ -65,8 +65,9 @@ impl Number {
                 gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
             }
             NumberValue::Times(times) => {
-                // The encoder adds them up, and writes the greatest number as `+Inf`.
-                let bound = |bound: Option<Duration>| bound.map_or(f64::MAX, |bound| bound.as_secs_f64());
+                // The encoder adds them up, and writes infinity as `+Inf`.
+                let bound =
+                    |bound: Option<Duration>| bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64());
                 let buckets: Vec<(f64, u64)> =
                     times.buckets().map(|(longest, count)| (bound(longest), count)).collect();
                 let count = buckets.iter().map(|(_, count)| count).sum();

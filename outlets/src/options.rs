@@ -19,7 +19,8 @@ pub struct OutletArgs {
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP", value_parser = parse_http)]
     http: Option<SocketAddr>,
 
-    /// A file with the word by which programs of other hosts may change something over HTTP
+    /// File with the bearer token that every HTTP write then needs. Without it only programs on this host may write, and
+    /// in a secure cluster nobody may
     #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "http")]
     http_token: Option<PathBuf>,
 
@@ -56,8 +57,8 @@ impl OutletArgs {
     pub fn prepare(&self, guard: &Guard) -> Result<Outlets, Failure> {
         if let Some(at) = self.http.filter(|at| guard.is_closed() && !at.ip().is_loopback()) {
             return Err(Failure::usage(format!(
-                "--http {at}: the cluster is closed, and HTTP is not encrypted: say --http {}, and have a proxy that speaks \
-                 TLS on this host ask there",
+                "--http {at}: the cluster is closed, and HTTP is not encrypted: say --http {}, and put a proxy on this \
+                 host in front of it that adds TLS and authenticates its clients",
                 at.port()
             )));
         }

@@ -33,7 +33,7 @@ pub(crate) struct OrdersJson {
 }
 
 /// Whether this node's cluster is run by `coterie up`, and what its nodes are called there.
-#[utoipa::path(get, path = "/v1/orders", responses((status = 200, body = OrdersJson), Problem))]
+#[utoipa::path(get, path = "/v1/orders", responses((status = 200, description = "Whether orders are accepted, and the names of the nodes", body = OrdersJson), Problem))]
 pub(crate) async fn orders(State(shared): State<HttpState>) -> Json<OrdersJson> {
     let told = match &shared.options.orders {
         Some(file) => hand_on(file, "").await.ok(),

@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use crate::death_command::DeathCommand;
+use crate::hook_health::HookHealth;
 use crate::keeper::Keeper;
 use crate::node::AskedNode;
 use crate::server::{HttpOptions, serve};
@@ -29,7 +30,7 @@ pub struct Outlets {
 #[derive(Debug)]
 pub(crate) struct BoundHttp {
     pub(crate) listener: Bound,
-    /// What a program of another host has to know to change anything.
+    /// The bearer token that writes need.
     pub(crate) token: Option<String>,
     /// The file that says where orders go.
     pub(crate) orders: Option<PathBuf>,
@@ -58,20 +59,27 @@ impl Outlets {
         }
         let new_runtime = || Builder::new_current_thread().enable_all().build();
         let known = Arc::new(watch::Sender::default());
+        let hooks = Arc::new(HookHealth::default());
         if !self.keeper.is_idle() {
             // In a thread apart from HTTP: a slow disk is to hold up nobody who asks.
-            run_aside("keeper", new_runtime()?, self.keeper.follow(known.subscribe()))?;
+            run_aside("keeper", new_runtime()?, self.keeper.follow(known.subscribe(), Arc::clone(&hooks)))?;
         }
         if let Some(command) = self.on_death {
             let asked = (guard.clone(), Arc::clone(&node));
-            run_aside("on-death", new_runtime()?, command.follow(asked, known.subscribe()))?;
+            run_aside(
+                "on-death",
+                new_runtime()?,
+                command.follow(asked, known.subscribe(), Arc::clone(&hooks)),
+            )?;
         }
         let runtime = new_runtime()?;
         let _inside = runtime.enter();
         if let Some(BoundHttp { listener, token, orders }) = self.http {
-            let options = HttpOptions { role, local, token, orders, guard };
+            let options = HttpOptions { role, local, token, orders, guard, hooks: Arc::clone(&hooks) };
             runtime.spawn(serve(tcp::adopt(listener)?, options, Arc::clone(&node), Arc::clone(&known)));
         }
+        let warned = Arc::clone(&node);
+        runtime.spawn(async move { hooks.warn(&*warned).await });
         run_aside("outlets", runtime, async move { node.follow(known).await })?;
         Ok(())
     }

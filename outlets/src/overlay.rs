@@ -18,7 +18,7 @@ use crate::server::HttpState;
 #[utoipa::path(
     get,
     path = "/v1/overlay",
-    responses((status = 200, body = BTreeMap<String, Vec<String>>), Problem)
+    responses((status = 200, description = "Each member's links", body = BTreeMap<String, Vec<String>>), Problem)
 )]
 pub(crate) async fn overlay(
     State(shared): State<HttpState>,

@@ -90,7 +90,7 @@ impl From<SeedStatus> for SeedStatusJson {
 }
 
 /// Who the seeds are, and how each is.
-#[utoipa::path(get, path = "/v1/seeds", responses((status = 200, body = SeedsJson), Problem))]
+#[utoipa::path(get, path = "/v1/seeds", responses((status = 200, description = "The seeds and the status of each", body = SeedsJson), Problem))]
 pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJson>, Problem> {
     let first = shared.seeds().any_status().await?;
     let (cluster, leader, seeds) = (first.cluster, first.leader.clone(), first.seeds.clone());

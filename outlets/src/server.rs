@@ -16,8 +16,8 @@ use coterie_common::limits::CONTENT_BYTES_MAX;
 use coterie_common::net::check::check;
 use coterie_common::net::listener::accept;
 use coterie_common::net::tcp::{TcpListener, TcpStream};
-use coterie_common::net::{Failure, Guard, Whom};
-use coterie_common::{Epoch, Role, View, Wire};
+use coterie_common::net::{Guard, Whom};
+use coterie_common::{Role, View, Wire};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -27,9 +27,10 @@ use utoipa::openapi::Info;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::access::{Ends, may_change};
+use crate::access::{Ends, authorize};
 use crate::ask::AskedSeeds;
 use crate::content::Content;
+use crate::hook_health::HookHealth;
 use crate::impatient::Impatient;
 use crate::known::KnownMembers;
 use crate::node::AskedNode;
@@ -52,12 +53,14 @@ pub(crate) struct HttpOptions {
     pub(crate) role: Role,
     /// Where it speaks with other nodes, as this host reaches it.
     pub(crate) local: SocketAddr,
-    /// What a program of another host has to know to change anything. None: it cannot.
+    /// The bearer token that writes need.
     pub(crate) token: Option<String>,
     /// The file that says where whoever runs the cluster takes orders.
     pub(crate) orders: Option<PathBuf>,
     /// Who may be at the other end of connections with nodes.
     pub(crate) guard: Guard,
+    /// The failures of this node's files and commands.
+    pub(crate) hooks: Arc<HookHealth>,
 }
 
 /// What answers every request.
@@ -76,18 +79,21 @@ impl HttpState {
         AskedSeeds { guard: &self.options.guard, node: &*self.node }
     }
 
-    /// The members, once the node knows any: before that nobody is to take the cluster for empty.
+    /// The view. Fails until the node has one, so that no client takes the cluster for empty.
     pub(crate) fn view(&self) -> Result<Arc<View>, Problem> {
-        let view = self.known.borrow().view().clone();
+        let known = self.known.borrow();
         let unknown =
             || Problem(StatusCode::SERVICE_UNAVAILABLE, "this node knows no members yet".to_owned());
-        if view.epoch == Epoch(0) { Err(unknown()) } else { Ok(view) }
+        known.is_loaded().then(|| Arc::clone(known.view())).ok_or_else(unknown)
     }
 
-    /// Whether the node takes part, as `--check` tells.
-    pub(crate) async fn takes_part(&self) -> Result<(), Failure> {
+    /// Fails unless the node is ready, as `--check` reports it, and this server has its view.
+    pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
         let local = self.options.local.to_string();
-        check(&self.options.guard, self.options.role, (&local, Whom::Anybody(Wire::Native))).await
+        let checked =
+            check(&self.options.guard, self.options.role, (&local, Whom::Anybody(Wire::Native))).await;
+        checked.map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))?;
+        self.view().map(drop)
     }
 
     /// A place for a reader that stays; it is free again when that is dropped.
@@ -147,11 +153,6 @@ async fn converse(stream: TcpStream, routes: Router, node: &dyn AskedNode) {
 
 /// All that can be asked. The document that tells of it is made from the same list, so nothing is left out of it.
 fn make_routes(shared: HttpState) -> Router {
-    let changes = OpenApiRouter::new()
-        .routes(routes!(broadcast))
-        .routes(routes!(leave))
-        .routes(routes!(orders::order))
-        .layer(from_fn_with_state(shared.clone(), may_change));
     let (router, mut document) = OpenApiRouter::new()
         .routes(routes!(health))
         .routes(routes!(ready))
@@ -168,11 +169,14 @@ fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(overlay::overlay))
         .routes(routes!(agreement::agreement))
         .routes(routes!(orders::orders))
-        .merge(changes)
+        .routes(routes!(orders::order))
+        .routes(routes!(broadcast))
+        .routes(routes!(leave))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
     let document = Json(Arc::new(document));
     router
+        .route_layer(from_fn_with_state(shared.clone(), authorize))
         .route("/openapi.json", get(async || document))
         .merge(page::routes())
         .fallback(async || Problem::not_found("there is nothing at this path"))
@@ -184,19 +188,15 @@ fn make_routes(shared: HttpState) -> Router {
 }
 
 /// Whether this process serves at all.
-#[utoipa::path(get, path = "/health", responses((status = 200, body = String)))]
+#[utoipa::path(get, path = "/health", responses((status = 200, description = "The process is running", body = String)))]
 async fn health() -> &'static str {
     "ok\n"
 }
 
 /// Whether this node takes part, as `--check` tells.
-#[utoipa::path(get, path = "/ready", responses((status = 200, body = String), Problem))]
+#[utoipa::path(get, path = "/ready", responses((status = 200, description = "The node is ready", body = String), Problem))]
 async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem> {
-    shared
-        .takes_part()
-        .await
-        .map(|()| "ready\n")
-        .map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))
+    shared.check_ready().await.map(|()| "ready\n")
 }
 
 /// What is to be said: anything but nothing.

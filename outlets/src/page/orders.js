@@ -6,6 +6,8 @@ import { the } from './dom.js';
 const form = the('orders');
 const buttons = [...form.querySelectorAll('button')];
 let picked = null;
+// Writes to a secure cluster need this token. `coterie up --closed` prints a link with it. Browsers do not send the fragment.
+const token = new URLSearchParams(location.hash.slice(1)).get('token');
 
 const tell = (isDone, text) => {
   the('outcome').dataset.done = isDone;
@@ -15,6 +17,7 @@ const tell = (isDone, text) => {
 const order = async (line) => {
   const signal = AbortSignal.timeout(ANSWER_MS_MAX);
   const request = { method: 'POST', headers: { 'content-type': 'text/plain' }, body: line, signal };
+  if (token) request.headers.authorization = `Bearer ${token}`;
   try {
     const answer = await fetch('/v1/orders', request);
     tell(answer.ok, answer.ok ? await answer.text() : (await answer.json()).detail);
