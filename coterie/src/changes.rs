@@ -47,18 +47,44 @@ pub enum ViewEvent {
     },
     /// It carries other tags.
     Updated(Arc<Member>),
-    /// This reader was so slow that changes are left out here. The view tells what they came to.
+    /// Changes are missing here, and the view shows their result. Either this reader was too slow, or the member was
+    /// disconnected for too long, or the event before was [`EpochsReset`](Self::EpochsReset).
     Missed,
+    /// Epochs went back: the seeds were restored from an older copy, or lost their data and formed a new cluster.
+    ///
+    /// This member has rejoined, and the view is the new one. Epochs and incarnations may repeat earlier ones, so they
+    /// no longer work as fencing tokens against those. [`Missed`](Self::Missed) follows.
+    EpochsReset,
 }
 
 /// The stream of changes, as the seeds decided them. Who begins to read it and then looks at the view misses nothing.
 #[derive(Debug)]
-pub struct Changes(pub(crate) FeedReader<ViewChange>);
+pub struct Changes {
+    feed: FeedReader<ViewChange>,
+    /// The `Missed` that follows an `EpochsReset`. Programs that do not know the newer event resynchronize on it.
+    missed: Option<ViewChange>,
+}
 
 impl Changes {
-    /// The next change; none when this member has ended. In a `select!` nothing is lost.
+    pub(crate) fn new(feed: FeedReader<ViewChange>) -> Self {
+        Changes { feed, missed: None }
+    }
+
+    /// Returns the next change, or `None` when this member has ended.
+    ///
+    /// Waits until there is a change. Cancelling the call loses nothing.
     pub async fn next(&mut self) -> Option<ViewChange> {
-        std::future::poll_fn(|cx| self.0.poll_next(cx)).await
+        std::future::poll_fn(|cx| self.poll(cx)).await
+    }
+
+    fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<ViewChange>> {
+        if self.missed.is_some() {
+            return Poll::Ready(self.missed.take());
+        }
+        let next = std::task::ready!(self.feed.poll_next(cx));
+        let reset = next.as_ref().filter(|change| change.event == ViewEvent::EpochsReset);
+        self.missed = reset.map(|reset| ViewChange { event: ViewEvent::Missed, ..reset.clone() });
+        Poll::Ready(next)
     }
 }
 
@@ -66,7 +92,7 @@ impl Stream for Changes {
     type Item = ViewChange;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ViewChange>> {
-        self.0.poll_next(cx)
+        self.get_mut().poll(cx)
     }
 }
 
@@ -80,8 +106,9 @@ impl Item for ViewChange {
     }
 
     /// Its view tells what they both came to.
-    fn follows_lost(&mut self, _: &Self) {
-        self.event = ViewEvent::Missed;
+    fn follows_lost(&mut self, lost: &Self) {
+        let is_reset = [&self.event, &lost.event].contains(&&ViewEvent::EpochsReset);
+        self.event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
     }
 }
 
@@ -108,6 +135,7 @@ impl fmt::Display for ViewChange {
             ViewEvent::Replaced { new, .. } => write!(f, "{} came back as another life", new.id.address),
             ViewEvent::Updated(member) => write!(f, "{} carries other tags", member.id.address),
             ViewEvent::Missed => f.write_str("changes were missed"),
+            ViewEvent::EpochsReset => f.write_str("epochs were reset"),
         }?;
         let members = self.view.len();
         write!(f, "; {members} member{}", if members == 1 { "" } else { "s" })
@@ -130,7 +158,7 @@ mod tests {
     /// What is there to be read.
     fn read(changes: &mut Changes) -> Vec<(Epoch, bool)> {
         let cx = Context::from_waker(std::task::Waker::noop());
-        let next = || match changes.0.poll_next(&cx) {
+        let next = || match changes.poll(&cx) {
             Poll::Ready(change) => change.map(|c| (c.view.epoch, c.event == ViewEvent::Missed)),
             Poll::Pending => None,
         };
@@ -140,7 +168,7 @@ mod tests {
     #[test]
     fn a_slow_reader_is_told_once_that_it_missed_something() {
         let feed = Feed::new();
-        let mut changes = Changes(feed.subscribe());
+        let mut changes = Changes::new(feed.subscribe());
         (1..=3).for_each(|epoch| feed.tell(&change(epoch)));
         assert_eq!(read(&mut changes), [1, 2, 3].map(|epoch| (Epoch(epoch), false)));
         let many = CHANGES_WAIT_MAX as u64 + 7;
@@ -148,6 +176,17 @@ mod tests {
         let left = read(&mut changes);
         assert_eq!(left[..2], [(Epoch(8), true), (Epoch(9), false)]);
         assert_eq!((left.len(), left.last()), (CHANGES_WAIT_MAX, Some(&(Epoch(many), false))));
+    }
+
+    #[test]
+    fn slow_reader_still_sees_a_reset_and_then_missed() {
+        let feed = Feed::new();
+        let mut changes = Changes::new(feed.subscribe());
+        feed.tell(&ViewChange { event: ViewEvent::EpochsReset, ..change(1) });
+        (2..CHANGES_WAIT_MAX as u64 + 9).for_each(|epoch| feed.tell(&change(epoch)));
+        let cx = Context::from_waker(std::task::Waker::noop());
+        let events = [(); 2].map(|()| changes.poll(&cx).map(|change| change.unwrap().event));
+        assert_eq!(events, [Poll::Ready(ViewEvent::EpochsReset), Poll::Ready(ViewEvent::Missed)]);
     }
 
     /// Four thousand views of ten thousand members were 2 GB.
@@ -161,7 +200,7 @@ mod tests {
         let members: Vec<Arc<Member>> = (1..=1_000).map(member).collect();
         let view = |epoch| Arc::new(View::new(Epoch(epoch), members.iter().cloned()));
         let feed = Feed::new();
-        let mut changes = Changes(feed.subscribe());
+        let mut changes = Changes::new(feed.subscribe());
         let shared = view(2_000);
         (1..=2_000).for_each(|epoch| feed.tell(&ViewChange { view: Arc::clone(&shared), ..change(epoch) }));
         assert_eq!(read(&mut changes), [(Epoch(2_000), false); 2_000]);

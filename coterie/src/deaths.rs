@@ -1,28 +1,148 @@
-//! A program's own function for each death: it makes sure that the dead do nothing any more.
+//! The stream of deaths, for programs that fence dead members.
 
-use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coterie_common::{MemberId, View};
+use coterie_common::net::departures::Departures;
+use coterie_common::{Epoch, MemberId};
+use futures_core::Stream;
 
-use crate::changes::ViewEvent;
+use crate::changes::Changes;
+use crate::death_cursor::{DeathCursor, Pending};
 use crate::error::Error;
 use crate::evidence::Evidence;
 use crate::member::LocalMember;
 
-/// Between two questions for evidence that no seed could answer. A guess.
+/// The pause before the seeds are asked again after none could answer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// An item of [`Deaths`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum DeathEvent {
+    /// A member died. A member that left or was replaced at its address has not died.
+    Died {
+        /// The member. Fence this incarnation and not its address, where another member may run by now.
+        member: MemberId,
+        /// How the death was detected, unless the seeds have forgotten it. They keep this for 1,000 deaths.
+        evidence: Option<Box<Evidence>>,
+    },
+    /// Deaths may be missing here. Either the seeds have forgotten them, because they keep the last 10,000 departures,
+    /// or [epochs were reset](crate::ViewEvent::EpochsReset). Compare your own state with the view.
+    Gap {
+        /// Every death up to this epoch was delivered.
+        after: Epoch,
+    },
+}
+
+/// The stream of deaths that [`LocalMember::deaths`] returns. Like a clone of the member, it keeps the member running.
+pub struct Deaths {
+    /// Produces the next event. It is kept between polls, so that a cancelled call loses nothing.
+    next: Pin<Box<dyn Future<Output = (Option<DeathEvent>, Reader)> + Send>>,
+}
+
+impl std::fmt::Debug for Deaths {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Deaths").finish_non_exhaustive()
+    }
+}
+
+impl Deaths {
+    /// Returns the next death or gap, or `None` when this member has ended.
+    ///
+    /// Waits until there is one, and then until a quorum of the seeds can supply the evidence. Cancelling the call loses
+    /// nothing.
+    pub async fn next(&mut self) -> Option<DeathEvent> {
+        std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+}
+
+impl Stream for Deaths {
+    type Item = DeathEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<DeathEvent>> {
+        let (event, reader) = std::task::ready!(self.next.as_mut().poll(cx));
+        self.next = Box::pin(reader.advance());
+        Poll::Ready(event)
+    }
+}
+
+/// Turns changes of the view into deaths, and asks the seeds where changes are missing.
+struct Reader {
+    member: LocalMember,
+    changes: Changes,
+    cursor: DeathCursor,
+}
+
+impl Reader {
+    async fn advance(mut self) -> (Option<DeathEvent>, Self) {
+        (self.next().await, self)
+    }
+
+    async fn next(&mut self) -> Option<DeathEvent> {
+        loop {
+            match self.cursor.pop() {
+                Some(Pending::Gap { after }) => return Some(DeathEvent::Gap { after }),
+                Some(Pending::Death(member)) => {
+                    let evidence = self.retry(|| self.member.evidence(member)).await?;
+                    return Some(DeathEvent::Died { member, evidence: evidence.map(Box::new) });
+                }
+                None => {}
+            }
+            let change = self.changes.next().await?;
+            if self.cursor.needs_record(&change) {
+                let read = |mut seed| async move { Departures::read_linearizable(&mut seed).await };
+                let record = self.retry(|| self.member.ask_seeds(read)).await?;
+                self.cursor.catch_up(&change, &record);
+            } else {
+                self.cursor.take(&change);
+            }
+        }
+    }
+
+    /// Repeats a request until a seed answers. Returns `None` if the member ends first.
+    async fn retry<T, F: Future<Output = Result<T, Error>>>(&self, request: impl Fn() -> F) -> Option<T> {
+        loop {
+            match request().await {
+                Err(Error::Unsure(_)) => self.member.sleep(RETRY_AFTER).await.ok()?,
+                answer => return answer.ok(),
+            }
+        }
+    }
+}
+
 impl LocalMember {
-    /// Calls `fence` for each death from now on, one after the other, with its evidence; with none, if the seeds have
-    /// forgotten it. That goes on while what is returned is awaited, until this member has ended.
+    /// Returns a stream of every death from now on, oldest first and each once.
     ///
-    /// While no majority of the seeds answers, it waits. So fence that life, not its address: another may be there by
-    /// then, and it may be this member. A life that left, or was replaced by a new one at its address, has not died.
+    /// If the reader is slow or the member was disconnected, the stream gets the missed deaths from the seeds. It
+    /// reports a [gap](DeathEvent::Gap) if they no longer have all of them. Nothing is kept across a restart of this
+    /// program: `coterie peer --on-death-file` does that.
     ///
-    /// Where changes are [missed](ViewEvent::Missed), it is called for those of the members known before of whose death
-    /// the seeds still have evidence, perhaps twice. They keep that of 1,000 deaths, and none when they have begun
-    /// anew. Nothing is kept over a restart of this program: `coterie peer --on-death-file` does that.
+    /// ```no_run
+    /// # async fn run(member: coterie::LocalMember) {
+    /// let mut deaths = member.deaths();
+    /// while let Some(event) = deaths.next().await {
+    ///     match event {
+    ///         coterie::DeathEvent::Died { member, .. } => println!("release the locks of {member}"),
+    ///         _ => println!("release the locks of all that are not in {}", member.view()),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn deaths(&self) -> Deaths {
+        // In this order no death falls between the two.
+        let changes = self.changes();
+        let reader = Reader { member: self.clone(), changes, cursor: DeathCursor::new(self.view()) };
+        Deaths { next: Box::pin(reader.advance()) }
+    }
+
+    /// Calls `fence` for each death that [`deaths`](Self::deaths) yields, one at a time, with its evidence.
+    ///
+    /// A gap is logged as a `tracing` warning. Use `deaths` to handle gaps in the program.
+    ///
+    /// The future completes when this member has ended. Dropping it ends the subscription and discards the deaths that
+    /// it has not handled. In a `select!` loop, create it once outside the loop or use `deaths`.
     ///
     /// ```no_run
     /// # async fn take_locks_from(_: coterie::MemberId) {}
@@ -34,74 +154,20 @@ impl LocalMember {
         &self,
         mut fence: impl FnMut(MemberId, Option<Evidence>) -> F,
     ) -> impl Future<Output = ()> {
-        let mut changes = self.changes();
-        let mut living = Living::of(&self.view());
+        let mut deaths = self.deaths();
         async move {
-            while let Some(change) = changes.next().await {
-                for life in living.may_have_died(&change.event, &change.view) {
-                    let Ok(evidence) = self.wait_for_evidence(life).await else { return };
-                    if evidence.is_some() || change.event != ViewEvent::Missed {
-                        fence(life, evidence).await;
+            while let Some(event) = deaths.next().await {
+                match event {
+                    DeathEvent::Died { member, evidence } => {
+                        fence(member, evidence.map(|evidence| *evidence)).await;
+                    }
+                    DeathEvent::Gap { after } => {
+                        tracing::warn!(
+                            "on_death: deaths after epoch {after} may be missing, because the seeds lost them"
+                        );
                     }
                 }
             }
         }
-    }
-
-    async fn wait_for_evidence(&self, dead: MemberId) -> Result<Option<Evidence>, Error> {
-        loop {
-            match self.evidence(dead).await {
-                Err(Error::Unsure(_)) => self.sleep(RETRY_AFTER).await?,
-                answer => return answer,
-            }
-        }
-    }
-}
-
-/// The lives whose end has not been read. Not those of the last view: that may be ahead of its change.
-struct Living(BTreeSet<MemberId>);
-
-impl Living {
-    fn of(view: &View) -> Self {
-        Living(view.members().map(|member| member.id).collect())
-    }
-
-    /// Who died by that event; where changes were missed, all who are gone.
-    fn may_have_died(&mut self, event: &ViewEvent, view: &View) -> Vec<MemberId> {
-        match event {
-            ViewEvent::Joined(member) | ViewEvent::Updated(member) => drop(self.0.insert(member.id)),
-            ViewEvent::Left(life) => drop(self.0.remove(life)),
-            ViewEvent::Replaced { old, new } => {
-                self.0.remove(old);
-                self.0.insert(new.id);
-            }
-            ViewEvent::Died(life, _) => {
-                self.0.remove(life);
-                return vec![*life];
-            }
-            ViewEvent::Missed => {
-                let before = std::mem::replace(self, Living::of(view));
-                return before.0.difference(&self.0).copied().collect();
-            }
-        }
-        Vec::new()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use coterie_common::{Certainty, Incarnation};
-
-    use super::*;
-
-    #[test]
-    fn where_changes_were_missed_all_may_have_died_whose_end_was_not_read() {
-        let address = "10.0.0.1:6000".parse().unwrap();
-        let lives = [1, 2, 3].map(|number| MemberId { address, incarnation: Incarnation(number) });
-        let (mut living, nobody) = (Living(lives.into()), View::default());
-        assert_eq!(living.may_have_died(&ViewEvent::Left(lives[0]), &nobody), []);
-        assert_eq!(living.may_have_died(&ViewEvent::Died(lives[1], Certainty::Refused), &nobody), [lives[1]]);
-        assert_eq!(living.may_have_died(&ViewEvent::Missed, &nobody), [lives[2]]);
-        assert_eq!(living.may_have_died(&ViewEvent::Missed, &nobody), []);
     }
 }

@@ -28,7 +28,7 @@ pub enum Error {
     /// The seeds have no room for it.
     #[error("refused by the seeds: {0}")]
     Refused(String),
-    /// No seed could say for sure. It may be asked again.
+    /// No seed answered in time, so the outcome is unknown. The call may be repeated.
     #[error("no seed could tell: {0}")]
     Unsure(String),
     /// This one is no member at the moment: it was taken for dead, and is coming back.

@@ -33,7 +33,10 @@ pub fn join(address: impl Into<String>) -> Join {
     Join { site: Site::new(address.into()), core: Config::default(), token: None }
 }
 
-/// A member to be. Awaited, it joins.
+/// The options of a member that has not joined yet. Awaiting it joins the cluster.
+///
+/// It waits until the seeds admit the member, without a limit unless [`timeout`](Self::timeout) sets one. Cancelling it
+/// stops the member. If the seeds had already admitted it, they record a death.
 #[derive(Clone, Debug)]
 #[must_use = "nothing joins before it is awaited"]
 pub struct Join {

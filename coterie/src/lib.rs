@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod changes;
+mod death_cursor;
 mod deaths;
 mod error;
 pub mod evidence;
@@ -20,6 +21,7 @@ mod thread;
 pub use changes::{Changes, ViewChange, ViewEvent};
 pub use coterie_common::network::NetworkKind;
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Life, Member, MemberId, Tags, View, Wire};
+pub use deaths::{DeathEvent, Deaths};
 pub use error::Error;
 pub use join::{Join, join};
 pub use member::LocalMember;

@@ -20,8 +20,16 @@ use crate::feed::{Feed, Item};
 use crate::join::check_tags;
 use crate::messages::{Delivery, Messages};
 
+/// How long one seed may take to accept a connection and answer a request.
+const ASK_SEED_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// How long [`LocalMember::set_tags`] waits for the seeds. It matches their own limit for a request.
+const SET_TAGS_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// This program, as a member of its cluster. Clones are the same member; when the last one is dropped, it stops without
 /// a word, as if its process had been killed. [`leave`](Self::leave) says goodbye.
+///
+/// Methods that are not `async` never wait. Each `async` method states how long it can wait, and is safe to cancel.
 #[derive(Clone, Debug)]
 pub struct LocalMember {
     address: Address,
@@ -86,18 +94,17 @@ impl LocalMember {
         self.view.borrow().at(self.address).map(|own| own.id)
     }
 
-    /// Whether it certainly is a member still, where the seeds promise leases (`--lease`); false where they do not, or
-    /// for a moment after it has joined. Local, and quicker than a microsecond: it reads a clock.
+    /// Whether this member holds a lease, so that the seeds cannot have removed it.
     ///
-    /// It bounds, and does not fence: a machine that stands still with its clocks, or between this and what follows
-    /// from it, is stopped only by who holds its epoch against a newer one.
+    /// Always false unless the seeds run with `--lease`, and false for a moment after joining. The call only reads a
+    /// clock. It is not a fence: the process may pause right after the check. Make the resource reject stale epochs.
     pub fn is_active(&self) -> bool {
         self.active_until().is_some()
     }
 
     /// As which member that is certain, and until when, by the clock that goes on while the machine sleeps (on Linux
-    /// `CLOCK_BOOTTIME`); none, if it is not. No seed removes it sooner because it is silent, so what is begun now has
-    /// to be over by then. Who looks seldom sees by the incarnation that it was removed, and is back.
+    /// `CLOCK_BOOTTIME`); none, if it is not. The seeds do not declare it dead, replace it or revoke it sooner, so work
+    /// that starts now has to end by then. Who looks seldom sees by the incarnation that it was removed, and is back.
     pub fn active_until(&self) -> Option<(MemberId, Duration)> {
         let (incarnation, until) = self.handle.active_until().get()?;
         Some((MemberId { address: self.address, incarnation }, until))
@@ -110,7 +117,7 @@ impl LocalMember {
 
     /// Every change of the view from now on.
     pub fn changes(&self) -> Changes {
-        Changes(self.told.changes.subscribe())
+        Changes::new(self.told.changes.subscribe())
     }
 
     /// Everything that other members say from now on.
@@ -118,7 +125,10 @@ impl LocalMember {
         Messages(self.told.messages.subscribe())
     }
 
-    /// Says something to every member; each hears it once. Waits while neighbours have more to read than they take in.
+    /// Sends a message to every member. Each receives it once.
+    ///
+    /// Waits while a link to a neighbour is congested, for at most 5 s after a link last became congested, and behind
+    /// earlier broadcasts. It never waits for the seeds. If the call is cancelled, the message is not sent.
     pub async fn broadcast(&self, content: impl Into<Bytes>) -> Result<(), Error> {
         let content = content.into();
         if content.len() > CONTENT_BYTES_MAX {
@@ -133,12 +143,16 @@ impl LocalMember {
 
     /// Whether that life is still a member. Not by what this one was told last: a majority of the seeds is asked, so
     /// the answer is as new as anything that anybody was told before.
+    ///
+    /// Tries each seed for at most 15 s, and then fails with [`Error::Unsure`]. Cancelling the call has no effect.
     pub async fn confirm(&self, member: MemberId) -> Result<bool, Error> {
         self.ask_seeds(move |mut seed| async move { is_member(&mut seed, member).await }).await
     }
 
     /// How the death of that life was found: who doubted it, what the jurors and the seeds found, and when. For whoever
     /// makes sure that the dead do nothing any more. None, if it did not die, or so long ago that it is forgotten.
+    ///
+    /// Tries each seed for at most 15 s, and then fails with [`Error::Unsure`]. Cancelling the call has no effect.
     pub async fn evidence(&self, dead: MemberId) -> Result<Option<Evidence>, Error> {
         self.ask_seeds(move |mut seed| async move {
             // Afterwards this seed knows all that was decided before, such as a death that another one told of.
@@ -153,7 +167,7 @@ impl LocalMember {
     }
 
     /// Asks one seed after the other until one can answer.
-    async fn ask_seeds<T: Send + 'static, F>(
+    pub(crate) async fn ask_seeds<T: Send + 'static, F>(
         &self,
         ask: impl Fn(Observer) -> F + Send + Sync + 'static,
     ) -> Result<T, Error>
@@ -164,9 +178,11 @@ impl LocalMember {
         let asked = self.runtime.spawn(async move {
             let mut problem = "there is none".to_owned();
             for seed in handle.seeds().await.ok_or(Error::Ended)? {
-                match async { ask(Observer::open(&guard, &seed).await?).await }.await {
-                    Ok(answer) => return Ok(answer),
-                    Err(failure) => problem = failure.to_string(),
+                let answer = async { ask(Observer::open(&guard, &seed).await?).await };
+                match tokio::time::timeout(ASK_SEED_TIME_MAX, answer).await {
+                    Ok(Ok(answer)) => return Ok(answer),
+                    Ok(Err(failure)) => problem = failure.to_string(),
+                    Err(_) => problem = format!("{seed}: no answer"),
                 }
             }
             Err(Error::Unsure(problem))
@@ -176,6 +192,8 @@ impl LocalMember {
 
     /// Complains of a member that does not do its work, and says why. Others are asked to look after it. If it answers
     /// them it stays a member, whatever is said of it.
+    ///
+    /// Returns as soon as the member's own thread has taken the report. If the call is cancelled, nothing is reported.
     pub async fn report(&self, member: MemberId, evidence: impl Into<String>) -> Result<(), Error> {
         if self.id() == Some(member) || self.view().get(member).is_none() {
             return Err(Error::NotMember(member));
@@ -184,15 +202,31 @@ impl LocalMember {
         self.check_alive()
     }
 
-    /// Carries these tags from now on, and no others. Returns the epoch since which the view says so.
-    /// Where the seeds have no room for them, that is an error, and they are asked again each minute until other tags
-    /// are wished.
+    /// Replaces this member's tags. Returns the epoch since which the view has them.
+    ///
+    /// Waits for at most 10 s, and then fails with [`Error::Unsure`], as it does while the seeds have no quorum. It fails
+    /// with [`Error::Refused`] if the cluster has no room for the tags. After either error the member keeps asking for
+    /// these tags in the background, until they are committed or a later call replaces them. If the call is cancelled,
+    /// the tags are either never asked for or asked for in the same way.
     pub async fn set_tags<K: Into<String>, V: Into<String>>(
         &self,
         tags: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Epoch, Error> {
         let tags: Tags = tags.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
         check_tags(&tags)?;
+        tokio::select! {
+            biased;
+            result = self.commit_tags(tags) => result,
+            slept = self.sleep(SET_TAGS_TIME_MAX) => {
+                slept?;
+                let why = format!("the tags were not committed within {SET_TAGS_TIME_MAX:?}; the member keeps asking");
+                Err(Error::Unsure(why))
+            }
+        }
+    }
+
+    /// Asks for `tags`, and waits without a limit until the view has them or the seeds refuse them.
+    async fn commit_tags(&self, tags: Tags) -> Result<Epoch, Error> {
         let _turn = self.told.wishes.lock().await;
         let refusals = self.told.refusals.subscribe();
         self.handle.carry(tags.clone()).await;
@@ -218,13 +252,23 @@ impl LocalMember {
         }
     }
 
-    /// Leaves in order: nobody takes it for dead. Returns when it has left, or when nobody could be told for some
-    /// seconds.
+    /// Leaves the cluster, so that the departure is not recorded as a death.
+    ///
+    /// Always returns, also without a quorum and while other calls wait: the member gives up on the seeds after 2 s.
+    /// Closing its connections takes at most 0.3 s more, and a log file on a stalled disk 5 s.
+    /// Once polled, it goes on leaving even if the call is cancelled.
     pub async fn leave(self) {
-        self.handle.stop().await;
-        let mut view = self.view.clone();
-        // Until there is nobody left who could change it.
-        while view.changed().await.is_ok() {}
+        let runtime = self.runtime.clone();
+        // The task owns `self`. Dropping the last clone earlier would stop the member without a leave.
+        let left = runtime.spawn(async move {
+            let member = self;
+            member.handle.stop().await;
+            let mut view = member.view.clone();
+            // Until there is nobody left who could change it.
+            while view.changed().await.is_ok() {}
+        });
+        // An error means that the member's runtime has shut down, so the member has ended.
+        let _ = left.await;
     }
 
     /// Waits on the member's own runtime: the caller may have none.

@@ -35,7 +35,9 @@ pub struct Delivery {
 pub struct Messages(pub(crate) FeedReader<Delivery>);
 
 impl Messages {
-    /// The next message; none when this member has ended. In a `select!` nothing is lost.
+    /// Returns the next message, or `None` when this member has ended.
+    ///
+    /// Waits until there is a message. Cancelling the call loses nothing.
     pub async fn next(&mut self) -> Option<Delivery> {
         std::future::poll_fn(|cx| self.0.poll_next(cx)).await
     }

@@ -173,7 +173,10 @@ impl LocalSeed {
         self.address
     }
 
-    /// Stops in order, and returns when it has.
+    /// Stops the seed gracefully, and returns when it has stopped.
+    ///
+    /// Waits for at most 0.5 s to transfer leadership, and for writes to its disk to finish. It needs no quorum. If the
+    /// call is cancelled, the seed still stops.
     pub async fn stop(mut self) {
         self.handle.stop().await;
         while self.ended.changed().await.is_ok() {}

@@ -78,7 +78,14 @@ async fn take_part(join: Join, mut started: Started<LocalMember>) {
         refusals: Feed::new(),
         wishes: Mutex::default(),
     });
-    let mut follower = Follower { view: watch::Sender::default(), told, handle: handle.clone(), lost: 0 };
+    let mut follower = Follower {
+        view: watch::Sender::default(),
+        told,
+        handle: handle.clone(),
+        lost: 0,
+        epoch_resets: 0,
+        has_skipped: false,
+    };
     let not_admitted = tokio::select! {
         () = follower.first_view(&mut events) => None,
         ended = &mut running => match ended {
@@ -116,6 +123,10 @@ struct Follower {
     handle: peer::Handle,
     /// Events that came while this thread had no time. Which of them were messages nobody knows.
     lost: u64,
+    /// The peer's count of resets when readers were last given a whole view.
+    epoch_resets: u64,
+    /// Whether the next change omits members that joined and ended in between.
+    has_skipped: bool,
 }
 
 impl Follower {
@@ -136,6 +147,7 @@ impl Follower {
         match event {
             Ok(PeerEvent::Changed { epoch, changes, .. }) => self.change(epoch, &changes),
             Ok(PeerEvent::Anew) => self.catch_up().await,
+            Ok(PeerEvent::Skipped) => self.has_skipped = true,
             Ok(PeerEvent::Message(rumor)) => {
                 let missed = std::mem::take(&mut self.lost);
                 self.told.messages.tell(&Delivery { missed, ..rumor.into() });
@@ -156,16 +168,25 @@ impl Follower {
         let view = Arc::new(view);
         // First the view: who subscribes and then looks at it has missed nothing.
         self.view.send_replace(Arc::clone(&view));
+        if std::mem::take(&mut self.has_skipped) {
+            self.told.changes.tell(&ViewChange {
+                epoch: view.epoch,
+                event: ViewEvent::Missed,
+                view: Arc::clone(&view),
+            });
+        }
         for Change { epoch, event } in news {
             self.told.changes.tell(&ViewChange { epoch, event: event.into(), view: Arc::clone(&view) });
         }
     }
 
-    /// Events were missed, or are of another cluster than those before: it takes the view as it is.
+    /// Events were missed, or belong to another history than those before: it takes the view as it is.
     async fn catch_up(&mut self) {
         let Some(look) = self.handle.look().await else { return };
         let view = Arc::new(look.view);
         self.view.send_replace(Arc::clone(&view));
-        self.told.changes.tell(&ViewChange { epoch: view.epoch, event: ViewEvent::Missed, view });
+        let is_reset = std::mem::replace(&mut self.epoch_resets, look.epoch_resets) != look.epoch_resets;
+        let event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
+        self.told.changes.tell(&ViewChange { epoch: view.epoch, event, view });
     }
 }

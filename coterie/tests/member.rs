@@ -8,14 +8,14 @@ use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, View
 use coterie_common::net::ports;
 use tokio::time::timeout;
 
-const DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
+pub(crate) async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("{what}: not within {DEADLINE:?}"))
 }
 
 /// The first change that is as wished.
-async fn find(changes: &mut Changes, what: &str, is: impl Fn(&ViewChange) -> bool) -> ViewChange {
+pub(crate) async fn find(changes: &mut Changes, what: &str, is: impl Fn(&ViewChange) -> bool) -> ViewChange {
     let found = async {
         loop {
             let change = changes.next().await.expect("the member lives");
@@ -27,7 +27,7 @@ async fn find(changes: &mut Changes, what: &str, is: impl Fn(&ViewChange) -> boo
     soon(what, found).await
 }
 
-async fn three(cluster: &TestCluster) -> [LocalMember; 3] {
+pub(crate) async fn three(cluster: &TestCluster) -> [LocalMember; 3] {
     let members = [
         soon("the first", cluster.join().tag("role", "cache").into_future()).await.unwrap(),
         soon("the second", cluster.join().into_future()).await.unwrap(),
@@ -42,7 +42,7 @@ async fn three(cluster: &TestCluster) -> [LocalMember; 3] {
     members
 }
 
-fn id(member: &LocalMember) -> MemberId {
+pub(crate) fn id(member: &LocalMember) -> MemberId {
     member.id().expect("it is a member")
 }
 

@@ -1,0 +1,164 @@
+//! Decides which deaths a reader gets, from changes of the view and from the seeds' record of departures.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use coterie_common::net::departures::Departures;
+use coterie_common::{Certainty, Ending, Epoch, MemberId, View};
+
+use crate::changes::{ViewChange, ViewEvent};
+
+/// An item that waits for the reader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pending {
+    Death(MemberId),
+    Gap { after: Epoch },
+}
+
+/// A reader's position in the sequence of deaths.
+#[derive(Debug)]
+pub(crate) struct DeathCursor {
+    /// Every death up to and including this epoch has been queued.
+    through: Epoch,
+    /// The deaths of the following epoch that have been queued. One epoch can have several.
+    queued: BTreeSet<MemberId>,
+    /// The view of the last change.
+    view: Arc<View>,
+    pending: VecDeque<Pending>,
+}
+
+impl DeathCursor {
+    /// Starts after `view`.
+    pub(crate) fn new(view: Arc<View>) -> Self {
+        DeathCursor { through: view.epoch, queued: BTreeSet::new(), view, pending: VecDeque::new() }
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Pending> {
+        self.pending.pop_front()
+    }
+
+    /// Whether `change` stands for missing changes, so that it goes to [`catch_up`](Self::catch_up).
+    pub(crate) fn needs_record(&self, change: &ViewChange) -> bool {
+        change.event == ViewEvent::EpochsReset
+            || (change.event == ViewEvent::Missed && change.view.epoch > self.through)
+    }
+
+    /// Takes an ordinary change.
+    pub(crate) fn take(&mut self, change: &ViewChange) {
+        self.view = Arc::clone(&change.view);
+        let previous = Epoch(change.epoch.0.saturating_sub(1));
+        if previous > self.through {
+            self.through = previous;
+            self.queued.clear();
+        }
+        // A member whose end the seeds have forgotten counts as dead. The record does not list it as a death.
+        if let ViewEvent::Died(member, certainty) = change.event
+            && (change.epoch > self.through || certainty == Certainty::Forgotten)
+            && self.queued.insert(member)
+        {
+            self.pending.push_back(Pending::Death(member));
+        }
+    }
+
+    /// Queues the deaths up to the view of `change` from the seeds' `record`.
+    pub(crate) fn catch_up(&mut self, change: &ViewChange, record: &Departures) {
+        let is_reset = change.event == ViewEvent::EpochsReset;
+        if is_reset || record.has_gap_after(self.through) || record.epoch() < change.view.epoch {
+            self.pending.push_back(Pending::Gap { after: self.through });
+        }
+        for (ended, _) in record.past.iter().flat_map(|past| &past.ended) {
+            // After a reset the old position means nothing. Members of the old view are known not to be delivered yet.
+            let is_new = if is_reset {
+                self.view.get(ended.id).is_some()
+            } else {
+                ended.epoch > self.through && !self.queued.contains(&ended.id)
+            };
+            if is_new && ended.epoch <= change.view.epoch && matches!(ended.how, Ending::Died(_)) {
+                self.pending.push_back(Pending::Death(ended.id));
+            }
+        }
+        (self.through, self.view) = (change.view.epoch, Arc::clone(&change.view));
+        self.queued.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::limits::ENDED_KEPT;
+    use coterie_common::message::ClusterId;
+    use coterie_common::{Ended, Incarnation, Life, Member, Past, Tags, Wire};
+
+    use super::*;
+
+    const DIED: Ending = Ending::Died(Certainty::Refused);
+
+    fn id(number: u64) -> MemberId {
+        MemberId { address: "10.0.0.1:6000".parse().unwrap(), incarnation: Incarnation(number) }
+    }
+
+    fn change(epoch: u64, event: ViewEvent) -> ViewChange {
+        ViewChange { epoch: Epoch(epoch), event, view: Arc::new(View::new(Epoch(epoch), [])) }
+    }
+
+    /// A record of departures, each as its epoch, its incarnation and its kind.
+    fn record(departures: impl IntoIterator<Item = (u64, u64, Ending)>) -> Departures {
+        let past = |(epoch, number, how)| {
+            let epoch = Epoch(epoch);
+            Past { epoch, at: None, ended: vec![(Ended { id: id(number), epoch, how }, Tags::new())] }
+        };
+        Departures { cluster: ClusterId([1; 16]), past: departures.into_iter().map(past).collect() }
+    }
+
+    fn drain(cursor: &mut DeathCursor) -> Vec<Pending> {
+        std::iter::from_fn(|| cursor.pop()).collect()
+    }
+
+    #[test]
+    fn missed_deaths_come_from_the_record_once_each() {
+        let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(10), [])));
+        cursor.take(&change(12, ViewEvent::Died(id(2), Certainty::Refused)));
+        // 3 died in the same epoch as 2. 13 joined and died inside the gap. 6 dies after the view.
+        let record = record([
+            (9, 1, DIED),
+            (12, 2, DIED),
+            (12, 3, DIED),
+            (14, 13, DIED),
+            (15, 5, Ending::Left),
+            (17, 6, DIED),
+        ]);
+        let missed = change(15, ViewEvent::Missed);
+        assert!(cursor.needs_record(&missed));
+        cursor.catch_up(&missed, &record);
+        assert!(!cursor.needs_record(&missed));
+        cursor.take(&change(14, ViewEvent::Died(id(13), Certainty::Refused)));
+        cursor.take(&change(17, ViewEvent::Died(id(6), Certainty::Refused)));
+        assert_eq!(drain(&mut cursor), [2, 3, 13, 6].map(|number| Pending::Death(id(number))));
+    }
+
+    #[test]
+    fn gap_is_reported_if_the_seeds_have_forgotten_departures() {
+        let last = 20 + ENDED_KEPT as u64;
+        let record = record((21..last).map(|epoch| (epoch, epoch, Ending::Left)).chain([(last, 7, DIED)]));
+        for (start, gap) in [(10, Some(Pending::Gap { after: Epoch(10) })), (21, None)] {
+            let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(start), [])));
+            cursor.catch_up(&change(last, ViewEvent::Missed), &record);
+            assert_eq!(
+                drain(&mut cursor),
+                gap.into_iter().chain([Pending::Death(id(7))]).collect::<Vec<_>>()
+            );
+        }
+    }
+
+    #[test]
+    fn reset_reports_a_gap_and_continues_at_the_lower_epoch() {
+        let known =
+            Member { id: id(4), life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(4) };
+        let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(50), [Arc::new(known)])));
+        cursor.catch_up(&change(8, ViewEvent::EpochsReset), &record([(3, 2, DIED), (8, 4, DIED)]));
+        cursor.take(&change(9, ViewEvent::Died(id(5), Certainty::Silent)));
+        assert_eq!(
+            drain(&mut cursor),
+            [Pending::Gap { after: Epoch(50) }, Pending::Death(id(4)), Pending::Death(id(5))]
+        );
+    }
+}

@@ -1,0 +1,65 @@
+//! The stream of deaths loses nothing when its reader is slow or cancels a call.
+
+use std::time::Duration;
+
+use coterie::testing::TestCluster;
+use coterie::{DeathEvent, ViewEvent};
+use futures_util::FutureExt;
+
+use crate::member::{find, id, soon};
+
+const WRITERS: usize = 6;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelled_calls_lose_no_death() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let mut deaths = member.deaths();
+    let victim = id(&soon("joining", cluster.join().into_future()).await.unwrap());
+    let polled = async {
+        loop {
+            match deaths.next().now_or_never() {
+                Some(event) => return event,
+                None => tokio::time::sleep(Duration::from_millis(1)).await,
+            }
+        }
+    };
+    let death = soon("the death", polled).await;
+    assert!(
+        matches!(&death, Some(DeathEvent::Died { member, evidence: Some(_) }) if *member == victim),
+        "{death:?}"
+    );
+}
+
+/// The victim joins and dies inside the gap, so no view that the reader sees has it.
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_reader_gets_a_death_that_its_queue_dropped() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let (sender, mut fenced) = tokio::sync::mpsc::unbounded_channel();
+    let on_death = member.on_death(|dead, _| {
+        sender.send(dead).unwrap();
+        std::future::ready(())
+    });
+    let mut changes = member.changes();
+    let victim = id(&soon("joining", cluster.join().into_future()).await.unwrap());
+    find(&mut changes, "the death", |change| matches!(change.event, ViewEvent::Died(..))).await;
+    // More changes than a reader's queue holds. Several members make them, because each is limited in its rate.
+    let mut writers = tokio::task::JoinSet::new();
+    for _ in 0..WRITERS {
+        let writer =
+            soon("joining", cluster.join().patience(Duration::from_secs(4)).into_future()).await.unwrap();
+        writers.spawn(async move {
+            for round in 0..4_200 / WRITERS {
+                writer.set_tags([("round", round.to_string())]).await.unwrap();
+            }
+            writer.leave().await;
+        });
+    }
+    writers.join_all().await;
+    assert_eq!(changes.next().await.unwrap().event, ViewEvent::Missed);
+    tokio::select! {
+        () = on_death => panic!("the member has ended"),
+        dead = soon("the death", fenced.recv()) => assert_eq!(dead, Some(victim)),
+    }
+}

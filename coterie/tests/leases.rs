@@ -1,0 +1,93 @@
+//! With leases, nothing that a member did not ask for takes effect before its lease has ended.
+
+use std::time::Duration;
+
+use coterie::testing::TestCluster;
+use coterie::{LocalMember, MemberId, ViewEvent};
+use coterie_common::clock::{counting_sleep, wall};
+use coterie_common::message::{Revoked, SessionMessage};
+use coterie_common::net::key_file::{make_key, read_key};
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Guard, ports};
+use coterie_common::{Token, Why};
+
+use crate::member::{DEADLINE, find, soon};
+
+const LEASE: Duration = Duration::from_secs(2);
+
+/// Waits for a lease that was granted after the seeds' first lease period, in which they withhold every vote anyway.
+/// Returns the member and the end of the lease.
+async fn fresh_lease(member: &LocalMember) -> (MemberId, Duration) {
+    let earliest_end = counting_sleep() + 2 * LEASE;
+    let granted = async {
+        loop {
+            match member.active_until() {
+                Some((id, until)) if until >= earliest_end => return (id, until),
+                _ => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    };
+    soon("a lease", granted).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn death_waits_for_the_lease_although_the_port_refuses() {
+    let cluster = TestCluster::start_with_leases(3, LEASE).await.unwrap();
+    let observer = soon("joining", cluster.join().into_future()).await.unwrap();
+    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let mut changes = observer.changes();
+    let (id, until) = fresh_lease(&member).await;
+    drop(member);
+    find(&mut changes, "the death", |change| matches!(change.event, ViewEvent::Died(dead, _) if dead == id))
+        .await;
+    assert!(counting_sleep() >= until);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_at_the_same_address_waits_for_the_lease() {
+    let cluster = TestCluster::start_with_leases(3, LEASE).await.unwrap();
+    let seeds: Vec<String> = cluster.seeds.iter().map(|seed| seed.address().to_string()).collect();
+    let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
+    let join = async || loop {
+        // The first member releases the port shortly after it is dropped.
+        match coterie::join(&address).seeds(&seeds).await {
+            Err(coterie::Error::System(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
+            joined => return joined.unwrap(),
+        }
+    };
+    let first = soon("joining", join()).await;
+    let (id, until) = fresh_lease(&first).await;
+    drop(first);
+    let second = soon("joining again", join()).await;
+    assert!(counting_sleep() >= until);
+    assert!(second.view().get(id).is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_waits_for_the_lease() {
+    let place = tempfile::tempdir().unwrap();
+    let (key_file, list) = (place.path().join("seed.key"), place.path().join("seeds.csv"));
+    let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0];
+    let public = make_key(&key_file).unwrap();
+    std::fs::write(&list, format!("{},{},{public}\n", address.ip(), address.port())).unwrap();
+    let (name, key) = (address.to_string(), read_key(&key_file).unwrap());
+    let seed = coterie::seed(&name).seed_list(&list).key_file(&key_file).data_dir(place.path().join("data"));
+    let _seed = seed.lease(LEASE).await.unwrap();
+    let token = Token::signed(&key.secret, 1, wall().after(10 * DEADLINE), 1);
+    let join = coterie::join("127.0.0.1:0").seed_list(&list).token(token.to_string());
+    let member = soon("joining", join.into_future()).await.unwrap();
+    let mut operator =
+        Observer::open(&Guard::closed(&key, [(name.clone(), public)]).unwrap(), &name).await.unwrap();
+    let (id, until) = fresh_lease(&member).await;
+    operator.say(SessionMessage::Revoke(Revoked::Member(id)));
+    let is_answer = |message| match message {
+        SessionMessage::Revocation(answer) => Some(answer.map_err(|refusal| refusal.why)),
+        _ => None,
+    };
+    let mut answer = operator.wait_for(DEADLINE, is_answer).await.unwrap();
+    if answer == Err(Why::Promised) {
+        answer = operator.wait_for(DEADLINE, is_answer).await.unwrap();
+    }
+    assert_eq!(answer, Ok(0));
+    assert!(counting_sleep() >= until && !member.is_active());
+}

@@ -1,0 +1,80 @@
+//! What library calls do while the seeds have no quorum, and after they were restored from an older copy.
+
+use std::path::Path;
+use std::time::Duration;
+
+use coterie::testing::TestCluster;
+use coterie::{DeathEvent, Error, LocalSeed, ViewEvent};
+use coterie_common::net::ports;
+
+use crate::member::{find, id, soon};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_tags_and_leave_return_without_a_quorum() {
+    let mut cluster = TestCluster::start(3).await.unwrap();
+    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    for seed in cluster.seeds.split_off(1) {
+        soon("a seed to stop", seed.stop()).await;
+    }
+    let outcome = soon("set_tags to give up", member.set_tags([("state", "draining")])).await;
+    assert!(matches!(&outcome, Err(Error::Unsure(why)) if why.contains("not committed")), "{outcome:?}");
+    let (waiting, ()) =
+        soon("leave", async { tokio::join!(member.set_tags([("a", "b")]), member.clone().leave()) }).await;
+    assert!(waiting.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelled_leave_is_still_a_leave() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let observer = soon("joining", cluster.join().into_future()).await.unwrap();
+    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let (mut changes, left) = (observer.changes(), id(&member));
+    // Polls the call once and drops it, together with the last clone of the member.
+    futures_util::FutureExt::now_or_never(member.leave());
+    let end = find(&mut changes, "its end", |change| {
+        matches!(change.event, ViewEvent::Left(_) | ViewEvent::Died(..))
+    })
+    .await;
+    assert_eq!(end.event, ViewEvent::Left(left));
+}
+
+/// Starts the only seed of a cluster. The previous one may not have released its port and its file yet.
+async fn start_seed(address: &str, data: &Path) -> LocalSeed {
+    let started = async {
+        loop {
+            match coterie::seed(address).seeds([address]).data_dir(data).await {
+                Ok(seed) => return seed,
+                Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    };
+    soon("the seed to start", started).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_resets_epochs_and_later_deaths_are_delivered() {
+    let place = tempfile::tempdir().unwrap();
+    let (data, copy) = (place.path().join("data"), place.path().join("copy"));
+    let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
+    let join =
+        async || soon("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future()).await.unwrap();
+    let seed = start_seed(&address, &data).await;
+    let member = join().await;
+    // The seed is idle, so the copy is consistent.
+    std::fs::create_dir(&copy).unwrap();
+    std::fs::copy(data.join("log.redb"), copy.join("log.redb")).unwrap();
+    for round in 0..10 {
+        member.set_tags([("round", round.to_string())]).await.unwrap();
+    }
+    let (before, mut changes, mut deaths) = (member.view().epoch, member.changes(), member.deaths());
+    seed.stop().await;
+    let _seed = start_seed(&address, &copy).await;
+    let reset = find(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;
+    assert!(reset.view.epoch < before && reset.view.at(member.address()).unwrap().tags["round"] == "9");
+    assert_eq!(changes.next().await.unwrap().event, ViewEvent::Missed);
+    assert!(matches!(soon("the gap", deaths.next()).await, Some(DeathEvent::Gap { .. })));
+    let victim = id(&join().await);
+    assert!(victim.incarnation.0 < before.0, "the epoch is reused");
+    let death = soon("the death", deaths.next()).await;
+    assert!(matches!(death, Some(DeathEvent::Died { member, .. }) if member == victim), "{death:?}");
+}
