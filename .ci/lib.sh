@@ -6,7 +6,7 @@
 export CARGO_TERM_COLOR=never
 # Nothing is compiled twice here, so incremental compilation only costs time.
 export CARGO_INCREMENTAL=0
-PATH=$PWD/target/python/bin:$PATH:$PWD/target/tools/bin
+PATH=$PWD/target/python/bin:$PATH:$PWD/target/tools/bin:/usr/sbin
 
 step() { printf '\n== %s (%s s)\n' "$*" "$SECONDS"; }
 

@@ -20,6 +20,7 @@ use coterie_seed::core::counters::explain;
 use tokio::time::timeout;
 
 use crate::cluster;
+use crate::seed_key::find_seed_key;
 
 /// How long a change of the seeds may take before it is said what it waits for.
 const WAITS_IN_SILENCE: Duration = Duration::from_secs(2);
@@ -33,9 +34,13 @@ pub struct AnySeed {
     /// The seed list; otherwise config.csv, config.txt or config.json
     #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG")]
     config: Option<PathBuf>,
-    /// The file with a token, by which seeds of a closed cluster answer questions from another host
+    /// File with a join token, which allows reads in a secure cluster
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
+    /// File with the key of the seed that is asked, which allows reads and changes in a secure cluster. Otherwise
+    /// seed_{ip}_{port}.key in the current directory or beside the seed list
+    #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE")]
+    key_file: Option<String>,
 }
 
 impl AnySeed {
@@ -66,15 +71,32 @@ impl AnySeed {
         Ok(guard)
     }
 
+    /// The guard for a session with the seed `name`. It presents a seed's key if this host has one.
+    pub(crate) fn guard_for(&self, name: &str) -> Result<Guard, Failure> {
+        let guard = self.guard()?;
+        if guard.is_closed() {
+            let list = find_seed_list(self.config.as_deref())?;
+            let key = find_seed_key(self.key_file.as_deref(), &list, &self.list()?, name)?;
+            match (key, &self.key_file) {
+                (Some(key), _) => guard.go_by(&key),
+                (None, Some(file)) if self.token_file.is_none() => {
+                    return Err(Failure::usage(format!("--key-file {file}: no such file")));
+                }
+                (None, _) => {}
+            }
+        }
+        Ok(guard)
+    }
+
     /// Asks one after the other, until one answers. Else what the last one said; that another is not reached tells
     /// less.
     pub(crate) async fn ask<T>(
         &self,
         question: impl AsyncFn(Observer) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let (mut said, mut unreached, guard) = (None, None, self.guard()?);
+        let (mut said, mut unreached) = (None, None);
         for name in self.names()? {
-            match Observer::open(&guard, &name).await {
+            match Observer::open(&self.guard_for(&name)?, &name).await {
                 Ok(session) => match question(session).await {
                     Ok(answer) => return Ok(answer),
                     Err(failure) => said = Some(failure),
@@ -143,9 +165,9 @@ pub(crate) fn age_of(status: &SeedStatus) -> Option<String> {
 
 /// Has a peer broadcast a message.
 pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
-    let (mut said, mut unreached, guard) = (None, None, seed.guard()?);
+    let (mut said, mut unreached) = (None, None);
     for name in seed.names()? {
-        let mut session = match Observer::open(&guard, &name).await {
+        let mut session = match Observer::open(&seed.guard_for(&name)?, &name).await {
             Ok(session) => session,
             Err(failure) => {
                 unreached = Some(failure);
@@ -181,9 +203,9 @@ pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failu
 /// from here, nothing was done, and the next is asked.
 async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure> {
     let (but, is_named) = (change.address(), seed.seed.is_some());
-    let (mut said, mut unreached, guard) = (None, None, seed.guard()?);
+    let (mut said, mut unreached) = (None, None);
     for name in seed.names()?.iter().filter(|name| is_named || *name != but) {
-        let mut session = match Observer::open(&guard, name).await {
+        let mut session = match Observer::open(&seed.guard_for(name)?, name).await {
             Ok(session) => session,
             Err(failure) => {
                 unreached = Some(failure);

@@ -27,7 +27,7 @@ type Finding = Result<String, String>;
 
 /// Looks at this host, at the seed list and at each seed.
 pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
-    let (names, guard) = (seed.names()?, seed.guard()?);
+    let names = seed.names()?;
     let mut findings = vec![descriptors(), pings()];
     findings.extend(names.iter().filter_map(|name| port(name, dialled_ports()?)));
     for name in &names {
@@ -36,6 +36,7 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
     let list: Option<BTreeSet<&str>> = seed.has_list().then(|| names.iter().map(String::as_str).collect());
     let mut cluster = None;
     for name in &names {
+        let guard = seed.guard_for(name)?;
         match async { Observer::open(&guard, name).await?.status().await }.await {
             Ok(status) => {
                 cluster = cluster.or(status.cluster);

@@ -16,6 +16,7 @@ pub mod reach;
 pub mod revoke;
 pub mod rtt;
 mod screen;
+mod seed_key;
 pub mod share;
 pub mod token;
 pub mod top;

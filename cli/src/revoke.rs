@@ -1,52 +1,108 @@
 //! `coterie revoke`: of whom a closed cluster is to be rid.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use coterie_common::limits::REGISTRATION_TIME_MAX;
+use coterie_common::limits::{LEASES, REGISTRATION_TIME_MAX};
 use coterie_common::message::{Revoked, SessionMessage};
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::{Refusal, Why};
 
 use crate::ask::{AnySeed, print};
 
-/// Tells each seed in turn, until enough were told. Those that take no changes from here say so.
+/// Asks each seed in turn, until a majority has recorded the revocation.
+///
+/// A seed that has granted the member a lease refuses at first, and sends its result when the lease has ended. The other
+/// seeds are asked meanwhile, so that their grants end at the same time.
 pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
     let revoked = match (&member, &token) {
         (Some(member), _) => the_member(&seed, member).await?,
         (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
         (None, None) => return Err(Failure::usage("who is to be revoked?")),
     };
-    let (guard, mut missing) = (seed.guard()?, None);
+    let (mut progress, mut waiting) = (Progress::default(), Vec::new());
     for name in seed.names()? {
-        let told = async {
-            let mut session = Observer::open(&guard, &name).await?;
-            session.say(SessionMessage::Revoke(revoked));
-            let answer = |message| match message {
-                SessionMessage::Revocation(answer) => Some(answer),
-                _ => None,
-            };
-            let answer = session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX, answer).await?;
-            answer.map_err(|refusal| session.failure(&refusal.to_string()))
-        };
-        match told.await {
-            Ok(0) => {
-                return print(match revoked {
-                    Revoked::Member(_) => {
-                        "revoked: it is no member any more, and needs another token to come back"
-                    }
-                    Revoked::Token(_) => "revoked: it lets in nobody new",
-                })
-                .map(drop);
+        let guard = seed.guard_for(&name)?;
+        let mut session = match Observer::open(&guard, &name).await {
+            Ok(session) => session,
+            Err(failure) => {
+                diagnostics::say(&failure.to_string());
+                continue;
             }
-            Ok(more) => missing = Some(more),
-            Err(failure) => diagnostics::say(&failure.to_string()),
+        };
+        session.say(SessionMessage::Revoke(revoked));
+        let answer = answer(&mut session, Duration::ZERO).await;
+        let is_withheld = matches!(&answer, Ok(Err(refusal)) if refusal.why == Why::Promised);
+        if progress.add(&session, answer) {
+            return report_success(revoked);
+        }
+        waiting.extend(is_withheld.then_some(session));
+    }
+    for mut session in waiting {
+        let answer = answer(&mut session, *LEASES.end()).await;
+        if progress.add(&session, answer) {
+            return report_success(revoked);
         }
     }
-    Err(Failure::running(match missing {
-        Some(more) => format!("{more} more of the seeds have to be told the same, each on its own host"),
-        None => "nothing is revoked".to_owned(),
-    }))
+    Err(Failure::running(progress.shortfall()))
+}
+
+/// A seed's answer: how many more seeds must record the revocation, or why this one has not.
+type Answer = Result<Result<u32, Refusal>, Failure>;
+
+/// Waits for a seed's answer, for `extra` longer than a request may take.
+async fn answer(session: &mut Observer, extra: Duration) -> Answer {
+    let is_answer = |message| match message {
+        SessionMessage::Revocation(answer) => Some(answer),
+        _ => None,
+    };
+    session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX + extra, is_answer).await
+}
+
+/// What the seeds have answered so far.
+#[derive(Default)]
+struct Progress {
+    /// The lowest number of missing seeds that a seed has reported.
+    missing: Option<u32>,
+    /// Whether a seed has reported that the member is gone.
+    is_gone: bool,
+}
+
+impl Progress {
+    /// Adds an answer and prints it if it is a refusal. Returns whether the revocation has taken effect.
+    fn add(&mut self, session: &Observer, answer: Answer) -> bool {
+        match answer {
+            Ok(Ok(missing)) => self.missing = Some(self.missing.map_or(missing, |known| known.min(missing))),
+            Ok(Err(refusal)) => {
+                self.is_gone |= refusal.why == Why::NotMember;
+                diagnostics::say(&session.failure(&refusal.to_string()).to_string());
+            }
+            Err(failure) => diagnostics::say(&failure.to_string()),
+        }
+        self.missing == Some(0)
+    }
+
+    fn shortfall(&self) -> String {
+        match self.missing {
+            _ if self.is_gone => {
+                "the member is gone, but it may have left or died before the revocation took effect. \
+                                  If it rejoins, revoke it again"
+                    .to_owned()
+            }
+            Some(more) => format!("{more} more of the seeds have to be told the same, each on its own host"),
+            None => "nothing is revoked".to_owned(),
+        }
+    }
+}
+
+fn report_success(revoked: Revoked) -> Result<(), Failure> {
+    print(match revoked {
+        Revoked::Member(_) => "revoked: it is no member any more, and needs another token to come back",
+        Revoked::Token(_) => "revoked: it lets in nobody new",
+    })
+    .map(drop)
 }
 
 async fn the_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {

@@ -87,9 +87,9 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance
 async fn look(seed: &AnySeed, clock: &Clock) -> Result<Glance, Failure> {
     let (roster, status) = seed.members(false).await?;
     // All at once: for one that is silent the others are not to wait.
-    let (mut asked, guard) = (JoinSet::new(), seed.guard()?);
+    let mut asked = JoinSet::new();
     for (place, (name, _)) in status.seeds.into_iter().enumerate() {
-        let guard = guard.clone();
+        let guard = seed.guard_for(&name)?;
         asked.spawn(async move {
             let status = async { Observer::open(&guard, &name).await?.status().await }.await;
             (place, name, status.map_err(|failure: Failure| failure.to_string()))

@@ -8,7 +8,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer, PING_EVERY};
 use coterie_common::net::process::stop_signal;
-use coterie_common::{Change, Event, Instant, View};
+use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, View};
 use tokio::time::{sleep, timeout_at};
 
 use crate::ask::{AnySeed, age_of, no_seed, print};
@@ -29,7 +29,7 @@ pub async fn watch(seed: AnySeed, limit: Option<Duration>) -> Result<(), Failure
 async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Failure> {
     let clock = Clock::start();
     let end = limit.map(|limit| clock.now() + limit);
-    let (names, guard) = (seed.names()?, seed.guard()?);
+    let names = seed.names()?;
     let mut shown = Shown::default();
     let (mut said, mut unreached) = (None, None);
     loop {
@@ -37,7 +37,7 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
             if end.is_some_and(|end| clock.now() >= end) && shown.has_begun {
                 return Ok(());
             }
-            let mut session = match Observer::open(&guard, name).await {
+            let mut session = match Observer::open(&seed.guard_for(name)?, name).await {
                 Ok(session) => session,
                 Err(failure) => {
                     unreached = Some(failure);
@@ -69,6 +69,7 @@ async fn follow(
     session.say(SessionMessage::Cluster(None));
     session.say(SessionMessage::Observe { linearizable: false });
     session.say(SessionMessage::StatusRequest);
+    shown.is_checking = false;
     let patience = clock.now() + ANSWER_TIME_MAX;
     loop {
         let end = end.map(|end| if shown.has_begun { end } else { end.max(patience) });
@@ -112,6 +113,8 @@ struct Shown {
     is_interrupted: bool,
     /// Whether the seed did not know what is decided.
     is_old: bool,
+    /// Whether the seed's view was older than the one shown. A linearizable read tells a lag from a restore.
+    is_checking: bool,
 }
 
 fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Vec<String> {
@@ -125,11 +128,19 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
             }
             Some(_) | None => Vec::new(),
         },
-        SessionMessage::Whole { roster, ended } if !view.is_empty() => {
+        SessionMessage::Whole { roster, ended } if view.epoch != Epoch(0) => {
             // Asked again after a break: what was missed, or an older tale than the one before.
-            let next =
-                View::new(roster.epoch, roster.into_inner().members.into_iter().map(|(member, _)| member));
-            if next.epoch < view.epoch {
+            let next = roster.view();
+            let is_consistent = view.is_consistent_with(&next, &ended);
+            shown.is_checking = is_consistent && next.epoch < view.epoch;
+            if !is_consistent {
+                let lines = vec![reset_line(view.epoch), summary(&next)];
+                *view = next;
+                return lines;
+            }
+            if shown.is_checking {
+                let nobody = MemberId { address: session.me(), incarnation: Incarnation::NONE };
+                session.say(SessionMessage::Confirm(nobody));
                 return vec![format!("epoch {}: older than what was shown; waiting for news", next.epoch)];
             }
             let missed = view.difference(&next, &ended);
@@ -137,11 +148,16 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
             missed.iter().map(|change| tell(change, view, session)).collect()
         }
         SessionMessage::Whole { roster, .. } => {
-            shown.has_begun = true;
-            *view =
-                View::new(roster.epoch, roster.into_inner().members.into_iter().map(|(member, _)| member));
-            vec![format!("epoch {}: {} members", view.epoch, view.len())]
+            (shown.has_begun, shown.is_checking) = (true, false);
+            *view = roster.view();
+            vec![summary(view)]
         }
+        SessionMessage::Confirmed { epoch, .. } if shown.is_checking => {
+            session.say(SessionMessage::Observe { linearizable: false });
+            if epoch < view.epoch { vec![reset_line(std::mem::take(view).epoch)] } else { Vec::new() }
+        }
+        // These changes may belong to another history. The next whole view includes them.
+        SessionMessage::Changes { .. } if shown.is_checking => Vec::new(),
         SessionMessage::Changes { previous, .. } if previous > view.epoch => {
             session.say(SessionMessage::ChangesSince(view.epoch));
             Vec::new()
@@ -168,6 +184,14 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
         }
         _ => Vec::new(),
     }
+}
+
+fn summary(view: &View) -> String {
+    format!("epoch {}: {} members", view.epoch, view.len())
+}
+
+fn reset_line(shown: Epoch) -> String {
+    format!("epochs were reset: the seeds were restored from a copy older than epoch {shown}")
 }
 
 /// One change in words; of a death it is asked how it was found.

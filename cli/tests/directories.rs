@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
+use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_for_success, wait_until};
 use coterie_cli::cluster::directory::{seeds_of, stderr_of};
 
-fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
+pub(crate) fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
     cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
 }
 
 /// Copies a directory of files, in place of whatever is there.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).unwrap();
     }
@@ -92,7 +92,9 @@ fn an_older_copy_of_a_seeds_directory_is_refused_with_the_reason_and_replaced() 
     let said = start_and_end(&mut cluster, old);
     let own = cluster.address(old).to_string();
     assert!(said.contains("is a copy of another: it ends with entry "), "{said}");
-    assert!(said.ends_with(&format!("Empty it and run coterie seed-replace {own}")), "{said}");
+    let advice =
+        format!("shows a leader without this seed, move the directory away, run coterie seed-replace {own}");
+    assert!(said.contains(&advice) && said.contains("Otherwise keep every directory"), "{said}");
     // As it says.
     std::fs::remove_dir_all(data(&cluster, old)).unwrap();
     let list = seeds_of(cluster.path()).display().to_string();
@@ -190,4 +192,57 @@ fn two_seeds_whose_directories_were_swapped_end_with_the_names_of_both() {
     cluster.start(0);
     cluster.start(1);
     have_a_death_confirmed(&mut cluster, &[0, 1, 2]);
+}
+
+/// Starts a seed that refuses its directory before it opens its log. Returns the message.
+fn refusal_at_start(cluster: &mut TestCluster, seed: usize) -> String {
+    cluster.start(seed);
+    let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
+    assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
+    let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[seed].record)).unwrap();
+    said.lines().last().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn operator_clears_a_wrong_copy_mark_once() {
+    let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
+    let mark = |cluster: &mut TestCluster| {
+        cluster.stop(0);
+        coterie_seed::raft::Store::open(&data(cluster, 0)).unwrap().mark_as_copy("a false report").unwrap();
+        refusal_at_start(cluster, 0)
+    };
+    let said = mark(&mut cluster);
+    assert!(
+        said.contains("a false report. If the report is wrong, start this seed with --clear-copy-mark 1."),
+        "{said}"
+    );
+    cluster.cluster.layout.seed_args = ["--clear-copy-mark", "1"].map(str::to_owned).to_vec();
+    cluster.start(0);
+    let seed = cluster.socket(0).to_string();
+    wait_for_success(&["seed", "--check", &seed]);
+    assert!(status(cluster.socket(0)).contains("1 members"));
+    // The option is still there, as if left in a unit file.
+    let said = mark(&mut cluster);
+    assert!(said.contains("--clear-copy-mark 2."), "{said}");
+}
+
+#[test]
+fn damaged_store_is_refused_and_the_advice_recovers_the_seed() {
+    let mut cluster = TestCluster::form(3, 1, &["--messages", "0", "--tag", "marker=AAAAAAAAAAAAAAAA"]);
+    cluster.stop(2);
+    let file = data(&cluster, 2).join("log.redb");
+    let mut bytes = std::fs::read(&file).unwrap();
+    let markers: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&[b'A'; 16])).collect();
+    markers.into_iter().for_each(|at| bytes[at + 8] ^= 2);
+    std::fs::write(&file, bytes).unwrap();
+    let (said, own) = (refusal_at_start(&mut cluster, 2), cluster.address(2).to_string());
+    assert!(
+        said.contains("the store is damaged") && said.contains(&format!("coterie seed-replace {own}")),
+        "{said}"
+    );
+    std::fs::rename(data(&cluster, 2), cluster.path().join("damaged")).unwrap();
+    wait_for_success(&["seed-replace", &own, "--config", &seeds_of(cluster.path()).display().to_string()]);
+    cluster.start(2);
+    let socket = cluster.socket(0);
+    wait_until("its vote", || status(socket).contains("3 of 3 voters"));
 }

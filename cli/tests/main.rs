@@ -12,6 +12,7 @@ mod json_neighbour;
 mod library;
 mod observed;
 mod released;
+mod restore;
 mod run_benchmark;
 mod seats;
 mod tidy;

@@ -315,7 +315,9 @@ async fn watch(mut events: Receiver<PeerEvent>, clock: Clock, seen: Arc<Mutex<Se
                 seen.views += 1;
                 seen.at = clock.now();
             }
-            Ok(PeerEvent::Message(_) | PeerEvent::Anew | PeerEvent::TagsRefused { .. }) => {}
+            Ok(
+                PeerEvent::Message(_) | PeerEvent::Anew | PeerEvent::Skipped | PeerEvent::TagsRefused { .. },
+            ) => {}
             Err(RecvError::Lagged(_)) => seen.has_missed = true,
             Err(RecvError::Closed) => return,
         }

@@ -11,6 +11,7 @@ use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::journal::file_name;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, make_key, read_key};
+use coterie_common::net::platform::private_file;
 use coterie_common::net::token_file::write_token;
 use coterie_common::{Address, PublicKey, Role, Token};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,7 @@ const LOCK: &str = "cluster.lock";
 const SEEDS: &str = "config.csv";
 const ORDERS: &str = "orders.txt";
 const TOKEN: &str = "join.token";
+const HTTP_TOKEN: &str = "http.token";
 const LOGS: &str = "outputfile_{role}_{port}.txt";
 
 /// Ten years: longer than anybody keeps a directory of `coterie up`.
@@ -126,6 +128,17 @@ impl Directory {
         self.path.join(TOKEN)
     }
 
+    /// The file with the token that HTTP writes need in a secure cluster. Creates it if it does not exist.
+    pub(super) fn http_token(&self) -> io::Result<PathBuf> {
+        let file = self.path.join(HTTP_TOKEN);
+        match private_file(&file) {
+            Ok(mut new) => writeln!(new, "{:032x}", rand::random::<u128>())?,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+        }
+        Ok(file)
+    }
+
     fn key_of(&self, seed: Address) -> PathBuf {
         self.path.join(key_file_of(SEED_KEY_FILE, &seed.ip().to_string(), seed.port()))
     }
@@ -167,6 +180,7 @@ impl Directory {
         }
         let _ = fs::remove_dir(self.path.join("data"));
         remove(fs::remove_file(self.token()))?;
+        remove(fs::remove_file(self.path.join(HTTP_TOKEN)))?;
         remove(fs::remove_file(self.orders()))?;
         remove(fs::remove_file(self.path.join(SEEDS)))?;
         remove(fs::remove_file(self.path.join(RECORDS)))

@@ -110,6 +110,12 @@ impl Cluster {
                 let http = http.filter(is_free).unwrap_or_else(|| "0".to_owned());
                 let orders = self.directory.orders().display().to_string();
                 args.extend(["--http".to_owned(), http, "--orders".to_owned(), orders]);
+                if self.directory.token().exists() {
+                    args.extend([
+                        "--http-token".to_owned(),
+                        self.directory.http_token()?.display().to_string(),
+                    ]);
+                }
             }
             Role::Peer if self.layout.watched => {
                 args.extend(["--tag".to_owned(), format!("name={}", node.name)]);
@@ -124,6 +130,14 @@ impl Cluster {
         node.record.pid = Some(process.id());
         node.process = Some(process);
         self.write_records()
+    }
+
+    /// The token that HTTP writes need, if the cluster is secure.
+    pub fn http_token(&self) -> io::Result<Option<String>> {
+        if !self.directory.token().exists() {
+            return Ok(None);
+        }
+        Ok(Some(std::fs::read_to_string(self.directory.http_token()?)?.trim().to_owned()))
     }
 
     /// A node tells where it serves HTTP.

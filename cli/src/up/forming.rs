@@ -32,7 +32,10 @@ impl Up {
             let took = now.since(Instant::START).as_secs_f64();
             self.say(format!("formed in {took:.2} s: {} members, leader {leader}", peers.len()))?;
             let serving = running.iter().find_map(|seed| self.cluster.nodes[*seed].record.http.clone());
-            return serving.map_or(Ok(()), |address| self.say(format!("to be seen at http://{address}/")));
+            let Some(address) = serving else { return Ok(()) };
+            self.say(format!("to be seen at http://{address}/"))?;
+            let Some(token) = self.cluster.http_token()? else { return Ok(()) };
+            return self.say(format!("the page's buttons need the token: http://{address}/#token={token}"));
         }
         // A cluster begins with all its seeds; one that has begun goes on with a majority of them, and one that is
         // resumed has mostly begun.

@@ -19,7 +19,7 @@ use coterie_cli::cluster::LogEvent;
 use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, command, is_open, run, wait_until};
 
 /// Where that seed has its key.
-fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
+pub(super) fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
     let address = cluster.address(seed);
     cluster.path().join(key_file_of(SEED_KEY_FILE, &address.ip().to_string(), address.port()))
 }

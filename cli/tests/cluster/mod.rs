@@ -1,5 +1,6 @@
 //! Whole clusters of real processes.
 
+mod access;
 mod closed;
 mod peers;
 mod quorum;

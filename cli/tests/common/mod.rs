@@ -249,6 +249,14 @@ impl TestCluster {
         self.cluster.start(index).expect("the process starts");
     }
 
+    /// Starts one more peer with the layout's present arguments, and waits until it has joined.
+    pub fn add_peer(&mut self) -> usize {
+        let peer = self.cluster.add(Role::Peer).expect("a free port");
+        self.start(peer);
+        self.wait_for_all("JOINED", &[peer]);
+        peer
+    }
+
     pub fn say(&mut self, index: usize, line: &str) {
         self.cluster.nodes[index].process.as_mut().expect("it runs").say(line).expect("it listens");
     }

@@ -46,12 +46,14 @@ impl Reader {
         Some(reader)
     }
 
-    /// Whether a query has any answer.
+    /// Whether a query has an answer that is a number. A histogram without its `+Inf` bucket has only NaN quantiles.
     fn answers(&self, query: &str) -> bool {
         let query: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let answer = json(self.at, &format!("/api/v1/query?query={query}"));
         assert_eq!(answer["status"], "success", "{answer}");
-        answer["data"]["result"].as_array().is_some_and(|found| !found.is_empty())
+        answer["data"]["result"]
+            .as_array()
+            .is_some_and(|found| found.iter().any(|series| series["value"][1] != "NaN"))
     }
 }
 
@@ -76,7 +78,12 @@ fn every_query_of_the_dashboard_has_an_answer() {
     };
     wait_until("all members", || nodes.iter().all(|at| members(*at) == 4));
     // A death has its stages.
+    // A rate needs a sample from before the death, and the histograms of deaths exist only after the first one.
+    let dying = cluster.add_peer();
     cluster.kill(6);
+    wait_until("the first death to be scraped", || reader.answers("coterie_death_commit_seconds_count"));
+    wait_until("the new peer", || members(nodes[0]) == 4);
+    cluster.kill(dying);
     for query in queries {
         let query = query.replace("$__rate_interval", "1m");
         wait_until(&format!("an answer to {query}"), || reader.answers(&query));

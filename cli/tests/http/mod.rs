@@ -2,6 +2,8 @@
 
 pub(crate) mod asking;
 mod dashboard;
+mod hooks;
+mod reads;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -32,7 +32,10 @@ fn released_command_output_is_produced() {
 
     // The seed can detect a death by itself, and that evidence has no jurors. Repeat until a jury reports one.
     let victim = nodes[4]["address"].as_str().unwrap();
-    let order = |text: &str| ask(seed, "POST /v1/orders HTTP/1.1", text).0;
+    // In a secure cluster a write needs the token. The release accepted any request from the loopback, which was wrong.
+    let token = std::fs::read_to_string(directory.path().join("http.token")).unwrap();
+    let head = format!("POST /v1/orders HTTP/1.1\r\nAuthorization: Bearer {}", token.trim());
+    let order = |text: &str| ask(seed, &head, text).0;
     wait_until("a death that a jury reported", || {
         let incarnation = wait_for_link(seed, victim).to_string();
         observed.add(format!("POST /v1/orders {}", order("kill p4")));

@@ -39,7 +39,7 @@ fn each_foreign_library_stays_in_its_room() {
     let rooms: [(&str, &[&str]); 7] = [
         ("axum::", &["outlets/src"]),
         ("prometheus_client::", &["outlets/src/metrics.rs", "outlets/src/number.rs"]),
-        ("minijinja::", &["outlets/src/kept_file.rs"]),
+        ("minijinja::", &["outlets/src/template.rs"]),
         ("bincode::", &["common/src/codec.rs"]),
         ("openraft", &["seed/src/raft"]),
         ("redb::", &["seed/src/raft"]),

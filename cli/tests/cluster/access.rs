@@ -1,0 +1,104 @@
+//! In a secure cluster only a key or a token grants a right. Every connection in these tests comes from the loopback.
+
+use std::path::Path;
+
+use super::closed::key_of;
+use crate::common::{TestCluster, Watched, command, wait_until};
+use crate::http::asking::{ask, get, http};
+
+/// Runs `coterie` in `directory`. Returns whether it succeeded, and its output.
+fn coterie(directory: &Path, args: &[&str]) -> (bool, String) {
+    let output = command().current_dir(directory).args(args).output().unwrap();
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[test]
+fn loopback_and_join_token_do_not_allow_changes() {
+    let cluster = TestCluster::form_closed(3, 1);
+    let stranger = tempfile::tempdir().unwrap();
+    std::fs::copy(cluster.path().join("config.csv"), stranger.path().join("config.csv")).unwrap();
+    let run = |args: &[&str]| coterie(stranger.path(), args);
+    let [first, last, peer] = [0, 2, 3].map(|node| cluster.address(node).to_string());
+    assert!(run(&["seed", "--check", &first]).0);
+    for read in [&["members"][..], &["status"], &["send", "hello"], &["watch", "--for", "1s"]] {
+        let (is_done, said) = run(read);
+        assert!(
+            !is_done && said.contains("needs a token (--token-file) or a seed's key"),
+            "{read:?}: {said}"
+        );
+    }
+    let (token, other_key) = (cluster.path().join("join.token"), key_of(&cluster, 1));
+    for credential in [["--token-file", token.to_str().unwrap()], ["--key-file", other_key.to_str().unwrap()]]
+    {
+        assert!(run(&[&["members", "--seed", &first], &credential[..]].concat()).0, "{credential:?}");
+        for change in [["seed-remove", &last], ["revoke", &peer]] {
+            let (is_done, said) = run(&[&change[..], &["--seed", &first], &credential].concat());
+            assert!(
+                !is_done && said.contains("needs the key of the seed that is asked"),
+                "{change:?}: {said}"
+            );
+        }
+    }
+    let own_key = key_of(&cluster, 0);
+    wait_until("the change with the seed's key", || {
+        run(&["seed-remove", &last, "--seed", &first, "--key-file", own_key.to_str().unwrap()]).0
+    });
+}
+
+#[test]
+fn changes_from_restricts_the_key_holder() {
+    let mut cluster = TestCluster::form_closed(1, 1);
+    cluster.stop(0);
+    cluster.cluster.layout.seed_args = ["--changes-from", "nowhere"].map(str::to_owned).to_vec();
+    cluster.start(0);
+    wait_until("a read with the key in the current directory", || coterie(cluster.path(), &["members"]).0);
+    let (is_done, said) = coterie(cluster.path(), &["revoke", &cluster.address(1).to_string()]);
+    assert!(!is_done && said.contains("--changes-from"), "{said}");
+}
+
+/// Removing a seed from two needs that seed's vote, so its key must be accepted until the change is committed.
+#[test]
+fn secure_cluster_shrinks_to_one_seed() {
+    let mut cluster = TestCluster::form_closed(3, 1);
+    let leader = cluster.leader();
+    for seed in cluster.seeds().into_iter().filter(|seed| *seed != leader) {
+        let address = cluster.address(seed).to_string();
+        wait_until("the removal", || coterie(cluster.path(), &["seed-remove", &address]).0);
+        wait_until("the removed seed to stop", || !cluster.cluster.is_alive(seed));
+    }
+    wait_until("one voter", || coterie(cluster.path(), &["status"]).1.contains("1 of 1 voters"));
+}
+
+#[test]
+fn revoke_command_waits_for_leases() {
+    let mut cluster = TestCluster::form_closed(3, 1);
+    cluster.cluster.layout.seed_args = ["--lease", "2s"].map(str::to_owned).to_vec();
+    for seed in cluster.seeds() {
+        cluster.stop(seed);
+        cluster.start(seed);
+    }
+    cluster.wait_for_all("ACTIVE", &[3]);
+    let (is_done, said) = coterie(cluster.path(), &["revoke", &cluster.address(3).to_string()]);
+    assert!(is_done && said.starts_with("revoked") && said.contains("may hold a lease"), "{said}");
+}
+
+#[test]
+fn http_writes_need_the_token_and_forwarded_reads_too() {
+    let mut cluster = TestCluster::form_closed_with(1, 1, &["--http", "0"]);
+    let (seed, peer) = (http(&cluster, 0), http(&cluster, 1));
+    for at in [seed, peer] {
+        wait_until("a local read", || get(at, "/v1/members").0 == 200);
+        assert_eq!(ask(at, "GET /v1/members HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").0, 403);
+        assert_eq!(ask(at, "POST /v1/leave HTTP/1.1", "").0, 403);
+    }
+    let token = cluster.path().join("http.token");
+    std::fs::write(&token, "secret\n").unwrap();
+    cluster.stop(1);
+    cluster.cluster.layout.peer_args.extend(["--http-token".to_owned(), token.display().to_string()]);
+    let mark = cluster.mark();
+    cluster.start(1);
+    cluster.wait_for("the peer to join", mark, &[1], |_, event| event.event == "JOINED");
+    let peer = http(&cluster, 1);
+    assert_eq!(ask(peer, "POST /v1/leave HTTP/1.1", "").0, 403);
+    assert_eq!(ask(peer, "POST /v1/leave HTTP/1.1\r\nAuthorization: Bearer secret", "").0, 202);
+}
