@@ -62,6 +62,8 @@ impl Invariant for Epochs {
                 Ok(())
             }
             Observed::SeedsRestored { entries } => {
+                // Every seed process has ended, and another host may get the ID of a discarded seed.
+                self.seeds.clear();
                 self.last = self.last.min(Incarnation(entries - 1));
                 Ok(())
             }
