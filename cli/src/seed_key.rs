@@ -25,7 +25,11 @@ pub(crate) fn find_seed_key(
             Some(_) => file.exists().then(|| read_key(&file)).transpose()?,
             None => {
                 let beside_list: PathBuf = list_file.with_file_name(&file);
-                read_key(&file).or_else(|_| read_key(&beside_list)).ok()
+                // The current directory may hold the key of another cluster's seed at the same address.
+                let keys = [&file, &beside_list].into_iter().filter_map(|file| read_key(file).ok());
+                keys.min_by_key(|key| {
+                    !list.seeds.iter().filter_map(|seed| seed.key).any(|listed| key.follows(listed))
+                })
             }
         };
         if let Some(key) = key {

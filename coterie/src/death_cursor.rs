@@ -22,6 +22,8 @@ pub(crate) struct DeathCursor {
     through: Epoch,
     /// The deaths of the following epoch that have been queued. One epoch can have several.
     queued: BTreeSet<MemberId>,
+    /// The members that were in the view before the last gap, and whose end the seeds' record explained.
+    recorded: BTreeSet<MemberId>,
     /// The view of the last change.
     view: Arc<View>,
     pending: VecDeque<Pending>,
@@ -30,7 +32,13 @@ pub(crate) struct DeathCursor {
 impl DeathCursor {
     /// Starts after `view`.
     pub(crate) fn new(view: Arc<View>) -> Self {
-        DeathCursor { through: view.epoch, queued: BTreeSet::new(), view, pending: VecDeque::new() }
+        DeathCursor {
+            through: view.epoch,
+            queued: BTreeSet::new(),
+            recorded: BTreeSet::new(),
+            view,
+            pending: VecDeque::new(),
+        }
     }
 
     pub(crate) fn pop(&mut self) -> Option<Pending> {
@@ -51,9 +59,10 @@ impl DeathCursor {
             self.through = previous;
             self.queued.clear();
         }
-        // A member whose end the seeds have forgotten counts as dead. The record does not list it as a death.
+        // A member that vanished from a whole view counts as dead, unless the record said how it ended.
         if let ViewEvent::Died(member, certainty) = change.event
-            && (change.epoch > self.through || certainty == Certainty::Forgotten)
+            && (change.epoch > self.through
+                || (certainty == Certainty::Forgotten && !self.recorded.contains(&member)))
             && self.queued.insert(member)
         {
             self.pending.push_back(Pending::Death(member));
@@ -66,7 +75,11 @@ impl DeathCursor {
         if is_reset || record.has_gap_after(self.through) || record.epoch() < change.view.epoch {
             self.pending.push_back(Pending::Gap { after: self.through });
         }
+        self.recorded.clear();
         for (ended, _) in record.past.iter().flat_map(|past| &past.ended) {
+            if self.view.get(ended.id).is_some() && ended.epoch <= change.view.epoch {
+                self.recorded.insert(ended.id);
+            }
             // After a reset the old position means nothing. Members of the old view are known not to be delivered yet.
             let is_new = if is_reset {
                 self.view.get(ended.id).is_some()
@@ -147,6 +160,25 @@ mod tests {
                 gap.into_iter().chain([Pending::Death(id(7))]).collect::<Vec<_>>()
             );
         }
+    }
+
+    /// A whole view that comes with an admission does not say how the missing members ended.
+    #[test]
+    fn record_overrides_ends_that_a_whole_view_left_open() {
+        let member = |number: u16| {
+            let id = MemberId { address: format!("10.0.0.1:{number}").parse().unwrap(), ..id(number.into()) };
+            Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) })
+        };
+        let members = [1, 2, 3].map(member);
+        let [died, left, unknown] = [0, 1, 2].map(|index| members[index].id);
+        let mut record = record([(11, 0, DIED), (12, 0, Ending::Left)]);
+        (record.past[0].ended[0].0.id, record.past[1].ended[0].0.id) = (died, left);
+        let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(10), members)));
+        cursor.catch_up(&change(12, ViewEvent::Missed), &record);
+        for member in [died, left, unknown] {
+            cursor.take(&change(12, ViewEvent::Died(member, Certainty::Forgotten)));
+        }
+        assert_eq!(drain(&mut cursor), [Pending::Death(died), Pending::Death(unknown)]);
     }
 
     #[test]

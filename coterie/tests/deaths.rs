@@ -57,6 +57,12 @@ async fn slow_reader_gets_a_death_that_its_queue_dropped() {
         });
     }
     writers.join_all().await;
+    let has_all_changes = async {
+        while member.view().len() > 1 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    soon("the writers to be gone", has_all_changes).await;
     assert_eq!(changes.next().await.unwrap().event, ViewEvent::Missed);
     tokio::select! {
         () = on_death => panic!("the member has ended"),

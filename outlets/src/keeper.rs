@@ -110,7 +110,9 @@ async fn run_commands(
         if failures < FAILURES_BEFORE_SKIP {
             sleep(backoff.pause()).await;
         } else if timeout(backoff.pause(), next_event(&mut written, Some(bookmark))).await.is_ok() {
-            done = Some(bookmark);
+            tracing::warn!("{hook}: skipping epoch {} after {failures} failures", bookmark.epoch);
+            (done, failures) = (Some(bookmark), 0);
+            backoff.reset();
         }
     }
 }

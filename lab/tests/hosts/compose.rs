@@ -139,7 +139,13 @@ fn the_same_as_a_closed_cluster(composed: &Composed) {
     let asked = Command::new("docker").args(["exec", "seed1", "/coterie", "members"]).output().unwrap();
     assert!(String::from_utf8_lossy(&asked.stdout).contains(", 5 members"), "{asked:?}");
     // From another host a stranger is told nothing, and whoever has a token is.
-    let keys = format!("{}_keys:/keys:ro", composed.project);
+    // The stranger gets the list and the token only, because `coterie` uses a seed's key that lies beside the list.
+    let given = tempfile::tempdir().unwrap();
+    for name in ["seeds.csv", "join.token"] {
+        output("docker", &["cp", &format!("seed1:/keys/{name}"), given.path().to_str().unwrap()]);
+    }
+    output("chmod", &["-R", "a+rX", given.path().to_str().unwrap()]);
+    let keys = format!("{}:/keys:ro", given.path().display());
     let ask = |token: &[&str]| {
         let list =
             ["run", "--rm", "--network", "coterie", "-v", &keys, "-e", "COTERIE_CONFIG=/keys/seeds.csv"];
