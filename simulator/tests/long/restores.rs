@@ -25,3 +25,9 @@ fn reset_during_rejoin_delivers_no_message_twice() {
 fn seed_id_can_be_reused_after_a_restore() {
     assert_passes(3_500_003_673);
 }
+
+/// A peer got the same incarnation in both histories, and its first new message was dropped as a replay.
+#[test]
+fn message_of_a_reused_incarnation_is_delivered() {
+    assert_passes(3_600_008_769);
+}

@@ -20,7 +20,7 @@ use coterie_common::limits::{
     CONTENT_BYTES_MAX, EARLY_RUMORS_MAX, HELD_BYTES_MAX, HELLO_WAITS, VIA_BYTES_MAX,
 };
 use coterie_common::message::{LinkMessage, Rumor, RumorId};
-use coterie_common::{Address, Instant, Line, MemberId, Message, Wire};
+use coterie_common::{Address, Instant, Life, Line, MemberId, Message, Wire};
 
 use rumors::{Heard, Rumors};
 
@@ -37,6 +37,8 @@ pub(crate) struct Gossip {
     /// The number of the last message of this incarnation. 0 before the first, for 0 on the wire means a message
     /// without a number.
     sequence: u64,
+    /// The value that `sequence` starts from in each incarnation. 0 until the epochs are reset.
+    sequence_base: u64,
     /// What was heard of somebody who has joined since this peer was told of the members: when, from whom, and on which
     /// link.
     early: VecDeque<(Instant, Rumor, (Address, LinkNumber))>,
@@ -46,13 +48,20 @@ impl Gossip {
     /// This peer is another incarnation from now on: its messages are counted anew. Messages that wait for their
     /// origin to be known are dropped with the links that they came on. New neighbours offer them again.
     pub(crate) fn begin_anew(&mut self) {
-        self.sequence = 0;
+        self.sequence = self.sequence_base;
         self.early.clear();
     }
 
     /// This peer is of another cluster from now on: nothing that was said in the former one is told in this.
     pub(crate) fn forget_everything(&mut self) {
         *self = Gossip::default();
+    }
+
+    /// Forgets the messages of a discarded history. This peer may get an incarnation that its address had before, and
+    /// others may remember that incarnation's numbers. So it numbers its messages from a base that its new `life` sets.
+    pub(crate) fn reset_epochs(&mut self, life: Life) {
+        let base = (1 << 40) + (life.0 >> 24);
+        *self = Gossip { sequence: base, sequence_base: base, ..Gossip::default() };
     }
 
     /// Says something to everybody, of its own or on behalf of an observer. It is delivered to everybody but this

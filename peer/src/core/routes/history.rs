@@ -108,6 +108,6 @@ impl Peer {
         }
         self.seeds.forget_history();
         self.membership.forget_view(&mut self.cx);
-        self.gossip.forget_everything();
+        self.gossip.reset_epochs(self.membership.life());
     }
 }
