@@ -75,10 +75,9 @@ impl Progress {
     fn add(&mut self, session: &Observer, answer: Answer) -> bool {
         match answer {
             Ok(Ok(missing)) => self.missing = Some(self.missing.map_or(missing, |known| known.min(missing))),
-            Ok(Err(refusal)) => {
-                self.is_gone |= refusal.why == Why::NotMember;
-                diagnostics::say(&session.failure(&refusal.to_string()).to_string());
-            }
+            // The other seeds may have completed the revocation first.
+            Ok(Err(refusal)) if refusal.why == Why::NotMember => self.is_gone = true,
+            Ok(Err(refusal)) => diagnostics::say(&session.failure(&refusal.to_string()).to_string()),
             Err(failure) => diagnostics::say(&failure.to_string()),
         }
         self.missing == Some(0)
