@@ -77,15 +77,18 @@ fn every_query_of_the_dashboard_has_an_answer() {
         return eprintln!("prometheus is not here, and no query was asked");
     };
     wait_until("all members", || nodes.iter().all(|at| members(*at) == 4));
-    // A death has its stages.
-    // A rate needs a sample from before the death, and the histograms of deaths exist only after the first one.
-    let dying = cluster.add_peer();
-    cluster.kill(6);
-    wait_until("the first death to be scraped", || reader.answers("coterie_death_commit_seconds_count"));
-    wait_until("the new peer", || members(nodes[0]) == 4);
-    cluster.kill(dying);
+    let mut victim = 6;
     for query in queries {
         let query = query.replace("$__rate_interval", "1m");
-        wait_until(&format!("an answer to {query}"), || reader.answers(&query));
+        wait_until(&format!("an answer to {query}"), || {
+            let is_answered = reader.answers(&query);
+            // The quantile of a death's stage needs one death before a scrape and another after it.
+            if !is_answered && query.contains("coterie_death_") {
+                let next = cluster.add_peer();
+                cluster.kill(std::mem::replace(&mut victim, next));
+                wait_until("the death", || members(nodes[0]) == 4);
+            }
+            is_answered
+        });
     }
 }
