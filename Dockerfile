@@ -1,12 +1,13 @@
-# One static program that can be any node, in an image that holds nothing else.
+# Builds an image that contains only the static `coterie` binary, which can run as a seed or as a peer.
 ARG RUST_IMAGE=rust:1-slim-bookworm
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /build
-# A target must be named, or macros would be linked statically too and could not be loaded. Optimized as a whole, the program is
-# a sixth smaller. Symbols go by a flag: the profile's setting does not reach a package that has settings of its own.
+# The builds below pass --target, because +crt-static would otherwise also apply to proc macros, which then cannot be loaded.
+# Fat LTO makes the binary smaller. Symbols are stripped through RUSTFLAGS, because the profile's `strip` setting does not apply
+# to a package that has its own profile overrides.
 ENV RUSTFLAGS="-C target-feature=+crt-static -C strip=symbols" CARGO_PROFILE_RELEASE_LTO=fat
-# First the libraries alone, behind empty crates of our own: this layer stays until their list changes.
+# Build the dependencies first, with empty workspace crates. Docker caches this layer until a manifest or Cargo.lock changes.
 COPY Cargo.toml Cargo.lock ./
 COPY common/Cargo.toml common/
 COPY outlets/Cargo.toml outlets/
@@ -31,14 +32,14 @@ RUN for crate in common outlets peer seed coterie cli lab simulator simulator/no
  && mkdir -p fuzz/src/bin && touch fuzz/src/lib.rs fuzz/src/bin/fuzz.rs \
  && cargo build --release --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')"
 COPY . .
-# Files are as old as their checkout: cargo must see that they are not the empty ones.
+# The copied sources can be older than the empty files above. Touch them so that Cargo rebuilds the crates.
 RUN find common outlets peer seed/src cli -name '*.rs' -exec touch {} + \
  && cargo build --release --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
  && mkdir -p /image/data /image/logs \
  && cp target/*/release/coterie /image/
 
 FROM scratch
-# A number, not a name: there is no list of users in here. The volumes that are made of these directories are its own.
+# The user is a numeric ID because the image has no /etc/passwd. New volumes inherit their owner from these directories.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/logs /logs
 COPY --from=build /image/coterie /coterie

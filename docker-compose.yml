@@ -1,6 +1,9 @@
-# Three seeds and six peers on a network of their own: `docker kill peer3`, and look at logs/.
-# More peers: docker compose up -d --scale peers=4
-# Each node is asked over HTTP at its port 8080; seed1 also at this host's: curl localhost:8080/v1/members
+# A demo cluster of three seeds and six peers on a private network. The event logs are written to logs/.
+#   Start it:      docker compose up -d --build
+#   List members:  curl localhost:8080/v1/members
+#   Kill a peer:   docker kill peer3
+#   Add peers:     docker compose up -d --scale peers=4
+# Every node serves HTTP on its port 8080. Only the port of seed1 is published, on 127.0.0.1.
 
 x-node: &node
   image: coterie
@@ -40,7 +43,7 @@ x-health: &health
   start_period: 30s
 
 services:
-  # Builds the image for all, and lets the nodes, which have no privileges, write into ./logs.
+  # Builds the shared image and makes ./logs writable for the nodes, which run as an unprivileged user.
   logs:
     image: coterie
     build:
@@ -52,7 +55,7 @@ services:
     volumes: ["./logs:/logs"]
     command: ["share", "/logs"]
 
-  # A seed listens everywhere, so that it is reached under whatever address its name has.
+  # Each seed listens on all interfaces, so it is reachable at any address that its name resolves to.
   seed1:
     <<: *seed
     container_name: seed1
@@ -116,7 +119,7 @@ services:
     networks: { coterie: { ipv4_address: "${COTERIE_NET:-10.213.77}.26" } }
     healthcheck: { <<: *health, test: ["CMD", "/coterie", "peer", "--check", "peer6:6006"] }
 
-  # As many more as you like, each at the address that it is given.
+  # Additional peers, started with --scale. Docker assigns their addresses.
   peers:
     <<: *peer
     command: ["peer", "auto", "6100"]
@@ -133,7 +136,7 @@ networks:
     name: coterie
     ipam:
       config:
-        # The first half is for the nodes above; what is given out comes from the second.
+        # The fixed addresses above are in the lower half of the subnet. Docker assigns addresses from the upper half.
         - subnet: "${COTERIE_NET:-10.213.77}.0/24"
           ip_range: "${COTERIE_NET:-10.213.77}.128/25"
 

@@ -21,10 +21,10 @@ pub enum CodecError {
     #[error("empty payload")]
     Empty,
     /// Neither JSON nor a version of ours.
-    #[error("protocol version {0}, this node speaks {VERSION}")]
+    #[error("unsupported protocol version {0}; this node supports version {VERSION}")]
     Version(u8),
     /// The binary message is broken.
-    #[error("broken message: {0}")]
+    #[error("malformed message: {0}")]
     Broken(String),
     /// The JSON message is broken.
     #[error("{0}")]
@@ -111,7 +111,7 @@ pub fn from_own_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError
 fn finish<T>(bytes: &[u8], result: Result<(T, usize), bincode::error::DecodeError>) -> Result<T, CodecError> {
     match result {
         Ok((value, read)) if read == bytes.len() => Ok(value),
-        Ok((_, read)) => Err(CodecError::Broken(format!("{} bytes too many", bytes.len() - read))),
+        Ok((_, read)) => Err(CodecError::Broken(format!("{} trailing bytes", bytes.len() - read))),
         Err(error) => Err(CodecError::Broken(error.to_string())),
     }
 }

@@ -14,13 +14,13 @@ const HEADER: usize = 4;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// TLS, where nothing but plain frames is spoken.
-    #[error("a TLS handshake, but this cluster is open and speaks plain frames")]
+    #[error("started a TLS handshake, but this cluster is insecure (its seed list has no keys)")]
     Tls,
     /// The answer of a web server, or of a proxy.
-    #[error("an answer in HTTP, not a frame")]
+    #[error("replied in HTTP, not in the Coterie protocol")]
     Http,
     /// The length is over the limit, or no length at all.
-    #[error("a frame of {0} bytes, at most {FRAME_BYTES_MAX} are taken")]
+    #[error("announced a frame of {0} bytes; the limit is {FRAME_BYTES_MAX} bytes")]
     TooLong(u32),
 }
 

@@ -122,8 +122,9 @@ impl FromStr for PublicKey {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = bytes_of(text).ok_or_else(|| format!("{text:?} is no key: 64 hexadecimal digits are"))?;
-        PublicKey::from_bytes(bytes).ok_or_else(|| format!("{text:?} is no key that anybody can have"))
+        let bytes =
+            bytes_of(text).ok_or_else(|| format!("{text:?} is not a key; expected 64 hexadecimal digits"))?;
+        PublicKey::from_bytes(bytes).ok_or_else(|| format!("{text:?} is not a valid Ed25519 public key"))
     }
 }
 
@@ -191,10 +192,13 @@ mod tests {
     #[test]
     fn what_is_no_key_is_refused() {
         for text in ["", "d75a98", &"g".repeat(64), &"é".repeat(32)] {
-            assert!(text.parse::<PublicKey>().unwrap_err().ends_with("64 hexadecimal digits are"), "{text}");
+            assert!(
+                text.parse::<PublicKey>().unwrap_err().ends_with("expected 64 hexadecimal digits"),
+                "{text}"
+            );
             assert!(text.parse::<SecretKey>().is_err());
         }
         // Whatever is signed by it, anybody could have signed.
-        assert!("0".repeat(64).parse::<PublicKey>().unwrap_err().ends_with("that anybody can have"));
+        assert!("0".repeat(64).parse::<PublicKey>().unwrap_err().ends_with("a valid Ed25519 public key"));
     }
 }

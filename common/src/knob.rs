@@ -25,7 +25,7 @@ thread_local! {
 
 /// While this is there, what its thread does is part of a world.
 #[derive(Debug)]
-#[must_use = "the knobs are turned back when this is gone"]
+#[must_use = "dropping this value restores the knobs"]
 pub struct KnobsTurned {
     before: (Option<u64>, &'static [(&'static str, f64)]),
 }

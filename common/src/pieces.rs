@@ -59,7 +59,7 @@ pub fn cut(frame: &Bytes) -> Option<Vec<Piece>> {
 
 /// More was said in pieces than a message may have.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a message in pieces of more than {MESSAGE_BYTES_MAX} bytes")]
+#[error("fragmented message exceeds the limit of {MESSAGE_BYTES_MAX} bytes")]
 pub struct TooLong;
 
 /// Puts them together again.

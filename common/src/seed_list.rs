@@ -14,6 +14,14 @@ use serde::{Deserialize, Deserializer};
 use crate::PublicKey;
 use crate::limits::SEEDS_MAX;
 
+/// The error for a line that separates `ip:port` entries with commas.
+const LINE_FORMATS: &str =
+    "use one `ip,port` or `ip,port,key` per line, or `ip:port` entries separated by spaces or newlines";
+
+/// The error for a JSON list that lacks its top-level key.
+const JSON_FORMAT: &str =
+    r#"missing key Seed_addresses; expected {"Seed_addresses": [{"Host": "10.0.0.1", "Port": 5011}]}"#;
+
 /// One seed as the list names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedEntry {
@@ -61,7 +69,8 @@ impl SeedList {
         match list.seeds.iter().find(|seed| list.is_closed() && seed.key.is_none()) {
             None => Ok(list),
             Some(seed) => {
-                let problem = format!("{seed} has no key, and others have: `coterie keygen` makes it");
+                let problem =
+                    format!("{seed} has no key, but other seeds do; create it with `coterie keygen`");
                 Err(SeedListError { file, line: None, problem })
             }
         }
@@ -73,15 +82,23 @@ impl SeedList {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let placed = match text.trim_start().chars().next() {
             Some('{') => parse_json(text),
+            // A line can also begin with a bracket, as `[::1]:5011` does.
+            Some('[') if serde_json::from_str::<de::IgnoredAny>(text).is_ok() => {
+                Err((None, JSON_FORMAT.to_owned()))
+            }
             Some(_) | None => parse_lines(text),
         };
         let placed = placed.map_err(|(line, problem)| SeedListError { file: file.clone(), line, problem })?;
         let list = without_duplicates(&file, placed);
         match list.seeds.len() {
-            0 => Err(SeedListError { file, line: None, problem: "lists no seed".to_owned() }),
+            0 => Err(SeedListError {
+                file,
+                line: None,
+                problem: "lists no seeds; add one `ip,port` line per seed".to_owned(),
+            }),
             1..=SEEDS_MAX => Ok(list),
             many => {
-                let problem = format!("lists {many} seeds, {SEEDS_MAX} are the most");
+                let problem = format!("lists {many} seeds; the limit is {SEEDS_MAX}");
                 Err(SeedListError { file, line: None, problem })
             }
         }
@@ -106,8 +123,10 @@ fn without_duplicates(file: &std::path::Path, placed: Vec<Placed>) -> SeedList {
             list.seeds.push(seed);
         } else {
             let place = line.map(|l| format!(":{l}")).unwrap_or_default();
-            list.warnings
-                .push(format!("{}{place}: seed {name} is listed twice; counted once", file.display()));
+            list.warnings.push(format!(
+                "{}{place}: seed {name} is listed twice; ignoring the duplicate",
+                file.display()
+            ));
         }
     }
     list
@@ -130,7 +149,10 @@ fn parse_lines(text: &str) -> Result<Vec<Placed>, Problem> {
         }
         let here = if line.contains(',') { Spelling::Columns } else { Spelling::Words };
         if *spelling.get_or_insert(here) != here {
-            return Err((number, format!("{line:?} mixes `ip,port` and `ip:port` in one file")));
+            return Err((
+                number,
+                format!("{line:?} mixes `ip,port` and `ip:port` in one file; use one format"),
+            ));
         }
         match here {
             Spelling::Columns => seeds.push((number, parse_columns(line).map_err(|p| (number, p))?)),
@@ -148,6 +170,9 @@ fn parse_lines(text: &str) -> Result<Vec<Placed>, Problem> {
 fn parse_columns(line: &str) -> Result<SeedEntry, String> {
     let columns: Vec<&str> = line.split(',').map(str::trim).collect();
     match columns[..] {
+        [first, ..] if split_host_port(first).is_ok() => {
+            Err(format!("{line:?} has a comma after `ip:port`; {LINE_FORMATS}"))
+        }
         [host, port] => entry(host, port, None),
         [host, port, ""] => entry(host, port, None),
         [host, port, key] => entry(host, port, Some(key.parse()?)),
@@ -189,7 +214,7 @@ pub fn parse_port(text: &str) -> Result<u16, String> {
 pub fn parse_host(text: &str) -> Result<String, String> {
     if let Ok(ip) = text.parse::<std::net::IpAddr>() {
         return match ip.is_unspecified() {
-            true => Err(format!("{text:?} is nobody's address")),
+            true => Err(format!("{text:?} is a wildcard address, which other nodes cannot connect to")),
             false => Ok(ip.to_canonical().to_string()),
         };
     }
@@ -199,7 +224,7 @@ pub fn parse_host(text: &str) -> Result<String, String> {
     };
     match !looks_numeric && text.len() <= 253 && text.split('.').all(is_label) {
         true => Ok(text.to_ascii_lowercase()),
-        false => Err(format!("{text:?} is neither an IP nor a host name")),
+        false => Err(format!("{text:?} is not an IP address or a host name")),
     }
 }
 
@@ -207,7 +232,7 @@ pub fn parse_host(text: &str) -> Result<String, String> {
 struct JsonList {
     num_seeds: Option<u64>,
     #[serde(rename = "Seed_addresses")]
-    addresses: JsonSeeds,
+    addresses: Option<JsonSeeds>,
 }
 
 /// A list of seeds, or an object whose values they are.
@@ -269,7 +294,7 @@ impl<'de> Deserialize<'de> for JsonHost {
             type Value = JsonHost;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an IP or a host name")
+                f.write_str("an IP address or a host name")
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<JsonHost, E> {
@@ -306,10 +331,11 @@ impl<'de> Deserialize<'de> for JsonPort {
 }
 
 fn parse_json(text: &str) -> Result<Vec<Placed>, Problem> {
-    let JsonList { num_seeds, addresses: JsonSeeds(seeds) } =
+    let JsonList { num_seeds, addresses } =
         serde_json::from_str(text).map_err(|e| (Some(e.line()), without_place(&e)))?;
+    let Some(JsonSeeds(seeds)) = addresses else { return Err((None, JSON_FORMAT.to_owned())) };
     if let Some(promised) = num_seeds.filter(|&n| n != seeds.len() as u64) {
-        return Err((None, format!("num_seeds is {promised}, but Seed_addresses holds {}", seeds.len())));
+        return Err((None, format!("num_seeds is {promised}, but Seed_addresses lists {}", seeds.len())));
     }
     Ok(seeds.into_iter().map(|seed| (None, seed)).collect())
 }
@@ -355,7 +381,7 @@ mod tests {
     fn a_list_of_more_seeds_than_a_cluster_has_is_refused() {
         let list = |count: usize| (1..=count).map(|port| format!("127.0.0.1:{port}\n")).collect::<String>();
         assert_eq!(names(&list(SEEDS_MAX)).len(), SEEDS_MAX);
-        assert_eq!(error(&list(SEEDS_MAX + 1)), "config.csv: lists 65 seeds, 64 are the most");
+        assert_eq!(error(&list(SEEDS_MAX + 1)), "config.csv: lists 65 seeds; the limit is 64");
     }
 
     #[test]
@@ -370,28 +396,37 @@ mod tests {
         assert_eq!(list.seeds[0].key, Some(key));
         assert!(list.is_closed());
         let said = error(&format!("10.0.0.1,1,{key}\n10.0.0.2,2"));
-        assert_eq!(said, "config.csv: 10.0.0.2:2 has no key, and others have: `coterie keygen` makes it");
-        assert_eq!(error("10.0.0.1,1,abc"), "config.csv:1: \"abc\" is no key: 64 hexadecimal digits are");
+        assert_eq!(
+            said,
+            "config.csv: 10.0.0.2:2 has no key, but other seeds do; create it with `coterie keygen`"
+        );
+        assert_eq!(
+            error("10.0.0.1,1,abc"),
+            "config.csv:1: \"abc\" is not a key; expected 64 hexadecimal digits"
+        );
     }
 
     #[test]
     fn errors_name_the_file_the_line_and_the_value() {
-        assert_eq!(error(""), "config.csv: lists no seed");
-        assert_eq!(error("# nothing\n\n"), "config.csv: lists no seed");
+        assert_eq!(error(""), "config.csv: lists no seeds; add one `ip,port` line per seed");
+        assert_eq!(error("# nothing\n\n"), "config.csv: lists no seeds; add one `ip,port` line per seed");
         assert_eq!(
             error("127.0.0.1,1\nnonsense"),
-            "config.csv:2: \"nonsense\" mixes `ip,port` and `ip:port` in one file"
+            "config.csv:2: \"nonsense\" mixes `ip,port` and `ip:port` in one file; use one format"
         );
         assert_eq!(error("nonsense"), "config.csv:1: \"nonsense\" is not `ip:port`");
         assert_eq!(error("127.0.0.1,0"), "config.csv:1: port 0 is not between 1 and 65535");
         assert_eq!(error("\n127.0.0.1:70000"), "config.csv:2: port 70000 is not between 1 and 65535");
         assert_eq!(error("127.0.0.1,x"), "config.csv:1: \"x\" is not a port between 1 and 65535");
-        assert_eq!(error("300.0.0.1,5"), "config.csv:1: \"300.0.0.1\" is neither an IP nor a host name");
-        assert_eq!(error("0.0.0.0,5"), "config.csv:1: \"0.0.0.0\" is nobody's address");
+        assert_eq!(error("300.0.0.1,5"), "config.csv:1: \"300.0.0.1\" is not an IP address or a host name");
+        assert_eq!(
+            error("0.0.0.0,5"),
+            "config.csv:1: \"0.0.0.0\" is a wildcard address, which other nodes cannot connect to"
+        );
         assert_eq!(error("a,b,c,d"), "config.csv:1: \"a,b,c,d\" is not `ip,port` or `ip,port,key`");
         assert_eq!(
             error(r#"{"num_seeds": 3, "Seed_addresses": [{"Host": "a", "Port": 1}]}"#),
-            "config.csv: num_seeds is 3, but Seed_addresses holds 1"
+            "config.csv: num_seeds is 3, but Seed_addresses lists 1"
         );
         assert_eq!(
             error(
@@ -408,9 +443,20 @@ mod tests {
     }
 
     #[test]
+    fn wrong_format_names_accepted_formats() {
+        for line in ["127.0.0.1:5011,127.0.0.1:5012", "a:1, b:2, c:3", "[::1]:1,[::1]:2"] {
+            let expected = format!("config.csv:1: {line:?} has a comma after `ip:port`; {LINE_FORMATS}");
+            assert_eq!(error(line), expected);
+        }
+        for json in [r#"{"seeds": ["a:1"]}"#, r#"["a:1", "b:2"]"#, r#"[{"Host": "a", "Port": 1}]"#] {
+            assert!(error(json).starts_with("config.csv: missing key Seed_addresses; expected {"), "{json}");
+        }
+    }
+
+    #[test]
     fn a_seed_listed_twice_is_counted_once_with_a_warning() {
         let list = SeedList::parse("config.csv", "127.0.0.1,1\n127.0.0.1,1\n").unwrap();
         assert_eq!(list.seeds.len(), 1);
-        assert_eq!(list.warnings, ["config.csv:2: seed 127.0.0.1:1 is listed twice; counted once"]);
+        assert_eq!(list.warnings, ["config.csv:2: seed 127.0.0.1:1 is listed twice; ignoring the duplicate"]);
     }
 }

@@ -69,7 +69,10 @@ impl Troubles {
                     // What did not last is over as it began: without a word.
                     Some(_) if trouble.told.is_none() => {}
                     Some(over) => {
-                        news.push(format!("{what}: over, after {} s", over.since(trouble.since).as_secs()));
+                        news.push(format!(
+                            "{what}: resolved after {} s",
+                            over.since(trouble.since).as_secs()
+                        ));
                     }
                 }
             }
@@ -143,7 +146,7 @@ mod tests {
         troubles.note(at(70_000), "no session", None);
         assert!(troubles.news(at(72_999)).is_empty());
         assert_eq!(troubles.deadline(), at(73_000));
-        assert_eq!(troubles.news(at(73_000)), ["no session: over, after 70 s"]);
+        assert_eq!(troubles.news(at(73_000)), ["no session: resolved after 70 s"]);
         assert_eq!(troubles.deadline(), Instant::NEVER);
         assert!(troubles.news(at(99_000)).is_empty());
     }

@@ -92,7 +92,7 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
         n => RumorId::of(origin, incarnation, n, content.as_bytes()),
     };
     if let Some(id) = id.filter(|id| *id != expected.to_string()) {
-        return Err(wrong("id", id, "the SHA-256 of origin, number and content"));
+        return Err(wrong("id", id, "the SHA-256 of the origin, incarnation, seq and content"));
     }
     let content = Bytes::from(content);
     let read = |proof: String| proof.parse().map_err(|()| wrong("proof", proof, "a key and a signature"));
@@ -101,7 +101,7 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
 }
 
 fn address(field: &'static str, ip: &str, port: u16) -> Result<Address, JsonError> {
-    let parsed = ip.parse::<IpAddr>().map_err(|_| wrong(field, ip.to_owned(), "an IP"))?;
+    let parsed = ip.parse::<IpAddr>().map_err(|_| wrong(field, ip.to_owned(), "an IP address"))?;
     Ok(Address::new(parsed, port))
 }
 
@@ -115,4 +115,33 @@ fn current(address: Address) -> MemberId {
 
 fn named(address: Address, incarnation: Option<u64>) -> MemberId {
     MemberId { address, incarnation: Incarnation(incarnation.unwrap_or(0)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_id_is_an_alias_of_life() {
+        for key in ["life", "run_id"] {
+            let request = format!(r#"{{"type":"REGISTER_REQUEST","ip":"10.0.0.1","port":1,"{key}":7}}"#);
+            let request = decode(request.as_bytes()).unwrap();
+            let Some(Message::Session(SessionMessage::Register(candidate))) = request else {
+                panic!("expected a registration with the key {key}");
+            };
+            assert_eq!(candidate.life, Life(7), "{key}");
+
+            let pong = format!(r#"{{"type":"PONG","from_ip":"10.0.0.1","from_port":1,"{key}":7}}"#);
+            let pong = decode(pong.as_bytes()).unwrap();
+            assert!(matches!(pong, Some(Message::Pong { life: Some(Life(7)), .. })), "{key}");
+        }
+    }
+
+    #[test]
+    fn run_id_is_sent_as_life() {
+        let pong = r#"{"type":"PONG","from_ip":"10.0.0.1","from_port":1,"run_id":7}"#;
+        let pong: Json = serde_json::from_str(pong).unwrap();
+        let sent = serde_json::to_string(&pong).unwrap();
+        assert_eq!(sent, r#"{"type":"PONG","from_ip":"10.0.0.1","from_port":1,"life":7}"#);
+    }
 }

@@ -16,7 +16,7 @@ pub(crate) use encode::encode;
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
     /// Not JSON, or a field of the wrong type.
-    #[error("broken JSON: {0}")]
+    #[error("invalid JSON: {0}")]
     Broken(#[from] serde_json::Error),
     /// A field whose value cannot be.
     #[error("{field} {value:?} is not {expected}")]
@@ -36,7 +36,7 @@ enum Json {
     RegisterRequest {
         ip: String,
         port: u16,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(default, alias = "run_id", skip_serializing_if = "Option::is_none")]
         life: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         token: Option<String>,
@@ -110,7 +110,7 @@ enum Json {
         from_port: u16,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         nonce: Option<u64>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(default, alias = "run_id", skip_serializing_if = "Option::is_none")]
         life: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         incarnation: Option<u64>,
@@ -143,6 +143,6 @@ struct JsonPeer {
     degree: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     incarnation: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, alias = "run_id", skip_serializing_if = "Option::is_none")]
     life: Option<u64>,
 }

@@ -154,7 +154,7 @@ pub enum CloseReason {
 impl std::fmt::Display for CloseReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            CloseReason::Ended(epoch) => write!(f, "ended at epoch {epoch}"),
+            CloseReason::Ended(epoch) => write!(f, "membership ended at epoch {epoch}"),
             CloseReason::Unknown => f.write_str("unknown"),
             CloseReason::Full => f.write_str("full"),
             CloseReason::Duplicate => f.write_str("duplicate"),
@@ -163,10 +163,14 @@ impl std::fmt::Display for CloseReason {
             CloseReason::Silent => f.write_str("silent"),
             CloseReason::Protocol(text) => write!(f, "protocol: {text}"),
             CloseReason::Refused(text) => write!(f, "refused: {text}"),
-            CloseReason::DirectoryCopy(text) => write!(f, "a copy of a data directory: {text}"),
-            CloseReason::OtherCluster(cluster) => write!(f, "of another cluster, {cluster}"),
-            CloseReason::Succeeded(cluster) => write!(f, "of cluster {cluster}, which goes on for yours"),
-            CloseReason::Replaced(seed) => write!(f, "seed {seed} was replaced by another at its address"),
+            CloseReason::DirectoryCopy(text) => write!(f, "stale or copied data directory: {text}"),
+            CloseReason::OtherCluster(cluster) => write!(f, "belongs to another cluster, {cluster}"),
+            CloseReason::Succeeded(cluster) => {
+                write!(f, "belongs to cluster {cluster}, which was recovered from yours")
+            }
+            CloseReason::Replaced(seed) => {
+                write!(f, "seed {seed} was replaced by another seed at the same address")
+            }
             CloseReason::Removed(seed) => write!(f, "seed {seed} was removed from the cluster"),
         }
     }

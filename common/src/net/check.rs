@@ -17,9 +17,11 @@ pub async fn check(guard: &Guard, role: Role, (text, whom): (&str, Whom<'_>)) ->
     match ask_node(guard, (text, whom), &Message::Ping { nonce: 1 }, pong).await? {
         (met, _) if met != role => {
             let (met, role) = (met.lower(), role.lower());
-            Err(Failure::running(format!("{text}: answers as a {met}, not as a {role}")))
+            Err(Failure::running(format!("{text}: is a {met}, not a {role}; use `{met} --check`")))
         }
         (_, true) => Ok(()),
-        (_, false) => Err(Failure::running(format!("{text}: answers, but does not take part yet"))),
+        (_, false) => {
+            Err(Failure::running(format!("{text}: is running but not ready; see its stderr for the cause")))
+        }
     }
 }

@@ -115,7 +115,9 @@ pub async fn dial_host(host: &str, port: u16, patience: Duration) -> Result<TcpS
     loop {
         match addresses.next() {
             Some(address) => drop(dials.spawn(dial(address, patience))),
-            None if dials.is_empty() => return Err(failed.unwrap_or_else(|| "has no address".to_owned())),
+            None if dials.is_empty() => {
+                return Err(failed.unwrap_or_else(|| "does not resolve to an address".to_owned()));
+            }
             None => {}
         }
         let pause = if addresses.len() > 0 { NEXT_ADDRESS_AFTER } else { patience };
@@ -140,7 +142,7 @@ pub fn is_hang_up(error: &io::Error) -> bool {
 /// Why nobody answers, for people.
 fn describe(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => "refuses connections".to_owned(),
+        io::ErrorKind::ConnectionRefused => "refused the connection".to_owned(),
         io::ErrorKind::TimedOut => "does not answer".to_owned(),
         _ => error.to_string(),
     }
@@ -225,7 +227,7 @@ impl<K: Copy> Reader<K> {
     async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
         let mut pieces = Pieces::default();
         // What is awaited, and for how long: the first byte at all, then the end of each frame that has begun.
-        let mut awaited = "said nothing";
+        let mut awaited = "sent no message";
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
         let mut was_inside = false;
         loop {
@@ -259,7 +261,7 @@ impl<K: Copy> Reader<K> {
             }
             let is_inside = self.frames.is_inside_frame() || pieces.is_inside_message();
             if is_inside && (took_one || !was_inside) {
-                awaited = "a message did not end";
+                awaited = "did not finish sending a message";
                 limit = Some(Box::pin(sleep(FRAME_TIME_MAX)));
             } else if took_one && !is_inside {
                 limit = None;
@@ -430,7 +432,7 @@ mod tests {
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
             panic!("it goes on")
         };
-        assert_eq!(reason, "said nothing in time");
+        assert_eq!(reason, "sent no message in time");
     }
 
     /// Each piece is a whole frame, and none of them is a message.
@@ -445,7 +447,7 @@ mod tests {
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
             panic!("it goes on")
         };
-        assert_eq!(reason, "a message did not end in time");
+        assert_eq!(reason, "did not finish sending a message in time");
     }
 
     #[tokio::test(start_paused = true)]

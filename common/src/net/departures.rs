@@ -18,7 +18,11 @@ pub struct Departures {
 impl Departures {
     /// Reads the record. A lagging seed may omit the latest epochs.
     pub async fn read(seed: &mut Observer) -> Result<Self, Failure> {
-        let cluster = seed.status().await?.cluster.ok_or_else(|| seed.failure("is in no cluster yet"))?;
+        let cluster = seed
+            .status()
+            .await?
+            .cluster
+            .ok_or_else(|| seed.failure("has not bootstrapped or joined a cluster yet"))?;
         let mut past = Vec::new();
         let is_complete = |message| match message {
             SessionMessage::Past(part) if part.is_empty() => Some(()),

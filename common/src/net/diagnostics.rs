@@ -16,7 +16,7 @@ static STDERR: OnceLock<Arc<LineSink>> = OnceLock::new();
 /// From now on a thread of its own writes them.
 #[cfg(feature = "cli")]
 pub(super) fn open() -> io::Result<()> {
-    let lost_line = |lost| format!("{lost} lines were lost here\n");
+    let lost_line = |lost| format!("{lost} lines were dropped here\n");
     let sink = LineSink::start(
         "stderr".to_owned(),
         (super::platform::stderr_without_buffer()?, None),

@@ -33,7 +33,7 @@ use crate::{KeyChange, SecretKey};
 /// Why such a program is no member of a closed cluster.
 #[cfg(not(feature = "tls"))]
 const NO_TLS: &str =
-    "the seeds have keys: their cluster is closed, and this program is built without the feature `tls`";
+    "the seed list has keys, so the cluster is secure; rebuild this program with the `tls` feature";
 
 /// Who is to answer where this end has dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,9 +191,7 @@ impl Guard {
         let problem = match whom {
             _ if is_right => return Ok(Stream::secured(stream, key)),
             Whom::Seed(name) if listed(name).is_none() => format!("the seed list has no key for {name}"),
-            Whom::Seed(_) | Whom::Life(..) | Whom::Anybody(_) => {
-                "somebody else answers there, by the key".to_owned()
-            }
+            Whom::Seed(_) | Whom::Life(..) | Whom::Anybody(_) => "presented an unexpected TLS key".to_owned(),
         };
         Err(io::Error::new(io::ErrorKind::PermissionDenied, problem))
     }
@@ -228,7 +226,11 @@ impl Guard {
             | Message::ConfirmedRequest(_)
             | Message::ConfirmedAt { .. } => true,
         };
-        if is_so { Ok(message) } else { Err("says that it is somebody whose key it has not".to_owned()) }
+        if is_so {
+            Ok(message)
+        } else {
+            Err("claimed an identity that does not match its TLS key".to_owned())
+        }
     }
 }
 

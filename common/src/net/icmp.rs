@@ -82,7 +82,7 @@ fn is_echo_reply(packet: &IcmpPacket) -> bool {
 }
 
 fn trouble(error: &io::Error) -> String {
-    format!("no ICMP ({error}): deaths are found without evidence about the host")
+    format!("ICMP is unavailable ({error}); failure detection continues with TCP probes only")
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
                 assert!(!is_open, "the socket is open, and nothing is asked");
             }
             Some(trouble) => {
-                assert!(trouble.starts_with("no ICMP ("), "{trouble}");
+                assert!(trouble.starts_with("ICMP is unavailable ("), "{trouble}");
                 assert_eq!(local, HostEvidence::Unknown);
             }
         }

@@ -15,9 +15,9 @@ use crate::{Address, Instant, Line, Role};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum Format {
-    /// Words and `key=value`.
+    /// One line per event, with `key=value` fields.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -25,11 +25,11 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum Events {
-    /// All.
+    /// Every event.
     All,
-    /// All but gossip.
+    /// Every event except GOSSIP and GOSSIP_SENT.
     Membership,
-    /// None.
+    /// No events.
     None,
 }
 
@@ -67,8 +67,9 @@ impl Journal {
             }
             for pattern in &options.files {
                 let path = file_name(pattern, role, own);
-                let named =
-                    |e: io::Error| io::Error::new(e.kind(), format!("log file {}: {e}", path.display()));
+                let named = |e: io::Error| {
+                    io::Error::new(e.kind(), format!("cannot open log file {}: {e}", path.display()))
+                };
                 let file = open_append(&path).map_err(named)?;
                 sinks.push(start(
                     path.display().to_string(),

@@ -22,16 +22,19 @@ pub fn key_file_of(pattern: &str, host: &str, port: u16) -> PathBuf {
 /// Reads the key in `file`.
 pub fn read_key(file: &Path) -> Result<SeedKey, Failure> {
     let named = |why: String| Failure::usage(format!("{}: {why}", file.display()));
-    let text =
-        std::fs::read_to_string(file).map_err(|e| named(format!("{e} (`coterie keygen` makes keys)")))?;
+    let text = std::fs::read_to_string(file)
+        .map_err(|e| named(format!("{e}; create the key with `coterie keygen`")))?;
     if !is_private(file)? {
-        return Err(named("others may read this key: `chmod 600` it, or make another".to_owned()));
+        return Err(named(
+            "other users can access this key; run `chmod 600` on it, or replace the key".to_owned(),
+        ));
     }
     let (key, changes) = text.trim().split_once('\n').unwrap_or((text.trim(), ""));
     let secret = key.trim().parse();
-    let secret = secret.map_err(|()| named("holds no key: 64 hexadecimal digits are one".to_owned()))?;
+    let secret = secret.map_err(|()| named("invalid key file; expected 64 hexadecimal digits".to_owned()))?;
     let changes: Result<Vec<KeyChange>, ()> = changes.lines().map(|change| change.trim().parse()).collect();
-    let changes = changes.map_err(|()| named("below its key stands what has not led to it".to_owned()))?;
+    let changes =
+        changes.map_err(|()| named("invalid key rotation record after the first line".to_owned()))?;
     Ok(SeedKey { secret, changes })
 }
 
@@ -45,7 +48,7 @@ pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure>
         false => {
             let (file, public) = (file.display(), key.secret.public());
             Err(Failure::usage(format!(
-                "{file}: is the key {public}, and the seed list has {listed} for {own}"
+                "{file}: contains the key {public}, but the seed list has {listed} for {own}"
             )))
         }
     }
@@ -104,16 +107,16 @@ mod tests {
         assert_eq!(own_key(&file, &own(Some(made))).unwrap().unwrap().secret.public(), exchanged);
         assert!(own_key(&file, &own(None)).unwrap().is_none());
         let other = Some(SecretKey::from_bytes([1; 32]).public());
-        assert!(own_key(&file, &own(other)).unwrap_err().to_string().contains("and the seed list has "));
+        assert!(own_key(&file, &own(other)).unwrap_err().to_string().contains("but the seed list has "));
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt;
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
-            assert!(read_key(&file).unwrap_err().to_string().contains("others may read this key"));
+            assert!(read_key(&file).unwrap_err().to_string().contains("other users can access this key"));
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
         }
         std::fs::write(&file, "abc\n").unwrap();
-        assert!(read_key(&file).unwrap_err().to_string().ends_with("64 hexadecimal digits are one"));
+        assert!(read_key(&file).unwrap_err().to_string().ends_with("expected 64 hexadecimal digits"));
         std::fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -4,7 +4,7 @@
 //! that names what is wrong.
 
 use std::io::{IsTerminal, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,23 +19,25 @@ use crate::network::NetworkKind;
 use crate::patience::{self, Patience};
 use crate::seed_list::{SeedList, parse_host, parse_port, split_host_port};
 
-/// The options of every node, as typed.
+/// Command-line options that seeds and peers share.
 #[derive(Args, Clone, Debug)]
 pub struct NodeArgs {
-    /// Where to be reached: `IP PORT`, `PORT` (at 127.0.0.1) or `IP:PORT`; a name may stand for the IP. A seed
-    /// list may follow
+    /// Address that other nodes connect to: `IP PORT`, `IP:PORT`, or `PORT` for 127.0.0.1. IP can be a host name,
+    /// or `auto` for a peer. CONFIG is the seed list and overrides --config
     #[arg(value_name = "[IP] PORT [CONFIG]", num_args = 0..=3)]
     pub place: Vec<String>,
 
-    /// The seed list: csv, txt or json, told by content; otherwise config.csv, config.txt or config.json
+    /// Seed list in CSV, text or JSON format [default: config.csv, config.txt or config.json]
     #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG")]
+    #[arg(help_heading = "Network")]
     pub config: Option<PathBuf>,
 
-    /// The address to bind, when it differs from the one to be reached at [example: 0.0.0.0:6001]
+    /// Address to bind, if it differs from the address that other nodes connect to [example: 0.0.0.0:6001]
     #[arg(long, value_name = "IP:PORT", env = "COTERIE_LISTEN", value_parser = parse_listen)]
+    #[arg(help_heading = "Network")]
     pub listen: Option<SocketAddr>,
 
-    /// Where log lines go beside stdout, or `none`; may be given more than once [example: {role}_{ip}_{port}.log]
+    /// Write the event log to this file as well as stdout, or `none`; repeatable [example: {role}_{ip}_{port}.log]
     #[arg(
         long,
         value_name = "PATTERN",
@@ -43,35 +45,62 @@ pub struct NodeArgs {
         env = "COTERIE_LOG_FILE",
         value_parser = parse_log_file
     )]
+    #[arg(help_heading = "Logging")]
     pub log_file: Vec<String>,
 
-    /// How log lines look
+    /// Format of the event log
     #[arg(long, value_name = "FORMAT", default_value = "text", env = "COTERIE_LOG_FORMAT")]
+    #[arg(help_heading = "Logging")]
     pub log_format: Format,
 
-    /// Which events are logged
+    /// Events to write to the event log
     #[arg(long, value_name = "EVENTS", default_value = "all", env = "COTERIE_LOG_EVENTS")]
+    #[arg(help_heading = "Logging")]
     pub log_events: Events,
 
-    /// The network between the nodes, the same for all of them; the next three follow from it
+    /// Timing preset for pings and timeouts; use the same value on every node
     #[arg(long, value_name = "KIND", default_value = "default", env = "COTERIE_NETWORK")]
+    #[arg(help_heading = "Failure detection")]
     pub network: NetworkKind,
 
-    /// Quiet on a link before it is pinged [default: 950ms; lan: 100ms]
+    /// Idle time on a link before a peer sends a ping [default: 950ms; lan: 100ms]
     #[arg(long, value_name = "TIME", env = "COTERIE_PING_INTERVAL", value_parser = parse_duration)]
+    #[arg(help_heading = "Failure detection")]
     pub ping_interval: Option<Duration>,
 
-    /// Pings in a row that go unanswered before a suspicion [default: 3; lan: 2]
+    /// Consecutive missed pings after which a peer suspects a neighbour, from 1 to 100 [default: 3; lan: 2]
     #[arg(long, value_name = "N", env = "COTERIE_PING_MISSES", value_parser = clap::value_parser!(u32).range(1..=100))]
+    #[arg(help_heading = "Failure detection")]
     pub ping_misses: Option<u32>,
 
-    /// How long silence is borne; scales every time-out of silence [default: 800ms; wan: 4s]
-    #[arg(long, value_name = "TIME", env = "COTERIE_PATIENCE", value_parser = parse_patience)]
+    /// Base from which probe, ping and session timeouts scale, from 50ms to 60s; use the same value on every node
+    /// [default: 800ms; wan: 4s]
+    #[arg(
+        long = "failure-timeout",
+        alias = "patience",
+        value_name = "TIME",
+        env = env_name("COTERIE_FAILURE_TIMEOUT", "COTERIE_PATIENCE"),
+        value_parser = parse_patience
+    )]
+    #[arg(help_heading = "Failure detection")]
     pub patience: Option<Patience>,
 
-    /// Exit 0 within a second if the node at IP:PORT answers and is ready, else 1; for health checks
+    /// Check a running node instead of starting one: exit 0 if it replies within a second and is ready, otherwise 1
     #[arg(long, value_name = "IP:PORT", conflicts_with = "place")]
+    #[arg(help_heading = "Connection")]
     pub check: Option<String>,
+}
+
+/// Returns the environment variable that a renamed option reads.
+///
+/// This is `released` if only that variable is set, and `standard` otherwise. Pass the result to clap as the option's
+/// `env`, so that both variables go through the option's own parser and the flag overrides both.
+pub fn env_name(standard: &'static str, released: &'static str) -> &'static str {
+    let is_set = |name: &str| std::env::var_os(name).is_some();
+    match is_set(released) && !is_set(standard) {
+        true => released,
+        false => standard,
+    }
 }
 
 /// The command line of this process. What is wrong with it is one line; help and version end the process in order.
@@ -85,20 +114,25 @@ pub fn parse<C: Parser>() -> Result<C, Failure> {
                 Ok(()) | Err(_) => std::process::exit(0),
             }
         }
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            Failure::usage("what is to be done? --help lists the commands")
-        }
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Failure::usage("missing command; see --help"),
         _ => Failure::usage(one_line(&error.render().to_string())),
     })
 }
 
-/// What the parser says, without its advice about usage and help.
+/// Condenses a clap error to one line: the problem, any suggestion, and a pointer to `--help`.
 fn one_line(text: &str) -> String {
     let text = text.strip_prefix("error: ").unwrap_or(text);
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let advice =
-        |line: &&str| ["tip:", "Usage:", "For more information"].iter().any(|start| line.starts_with(start));
-    lines.take_while(|line| !advice(line)).collect::<Vec<_>>().join(" ")
+    let is_footer = |line: &str| line.starts_with("Usage:") || line.starts_with("For more information");
+    let (tips, problem): (Vec<&str>, Vec<&str>) =
+        lines.take_while(|line| !is_footer(line)).partition(|line| line.starts_with("tip: "));
+    let problem = problem.join(" ");
+    let mut parts = vec![problem.as_str()];
+    // clap also offers to pass an unknown flag as a positional value, which is rarely what the user meant.
+    let tips = tips.into_iter().filter(|tip| !tip.starts_with("tip: to pass "));
+    parts.extend(tips.map(|tip| tip.trim_start_matches("tip: ")));
+    parts.push("see --help");
+    parts.join("; ")
 }
 
 /// Where a node is to be reached, before names are resolved.
@@ -126,7 +160,7 @@ impl NodeArgs {
         let file = match rest {
             [] => find_seed_list(self.config.as_deref())?,
             [config] => PathBuf::from(config),
-            _ => return Err(Failure::usage(format!("{:?} is one word too many", rest[1]))),
+            _ => return Err(Failure::usage(format!("unexpected argument {:?}; see --help", rest[1]))),
         };
         Ok((place, read_seed_list(&file)?))
     }
@@ -166,14 +200,15 @@ pub fn find_seed_list(wished: Option<&Path>) -> Result<PathBuf, Failure> {
         return Ok(wished.to_owned());
     }
     let found = SEED_LISTS.iter().map(PathBuf::from).find(|file| file.exists());
-    found.ok_or_else(|| Failure::usage(format!("no seed list: there is no {}", SEED_LISTS.join(", no "))))
+    let names = SEED_LISTS.join(", ");
+    found.ok_or_else(|| Failure::usage(format!("no seed list: pass --config FILE, or create one of {names}")))
 }
 
 /// Reads the seed list, and says its warnings.
 fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
     let text = std::fs::read(file).map_err(|e| Failure::usage(format!("{}: {e}", file.display())))?;
-    let text =
-        String::from_utf8(text).map_err(|_| Failure::usage(format!("{}: not UTF-8", file.display())))?;
+    let text = String::from_utf8(text)
+        .map_err(|_| Failure::usage(format!("{}: the seed list is not valid UTF-8", file.display())))?;
     let list = SeedList::parse(file, &text).map_err(Failure::usage)?;
     list.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(list)
@@ -181,17 +216,26 @@ fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
 
 /// The first one or two of `words` as a place, and the rest.
 fn parse_place(words: &[String]) -> Result<(Place, &[String]), String> {
-    let Some((first, rest)) = words.split_first() else { return Err("no address is given".to_owned()) };
+    let Some((first, rest)) = words.split_first() else { return Err("missing address".to_owned()) };
     if first.chars().all(|c| c.is_ascii_digit()) {
         return Ok((Place { host: "127.0.0.1".to_owned(), port: parse_port(first)? }, rest));
     }
     if let Ok((host, port)) = split_host_port(first) {
-        return Ok((Place { host: parse_host(host)?, port: parse_port(port)? }, rest));
+        return Ok((Place { host: parse_own_host(host)?, port: parse_port(port)? }, rest));
     }
     match rest.split_first() {
-        Some((port, rest)) => Ok((Place { host: parse_host(first)?, port: parse_port(port)? }, rest)),
-        None => Err(format!("{first:?} is not a port, and no port follows it")),
+        Some((port, rest)) => Ok((Place { host: parse_own_host(first)?, port: parse_port(port)? }, rest)),
+        None => Err(format!("missing port after {first:?}; use IP PORT, IP:PORT or PORT")),
     }
+}
+
+/// Parses the host that a node advertises. For a wildcard address, the error points to `--listen`.
+fn parse_own_host(text: &str) -> Result<String, String> {
+    let is_wildcard = text.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    parse_host(text).map_err(|problem| match is_wildcard {
+        true => format!("{problem}; give a reachable address, and use --listen to bind all interfaces"),
+        false => problem,
+    })
 }
 
 /// Asks for the address when somebody is there to be asked.
@@ -201,10 +245,10 @@ fn ask_for_address(role: Role) -> Result<String, Failure> {
             Role::Seed => 5011,
             Role::Peer => 6001,
         };
-        let problem = format!("no address is given [example: {} 127.0.0.1 {port}]", role.lower());
+        let problem = format!("missing address; for example, run `{} 127.0.0.1 {port}`", role.lower());
         return Err(Failure::usage(problem));
     }
-    eprint!("address of this {} (IP:PORT, or a port at 127.0.0.1): ", role.lower());
+    eprint!("address of this {} (IP:PORT, or PORT for 127.0.0.1): ", role.lower());
     std::io::stderr().flush()?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
@@ -218,9 +262,10 @@ pub fn as_typed(value: &impl ValueEnum) -> String {
 
 /// A duration such as `250ms`, `5s` or `2m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = humantime::parse_duration(text).map_err(|e| format!("{e} (write 250ms, 5s or 2m)"))?;
+    let duration = humantime::parse_duration(text)
+        .map_err(|e| format!("{e}; use a duration such as 250ms, 5s or 2m"))?;
     match duration.is_zero() {
-        true => Err("must be more than nothing".to_owned()),
+        true => Err("must be greater than zero".to_owned()),
         false => Ok(duration),
     }
 }
@@ -229,7 +274,9 @@ fn parse_patience(text: &str) -> Result<Patience, String> {
     let duration = parse_duration(text)?;
     match patience::RANGE.contains(&duration) {
         true => Ok(Patience::new(duration)),
-        false => Err(format!("must be from {:?} to {:?}", patience::RANGE.start(), patience::RANGE.end())),
+        false => {
+            Err(format!("must be between {:?} and {:?}", patience::RANGE.start(), patience::RANGE.end()))
+        }
     }
 }
 
@@ -238,7 +285,7 @@ pub fn parse_lease(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     match LEASES.contains(&duration) {
         true => Ok(duration),
-        false => Err(format!("must be from {:?} to {:?}", LEASES.start(), LEASES.end())),
+        false => Err(format!("must be between {:?} and {:?}", LEASES.start(), LEASES.end())),
     }
 }
 
@@ -246,13 +293,13 @@ pub fn parse_lease(text: &str) -> Result<Duration, String> {
 fn parse_log_file(text: &str) -> Result<String, String> {
     let known = PLACEHOLDERS.iter().fold(text.to_owned(), |left, placeholder| left.replace(placeholder, ""));
     match known.contains(['{', '}']) {
-        true => Err(format!("braces can hold {}", PLACEHOLDERS.join(", "))),
+        true => Err(format!("unknown placeholder; use {}", PLACEHOLDERS.join(", "))),
         false => Ok(text.to_owned()),
     }
 }
 
 fn parse_listen(text: &str) -> Result<SocketAddr, String> {
-    let address: SocketAddr = text.parse().map_err(|_| format!("{text:?} is not `ip:port`"))?;
+    let address: SocketAddr = text.parse().map_err(|_| "expected IP:PORT, such as 0.0.0.0:6001")?;
     parse_port(&address.port().to_string()).map(|_| address)
 }
 
@@ -279,11 +326,48 @@ mod tests {
     fn a_wrong_address_is_named() {
         assert_eq!(place("70000"), Err("port 70000 is not between 1 and 65535".to_owned()));
         assert_eq!(place("0"), Err("port 0 is not between 1 and 65535".to_owned()));
-        assert_eq!(place("10.0.0.1"), Err("\"10.0.0.1\" is not a port, and no port follows it".to_owned()));
+        assert_eq!(
+            place("10.0.0.1"),
+            Err("missing port after \"10.0.0.1\"; use IP PORT, IP:PORT or PORT".to_owned())
+        );
         assert_eq!(place("10.0.0.1 x"), Err("\"x\" is not a port between 1 and 65535".to_owned()));
         assert_eq!(
             place("10.0.0.999 5011"),
-            Err("\"10.0.0.999\" is neither an IP nor a host name".to_owned())
+            Err("\"10.0.0.999\" is not an IP address or a host name".to_owned())
         );
+    }
+
+    #[test]
+    fn wildcard_address_points_to_listen() {
+        for words in ["0.0.0.0 5011", "0.0.0.0:5011", "[::]:5011", ":: 5011"] {
+            assert!(place(words).unwrap_err().contains("--listen"), "{words}");
+        }
+    }
+
+    #[derive(Parser, Debug)]
+    struct Node {
+        #[command(flatten)]
+        args: NodeArgs,
+    }
+
+    #[test]
+    fn patience_is_an_alias_of_failure_timeout() {
+        for flag in ["--failure-timeout", "--patience"] {
+            let node = Node::try_parse_from(["node", flag, "2s"]).unwrap();
+            assert_eq!(node.args.patience(), Patience::new(Duration::from_secs(2)), "{flag}");
+        }
+    }
+
+    #[test]
+    fn usage_error_keeps_suggestion_on_one_line() {
+        let error = |flag: &str| {
+            let error = Node::try_parse_from(["node", flag]).unwrap_err();
+            one_line(&error.render().to_string())
+        };
+        assert_eq!(
+            error("--lisen"),
+            "unexpected argument '--lisen' found; a similar argument exists: '--listen'; see --help"
+        );
+        assert_eq!(error("--zzz"), "unexpected argument '--zzz' found; see --help");
     }
 }

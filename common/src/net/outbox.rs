@@ -76,7 +76,7 @@ pub struct Outbox {
 
 /// The outbox is full: the remote does not read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("more than {OUTBOX_BYTES_MAX} bytes or {OUTBOX_FRAMES_MAX} frames wait to be written")]
+#[error("send queue is full: more than {OUTBOX_BYTES_MAX} bytes or {OUTBOX_FRAMES_MAX} frames")]
 pub struct Overflow;
 
 impl Outbox {
@@ -95,7 +95,7 @@ impl Outbox {
 
     /// Where the other end is, for people.
     pub fn remote(&self) -> String {
-        self.remote.map_or_else(|| "somewhere".to_owned(), |remote| remote.to_string())
+        self.remote.map_or_else(|| "an unknown address".to_owned(), |remote| remote.to_string())
     }
 
     /// Whether the other end is a program on this host. No kernel takes packets from outside that claim to be its own;
@@ -138,7 +138,7 @@ impl Outbox {
         if wire == Wire::Native && frames.len() > MESSAGE_BYTES_MAX {
             // The other end would close the connection over it; limits further up keep this from happening.
             tracing::error!(
-                "a message of {} bytes is not sent, at most {MESSAGE_BYTES_MAX} are taken",
+                "dropped an outgoing message of {} bytes; the limit is {MESSAGE_BYTES_MAX} bytes",
                 frames.len()
             );
             return Ok(());

@@ -20,7 +20,7 @@ const FRAME_HEAD: usize = 4;
 /// How long somebody who is turned away may take to read why.
 const READS_WITHIN: Duration = Duration::from_millis(500);
 
-const CLOSED: &str = "this cluster is closed: it speaks TLS, and its seed list has keys";
+const CLOSED: &str = "this cluster is secure and requires TLS; use the seed list that has the seeds' keys";
 
 /// Returns the connection if TLS begins on it. Whoever says anything else is answered, and that was all.
 pub(super) async fn turn_away_plain(mut stream: TcpStream) -> io::Result<TcpStream> {

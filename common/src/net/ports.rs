@@ -22,7 +22,7 @@ pub fn free(ip: IpAddr, count: usize) -> io::Result<Vec<Address>> {
         tries.filter_map(|address| tcp::bind(address.socket()).ok().map(|listener| (address, listener)));
     let held: Vec<_> = held.take(count).collect();
     if held.len() < count {
-        return Err(io::Error::other(format!("of {LISTENING:?} no {count} ports are free at {ip}")));
+        return Err(io::Error::other(format!("cannot find {count} free ports in {LISTENING:?} on {ip}")));
     }
     Ok(held.into_iter().map(|(address, _)| address).collect())
 }

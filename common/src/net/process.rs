@@ -29,7 +29,7 @@ pub fn prepare() -> Result<(), Failure> {
     raise_descriptor_limit();
     match descriptor_limit() {
         Some(few) if few < DESCRIPTORS_MIN => Err(Failure::running(format!(
-            "{few} open files are too few, a process needs {DESCRIPTORS_MIN} (ulimit -n)"
+            "the open file limit is {few}; raise it to at least {DESCRIPTORS_MIN} (ulimit -n)"
         ))),
         Some(_) | None => Ok(()),
     }

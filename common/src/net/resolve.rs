@@ -27,13 +27,13 @@ pub async fn resolve_all(host: &str, port: u16) -> Result<Vec<Address>, String> 
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![Address::new(ip, port)]);
     }
-    let silent = || format!("{host}: no answer from the name service within {LOOK_UP_TIME_MAX:?}");
+    let silent = || format!("{host}: DNS lookup timed out after {LOOK_UP_TIME_MAX:?}");
     let found = timeout(LOOK_UP_TIME_MAX, look_up(host, port)).await.map_err(|_| silent())?;
     let mut addresses = found.map_err(|error| format!("{host}: {error}"))?;
     addresses.sort();
     addresses.dedup();
     if addresses.is_empty() {
-        return Err(format!("{host}: no address"));
+        return Err(format!("{host}: DNS lookup returned no address"));
     }
     Ok(addresses)
 }

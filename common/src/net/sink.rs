@@ -31,7 +31,7 @@ const TELL_LOST_EVERY: Duration = Duration::from_secs(1);
 const HANGS_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a sink takes no more, where no write has failed.
-const STANDS_STILL: &str = "whoever reads it stands still";
+const STANDS_STILL: &str = "the reader or the disk is stalled";
 
 /// How long the last lines may take at the end of the process.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -153,7 +153,7 @@ impl LineSink {
             let is_first = state.blocked.replace(STANDS_STILL.to_owned()).is_none();
             drop(state);
             if is_first && self.is_said {
-                tracing::warn!("{}: takes no more, log lines are lost", self.name);
+                tracing::warn!("{}: the write buffer is full; dropping log lines", self.name);
             }
             return;
         }
@@ -173,7 +173,7 @@ impl LineSink {
         }
         let hangs = state.seen.is_some_and(|since| now.since(since) >= HANGS_AFTER);
         let why = state.blocked.clone().or(hangs.then(|| STANDS_STILL.to_owned()));
-        (format!("{} takes no more lines", self.name), why.filter(|_| !state.finished))
+        (format!("cannot write to {}", self.name), why.filter(|_| !state.finished))
     }
 
     fn run(&self, file: File, lost_line: impl Fn(u64) -> String) {
@@ -185,7 +185,7 @@ impl LineSink {
                 match open_append(path) {
                     Ok(anew) => target.file = anew,
                     // The one that was moved away takes the lines as before.
-                    Err(error) => tracing::warn!("{}: not opened again: {error}", self.name),
+                    Err(error) => tracing::warn!("{}: cannot reopen the log file: {error}", self.name),
                 }
             }
             let mut result = target.write(&buffer).map_err(|(more, error)| (lost + more, error));
@@ -241,7 +241,7 @@ impl LineSink {
         let is_first = state.blocked.replace(error.to_string()).is_none();
         drop(state);
         if is_first && self.is_said {
-            tracing::warn!("{}: {error}, {lost} log lines are lost", self.name);
+            tracing::warn!("{}: {error}; dropped {lost} log lines", self.name);
         }
     }
 
@@ -296,7 +296,7 @@ mod tests {
         (0..lines).for_each(|_| sink.take(line.as_bytes()));
         assert!(sink.lock().lost > 0, "the buffer is full and the pipe too");
         let (what, why) = sink.blockage(Instant::START);
-        assert_eq!((what.as_str(), why.is_some()), ("a pipe takes no more lines", true), "{why:?}");
+        assert_eq!((what.as_str(), why.is_some()), ("cannot write to a pipe", true), "{why:?}");
         let reading = std::thread::spawn(move || {
             let mut text = String::new();
             io::Read::read_to_string(&mut reader, &mut text).unwrap();

@@ -142,8 +142,7 @@ pub(super) struct ProvenKey {
 fn shown(told: Option<&[CertificateDer<'_>]>) -> io::Result<ProvenKey> {
     let (key, changes) = told.and_then(<[_]>::split_first).unzip();
     let key = key.and_then(|told| key_in(told));
-    let key =
-        key.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the other end has told no key"))?;
+    let key = key.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "presented no TLS key"))?;
     let changes = changes.unwrap_or_default().iter().filter_map(|change| from_bytes(change).ok());
     Ok(ProvenKey { key, changes: changes.collect() })
 }
@@ -201,7 +200,7 @@ impl AnyKey {
 
     /// Older versions have another way to sign, and are not spoken.
     fn refuse() -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.3 is spoken here".to_owned()))
+        Err(Error::General("only TLS 1.3 is supported".to_owned()))
     }
 }
 
@@ -283,6 +282,6 @@ impl SecureRandom for Entropy {
 
 impl KeyProvider for Entropy {
     fn load_private_key(&self, _: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        Err(Error::General("keys are given, not loaded".to_owned()))
+        Err(Error::General("loading DER private keys is not supported".to_owned()))
     }
 }

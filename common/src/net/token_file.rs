@@ -10,7 +10,7 @@ use crate::Token;
 pub fn read_token(file: &Path) -> Result<Token, Failure> {
     let named = |why: &str| Failure::usage(format!("{}: {why}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| named(&error.to_string()))?;
-    text.trim().parse().map_err(|()| named("holds no token (`coterie token` makes one)"))
+    text.trim().parse().map_err(|()| named("invalid join token; create one with `coterie token`"))
 }
 
 /// Writes it there, for nobody else to read: it is as secret as a password.

@@ -8,15 +8,15 @@ use std::time::Duration;
 use coterie_common::network::NetworkKind;
 use coterie_common::{Patience, Tags, Timestamp, Token};
 
-/// How the number of neighbours and the neighbours are drawn. The sums stand in the topology of the overlay.
+/// The strategy by which a peer chooses its neighbours and their number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum OverlayKind {
-    /// A number from a Pareto distribution, whom by preferential attachment: together a scale-free overlay.
+    /// Pareto-distributed neighbour count and preferential attachment (a scale-free overlay).
     Pareto,
-    /// Number and rank from a Zipf distribution.
+    /// Zipf-distributed neighbour count; candidates are ranked by their number of links.
     Zipf,
-    /// A number from 1 to the most, anybody. For comparison with the others.
+    /// Uniformly random neighbour count and neighbours, as a baseline.
     Random,
 }
 

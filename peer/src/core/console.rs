@@ -9,7 +9,7 @@ use coterie_common::tags_in_words;
 use crate::core::Peer;
 
 const HELP: &str =
-    "a line is broadcast to every peer; /members, /neighbours, /counters, /help; exit ends the console";
+    "type a line to broadcast it, or use /members, /neighbours, /counters or /help; exit closes the console";
 
 /// What a typed line asks for.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) fn read(peer: &Peer, line: &str) -> Typed {
         }
         // Not said to everybody: a mistyped command is no message.
         unknown if unknown.starts_with('/') => {
-            Typed::Show(vec![format!("{unknown:?} is no command; {HELP}")])
+            Typed::Show(vec![format!("unknown command {unknown:?}; {HELP}")])
         }
         text => Typed::Say(Bytes::copy_from_slice(text.as_bytes())),
     }

@@ -23,7 +23,7 @@ pub(super) fn start() -> mpsc::Receiver<String> {
                     }
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                    diagnostics::say("not UTF-8: the line is not said");
+                    diagnostics::say("ignored a line that is not valid UTF-8");
                 }
                 Err(_) => return,
             }

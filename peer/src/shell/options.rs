@@ -21,7 +21,7 @@ use super::asked::AskedPeer;
 use super::node::{Options, start};
 use crate::core::{Config, OverlayKind};
 
-/// The options of a peer, as typed.
+/// Command-line options of a peer.
 #[derive(Args, Clone, Debug)]
 pub struct PeerArgs {
     #[command(flatten)]
@@ -30,36 +30,43 @@ pub struct PeerArgs {
     #[command(flatten)]
     outlets: OutletArgs,
 
-    /// Messages that the peer says by itself, for the demonstration [example: 0]
+    /// Number of demo messages that the peer broadcasts after it joins; 0 disables them
     #[arg(long, value_name = "N", default_value_t = 10, env = "COTERIE_MESSAGES")]
+    #[arg(help_heading = "Demo")]
     messages: u64,
 
-    /// The time between two of them [example: 500ms]
+    /// Time between demo messages [example: 500ms]
     #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_MESSAGE_INTERVAL", value_parser = parse_duration)]
+    #[arg(help_heading = "Demo")]
     message_interval: Duration,
 
-    /// How neighbours are drawn
+    /// Strategy for choosing neighbours
     #[arg(long, value_name = "KIND", default_value = "pareto", env = "COTERIE_OVERLAY")]
+    #[arg(help_heading = "Gossip")]
     overlay: OverlayKind,
 
-    /// Most links with other peers [example: 4]
+    /// Limit on links to other peers, from 1 to 256; overlay repairs and JSON members can exceed it
     #[arg(long, value_name = "N", default_value_t = 16, env = "COTERIE_MAX_NEIGHBOURS", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(help_heading = "Gossip")]
     max_neighbours: u16,
 
-    /// Carried in the view, for your own use; may be given more than once [example: zone=a]
+    /// Metadata that every member sees in the view; repeatable or comma-separated [example: zone=a]
     #[arg(long, value_name = "KEY=VALUE", env = "COTERIE_TAG", value_parser = parse_tag, value_delimiter = ',')]
+    #[arg(help_heading = "Membership")]
     tag: Vec<(String, String)>,
 
-    /// The file with the token that lets this peer into a closed cluster; `coterie token` makes one
+    /// File with the join token for a secure cluster; create one with `coterie token`
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE")]
+    #[arg(help_heading = "Security")]
     token_file: Option<PathBuf>,
 
-    /// Exit 1 when not a member by then; without it the peer waits for its seeds for ever [example: 30s]
+    /// Exit 1 if the peer has not joined within this time; by default it retries forever [example: 30s]
     #[arg(long, value_name = "TIME", env = "COTERIE_JOIN_TIMEOUT", value_parser = parse_duration)]
+    #[arg(help_heading = "Membership")]
     join_timeout: Option<Duration>,
 }
 
-/// A member of a cluster: gossips with the others, and watches them
+/// Run a peer: a cluster member that gossips with its neighbours and detects their failures
 #[derive(Parser, Debug)]
 #[command(name = "peer", version)]
 struct Command {
@@ -87,10 +94,14 @@ impl PeerArgs {
         let (tags, token) = (self.tags()?, self.token(&list)?);
         let address = find_address(&place, &list.seeds).await?;
         if list.seeds.iter().any(|seed| seed.to_string() == address.to_string()) {
-            return Err(Failure::usage(format!("{address} is a seed of the list, and no peer's address")));
+            return Err(Failure::usage(format!(
+                "{address} is in the seed list; give the peer a different address"
+            )));
         }
         let bind = self.node.listen.unwrap_or_else(|| address.socket());
-        let listener = tcp::bind_soon(bind).await.map_err(|e| Failure::running(format!("{bind}: {e}")))?;
+        let listener = tcp::bind_soon(bind)
+            .await
+            .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
         let guard = Guard::of(&list.seeds)?;
         let (local, outlets) = (tcp::from_here(listener.local_addr()?), self.outlets.prepare(&guard)?);
         let network = self.node.network;
@@ -126,9 +137,9 @@ impl PeerArgs {
         let Some(file) = self.token_file.as_deref() else { return Ok(None) };
         match list.is_closed() {
             true => read_token(file).map(Some),
-            false => Err(Failure::usage(
-                "--token-file: the seed list has no keys, so its cluster is open, and wants no token",
-            )),
+            false => {
+                Err(Failure::usage("--token-file requires a secure cluster, but the seed list has no keys"))
+            }
         }
     }
 
@@ -136,7 +147,9 @@ impl PeerArgs {
         let tags: Tags = self.tag.iter().cloned().collect();
         match tag_bytes(&tags) {
             0..=TAG_BYTES_MAX => Ok(tags),
-            bytes => Err(Failure::usage(format!("--tag: {bytes} bytes of tags, at most {TAG_BYTES_MAX}"))),
+            bytes => Err(Failure::usage(format!(
+                "--tag: the tags take {bytes} bytes; the limit is {TAG_BYTES_MAX} bytes"
+            ))),
         }
     }
 }
@@ -161,6 +174,6 @@ async fn find_address(place: &Place, seeds: &[SeedEntry]) -> Result<Address, Fai
 pub fn parse_tag(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err("must be key=value".to_owned()),
+        Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
 }

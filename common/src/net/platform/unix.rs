@@ -52,7 +52,7 @@ pub async fn stop_signal() {
             () = hang_up() => {}
         },
         (Err(error), _) | (_, Err(error)) => {
-            tracing::warn!("signals cannot be waited for: {error}");
+            tracing::warn!("cannot install signal handlers: {error}");
             std::future::pending::<()>().await;
         }
     }

@@ -32,7 +32,7 @@ pub fn survive_file_size_limit() -> io::Result<()> {
 /// Ctrl-C.
 pub async fn stop_signal() {
     if let Err(error) = tokio::signal::ctrl_c().await {
-        tracing::warn!("Ctrl-C cannot be waited for: {error}");
+        tracing::warn!("cannot install the Ctrl-C handler: {error}");
         std::future::pending::<()>().await;
     }
 }

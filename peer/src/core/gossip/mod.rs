@@ -75,11 +75,12 @@ impl Gossip {
         via: Option<String>,
     ) {
         let Some(me) = members.id() else {
-            return cx.warn("not a member: nothing can be said yet".to_owned());
+            return cx.warn("cannot broadcast: this peer is not a member yet".to_owned());
         };
         if content.len() > CONTENT_BYTES_MAX {
             let bytes = content.len();
-            return cx.warn(format!("message of {bytes} bytes, at most {CONTENT_BYTES_MAX} can be said"));
+            return cx
+                .warn(format!("cannot broadcast {bytes} bytes; the limit is {CONTENT_BYTES_MAX} bytes"));
         }
         if via.as_ref().is_some_and(|via| via.len() > VIA_BYTES_MAX) {
             // An observer chose the name; no operator could do anything about it.

@@ -344,24 +344,24 @@ fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
     let protocol = |what: &str| Judgement::Refused(CloseReason::Protocol(what.to_owned()));
     match hello.wire {
         _ if members.is_of_another(hello.cluster) => Judgement::Refused(other_cluster(members)),
-        _ if hello.id.address == me => protocol("that is my address"),
+        _ if hello.id.address == me => protocol("HELLO names the receiver's own address"),
         Wire::Json => match present {
             // In a closed cluster its key tells.
             Some(member) if hello.life != Life::NONE && hello.life != member.life => {
-                protocol("that member has another life")
+                protocol("HELLO names a member with another run ID")
             }
             // It names no incarnation, and no life but there: both are taken from the view.
             Some(member) if member.wire == Wire::Json => {
                 Judgement::Welcome(Hello { id: member.id, life: member.life, ..hello })
             }
-            Some(_) => protocol("that member does not speak JSON"),
+            Some(_) => protocol("that member registered with the binary protocol"),
             None => Judgement::NotYet,
         },
         Wire::Native if present.is_some_and(|m| m.id == hello.id && m.life != hello.life) => {
-            protocol("that member has another life")
+            protocol("HELLO names a member with another run ID")
         }
         Wire::Native if present.is_some_and(|m| m.id == hello.id && m.wire == Wire::Json) => {
-            protocol("that member speaks JSON")
+            protocol("that member registered with the JSON protocol")
         }
         Wire::Native if present.is_some_and(|m| m.id == hello.id) => Judgement::Welcome(hello),
         Wire::Native if hello.id.incarnation.0 > view.epoch.0 => Judgement::NotYet,

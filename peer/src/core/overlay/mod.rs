@@ -84,7 +84,7 @@ impl Overlay {
     pub(crate) fn note_troubles(&self, cx: &mut Context, members: &Membership) {
         let others = members.view().len() > 1 && self.links.is_empty();
         let why = others.then(|| format!("the view has {} members", members.view().len()));
-        cx.trouble("no link with any other peer", why);
+        cx.trouble("no link to any other peer", why);
     }
 
     /// The link with whoever is at `address`.

@@ -20,7 +20,7 @@ impl Peer {
             Registration::Admitted { incarnation, roster }
                 if !roster.has((self.cx.me, incarnation), life) =>
             {
-                self.seeds.close(&mut self.cx, seed, "has admitted somebody else");
+                self.seeds.close(&mut self.cx, seed, "sent an admission for a different member");
             }
             Registration::Admitted { incarnation, roster } => {
                 let cluster = self.seeds.cluster_of(seed);
@@ -55,7 +55,7 @@ impl Peer {
             // A seed that reaches no majority cannot have anything decided; another one may.
             self.seeds.prefer_others(seed);
         }
-        self.cx.warn(format!("not registered yet: {refusal}; trying again"));
+        self.cx.warn(format!("not registered yet: {refusal}; retrying"));
         self.seeds.ask_later(&mut self.cx);
     }
 
@@ -110,7 +110,7 @@ impl Peer {
     fn settle_joining(&mut self) {
         if let Some(limit) = self.membership.gives_up_joining(&self.cx) {
             self.membership.stop();
-            let text = format!("not a member after {}", humantime::format_duration(limit));
+            let text = format!("failed to join within {}", humantime::format_duration(limit));
             let reason = self.with_reasons(text);
             return self.cx.want(Effect::Exit(Err(reason)));
         }

@@ -45,7 +45,9 @@ impl Peer {
                 }
             }
             Input::CutOff { connection } => {
-                let reason = CloseReason::Protocol("reads less than it is told".to_owned());
+                let reason = CloseReason::Protocol(
+                    "send queue overflowed because the receiver reads too slowly".to_owned(),
+                );
                 if let Some(id) = self.overlay.turn_away(&mut self.cx, connection, &reason) {
                     self.failure.link_gone(id);
                 }

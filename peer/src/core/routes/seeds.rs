@@ -75,7 +75,7 @@ impl Peer {
     /// anything here.
     fn on_greeted_by(&mut self, seed: SeedSlot, (cluster, goes_on): (ClusterId, bool)) {
         if self.seeds.greeted_by(&mut self.cx, self.membership.cluster(), seed, (cluster, goes_on)) {
-            self.seeds.close(&mut self.cx, seed, &format!("is of another cluster, {cluster}"));
+            self.seeds.close(&mut self.cx, seed, &format!("belongs to another cluster, {cluster}"));
         }
     }
 

@@ -182,8 +182,8 @@ impl Clusters {
 /// What the operator is told of a seed of another cluster.
 pub(super) fn report(seed: &str, own: ClusterId, (cluster, goes_on): (ClusterId, bool)) -> String {
     match goes_on {
-        true => format!("seed {seed}: cluster {own} goes on as cluster {cluster}, by its operator's word"),
-        false => format!("seed {seed} is of another cluster, {cluster}: this peer is of {own}"),
+        true => format!("seed {seed}: an operator recovered cluster {own} as cluster {cluster}"),
+        false => format!("seed {seed} belongs to another cluster, {cluster}; this peer belongs to {own}"),
     }
 }
 

@@ -159,9 +159,9 @@ impl SeedSessions {
     /// Notes what keeps a member from its seeds, if anything does.
     pub(crate) fn note_troubles(&self, cx: &mut Context) {
         let why = || self.reasons.unserved(&self.slots);
-        cx.trouble("no seed can have anything decided", (!self.is_served(cx.now)).then(why));
-        let why = || "too few seeds have promised it one".to_owned();
-        cx.trouble("it has no lease, and may have been removed", self.lacks_lease().then(why));
+        cx.trouble("no seed with a quorum is reachable", (!self.is_served(cx.now)).then(why));
+        let why = || "too few seeds have granted one".to_owned();
+        cx.trouble("this peer has no lease and may have been removed", self.lacks_lease().then(why));
     }
 
     /// Whether a seed knows this member, and one of its cluster was heard lately that can have something decided.
@@ -250,7 +250,7 @@ impl SeedSessions {
         }
         self.leases.clear();
         for seed in self.registration.end() {
-            self.close(cx, seed, "had not answered the former life");
+            self.close(cx, seed, "did not answer the registration of the previous run ID");
         }
     }
 
@@ -350,7 +350,7 @@ impl SeedSessions {
         let opened = self.slots.open_missing(cx.now, self.quorum());
         for (seed, overdue) in overdue {
             match overdue {
-                Overdue::Seed => self.close(cx, seed, "was silent for too long"),
+                Overdue::Seed => self.close(cx, seed, "timed out"),
                 Overdue::Peer => {
                     if std::mem::replace(&mut self.slots.get_mut(seed).unwell_told, unwell) != unwell {
                         self.tell(cx, seed, Message::Session(SessionMessage::Unwell(unwell)));

@@ -25,11 +25,11 @@ impl Reasons {
         self.why.remove(&seed);
     }
 
-    /// Why the seeds in force are of no use, by name: `10.0.0.1:5011 refuses connections`. `asked`: the one that has
+    /// Why the seeds in force are of no use, by name: `10.0.0.1:5011 refused the connection`. `asked`: the one that has
     /// not answered yet.
     pub(super) fn reasons(&self, slots: &SeedSlots, asked: Option<SeedSlot>) -> String {
         let reason = |seed: SeedSlot| {
-            let waits = (asked == Some(seed)).then_some("was asked, and has not answered yet");
+            let waits = (asked == Some(seed)).then_some("has not answered the registration yet");
             let why = self.why.get(&seed).map(String::as_str).or(waits)?;
             Some(format!("{} {why}", slots.names[seed.0]))
         };
@@ -42,7 +42,7 @@ impl Reasons {
         let names: Vec<&str> = known.map(|seed| slots.names[seed.0].as_str()).collect();
         match names.is_empty() {
             true => format!("no session is open: {}", self.reasons(slots, None)),
-            false => format!("no majority or no leader, by what is heard of {}", names.join(", ")),
+            false => format!("no quorum or no leader at {}", names.join(", ")),
         }
     }
 }

@@ -77,8 +77,8 @@ impl SeedSlots {
         if limit != self.silence && !std::mem::replace(&mut self.get_mut(seed).has_differed, true) {
             let (name, own) = (&self.names[seed.0], self.silence);
             cx.warn(format!(
-                "seed {name} bears {limit:?} of silence, this peer {own:?}: \
-                 start all nodes with the same --network and --patience"
+                "seed {name} has a session timeout of {limit:?}, but this peer has {own:?}; \
+                 start all nodes with the same --network and --failure-timeout"
             ));
         }
     }

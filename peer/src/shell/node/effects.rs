@@ -65,7 +65,7 @@ impl Node {
             Effect::EpochsReset => self.speech.epoch_resets += 1,
             Effect::Active(activity) => self.speech.activity.set(&self.clock, activity),
             Effect::TagsRefused { tags, why } => {
-                tracing::warn!("the tags are not changed: {why}");
+                tracing::warn!("tag update rejected: {why}");
                 let _ = self.speech.happenings.send(PeerEvent::TagsRefused { tags, why });
             }
             Effect::Exit(result) => {
@@ -126,7 +126,7 @@ impl Node {
         if outbox.say(message, Wire::Native, self.options.address).is_err() {
             outbox.cut();
             self.sessions.remove(&seed);
-            self.step(Input::SessionDown { seed, why: "does not read".to_owned() });
+            self.step(Input::SessionDown { seed, why: "stopped reading from the connection".to_owned() });
         }
     }
 

@@ -118,7 +118,10 @@ impl Node {
         self.options.guard.go_by(&self.core.key().into());
         for (seed, session) in std::mem::take(&mut self.sessions) {
             session.outbox.inspect(Outbox::close);
-            self.step(Input::SessionDown { seed, why: "this peer has another key now".to_owned() });
+            self.step(Input::SessionDown {
+                seed,
+                why: "was disconnected because this peer changed its key".to_owned(),
+            });
         }
     }
 
