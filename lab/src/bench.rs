@@ -19,17 +19,17 @@ use crate::{HostFault, HostLayout, Lab, Material, Victim, engine_answers};
 /// Hosts of one lab: their addresses differ in one byte.
 const HOSTS_MAX: usize = 100;
 
-/// Which cluster is measured, as typed.
+/// Command-line options for the cluster under test.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ClusterArgs {
-    /// The image of the containers, built from the Dockerfile; without it network namespaces, which want root
-    #[arg(long)]
+    /// Container image built from the Dockerfile (default: network namespaces, which require root)
+    #[arg(long, help_heading = "Simulation")]
     image: Option<String>,
-    /// How many seeds
-    #[arg(long, default_value_t = 3)]
+    /// Number of seeds
+    #[arg(long, default_value_t = 3, help_heading = "Simulation")]
     seeds: usize,
-    /// How many peers
-    #[arg(long, default_value_t = 6)]
+    /// Number of peers
+    #[arg(long, default_value_t = 6, help_heading = "Simulation")]
     peers: usize,
     #[command(flatten)]
     times: TimesArgs,
@@ -42,13 +42,16 @@ impl ClusterArgs {
         if seeds < 1 || peers < 2 || seeds + peers > HOSTS_MAX {
             let problem = format!("--seeds {seeds} --peers {peers}");
             return Err(Failure::usage(format!(
-                "{problem}: a seed, two peers, and {HOSTS_MAX} hosts at most"
+                "{problem}: use at least 1 seed, at least 2 peers and at most {HOSTS_MAX} hosts"
             )));
         }
         let material = match &self.image {
             Some(image) if engine_answers() => Material::Containers { image: image.clone() },
             Some(image) => {
-                return Err(Failure::running(format!("--image {image}: no Docker engine answers")));
+                return Err(Failure::running(format!(
+                    "--image {image}: cannot reach the Docker daemon; start it, or omit --image to use \
+                     network namespaces"
+                )));
             }
             None => Material::Namespaces { program: std::env::current_exe()? },
         };
@@ -66,16 +69,22 @@ impl fmt::Display for ClusterArgs {
     }
 }
 
-/// The options of `lab hosts`, as typed.
+/// Command-line options for `lab hosts`.
 #[derive(Args, Clone, Debug)]
 pub struct HostsArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// How hosts die, one way after the other
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', default_value = "kill,pause,disconnect")]
+    /// Faults to measure, in order
+    #[arg(
+        long,
+        value_name = "FAULT",
+        value_delimiter = ',',
+        default_value = "kill,pause,disconnect",
+        help_heading = "Simulation"
+    )]
     ways: Vec<HostFault>,
-    /// How many deaths of each kind
-    #[arg(long, default_value_t = 20)]
+    /// Number of deaths per fault
+    #[arg(long, default_value_t = 20, help_heading = "Simulation")]
     deaths: usize,
     #[command(flatten)]
     results: ResultsArgs,
@@ -84,18 +93,21 @@ pub struct HostsArgs {
 /// Measures.
 pub fn run(args: &HostsArgs) -> Result<(), Failure> {
     let mut bench = args.cluster.form()?;
-    let title = format!("{} deaths of each kind -> DEAD_CONFIRMED, {}", args.deaths, args.cluster);
+    let title =
+        format!("Time to the last DEAD_CONFIRMED, {} deaths per fault, {}", args.deaths, args.cluster);
     let mut results = Results::of(title, args.results);
     for &way in &args.ways {
         let deaths =
             (0..args.deaths).map(|_| bench.die(way)).collect::<Result<Vec<TimedDeath>, Failure>>()?;
-        let mut row = |from: &str, pick: fn(&TimedDeath) -> Duration| {
+        // `from` is part of the result's name in the JSON output; `label` appears in the table.
+        let mut row = |from: &str, label: &str, pick: fn(&TimedDeath) -> Duration| {
             let figures = Figures::new(deaths.iter().map(pick).collect());
             let name = format!("{} from {from}", as_typed(&way));
-            results.add(&name, format_args!("{name:<28} {figures}"), &figures.values());
+            let label = format!("{} from {label}", as_typed(&way));
+            results.add(&name, format_args!("{label:<32} {figures}"), &figures.values());
         };
-        row("the command", |death| death.last);
-        row("first doubt", |death| death.last.saturating_sub(death.first_doubt));
+        row("the command", "the command", |death| death.last);
+        row("first doubt", "first suspicion", |death| death.last.saturating_sub(death.first_doubt));
     }
     results.end();
     Ok(())
@@ -143,7 +155,7 @@ impl HostBench {
         let commanded = wall();
         way.happen(&mut self.lab, victim)?;
         let (mut first_doubt, mut last) = (None::<Duration>, Duration::ZERO);
-        self.wait(&format!("all to know of the death of {dead}"), |index, event| {
+        self.wait(&format!("every node to confirm the death of {dead}"), |index, event| {
             let about = |key| event.get(key) == dead.to_string();
             let is_doubt = (event.event == "LINK_DOWN" && about("peer"))
                 || (event.event == "SUSPICION" && about("suspect"));
@@ -173,7 +185,11 @@ impl HostBench {
         let them: Vec<usize> = self.lab.of(victim.role()).into_iter().filter(is_it).collect();
         let one = them.choose(&mut rand::rng()).copied();
         one.ok_or_else(|| {
-            Failure::running(format!("there is no {}: {:?} leads", as_typed(&victim), self.leader))
+            Failure::running(format!(
+                "no {} is available as a victim (the leader is {:?})",
+                as_typed(&victim),
+                self.leader
+            ))
         })
     }
 
@@ -183,7 +199,7 @@ impl HostBench {
         self.events();
         self.lab.start(victim)?;
         let name = self.lab.hosts[victim].name.clone();
-        self.wait(&format!("{name} to return"), |index, event| {
+        self.wait(&format!("{name} to rejoin"), |index, event| {
             index == victim && (event.event == "LINK_UP" || names_leader(event))
         })
     }

@@ -144,15 +144,19 @@ impl Containers {
     /// The process in whose network namespace the node is; 0 while it does not run.
     pub(super) fn pid(&self, index: usize) -> io::Result<u32> {
         let pid = run("docker", &["inspect", "--format", "{{.State.Pid}}", &self.container(index)])?;
-        pid.parse()
-            .map_err(|_| io::Error::other(format!("{pid:?} is no process of {}", self.container(index))))
+        pid.parse().map_err(|_| {
+            io::Error::other(format!(
+                "docker inspect returned the invalid process ID {pid:?} for {}",
+                self.container(index)
+            ))
+        })
     }
 }
 
 /// Makes the lab's network and returns the first three numbers of its addresses. Others may have taken some.
 fn make_network(lab: &str) -> io::Result<[u8; 3]> {
     let first = (std::process::id() % 200) as u8;
-    let mut problem = io::Error::other("no network was tried");
+    let mut problem = io::Error::other("no subnet is available for the Docker network");
     for offset in 0..SUBNETS {
         let [a, b] = NETWORK;
         let c = first.wrapping_add(offset.wrapping_mul(3)) % 250;

@@ -10,23 +10,23 @@ use crate::Lab;
 /// A way for a host to be gone, or of no use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum HostFault {
-    /// kill -9; a container's host is gone with it
+    /// Send SIGKILL; with containers, the host disappears too
     Kill,
-    /// SIGSTOP: it stands still, and its kernel goes on answering
+    /// Pause the process; the host's kernel still responds
     Pause,
-    /// Its cable is pulled
+    /// Disconnect the host from the network
     Disconnect,
-    /// Nothing arrives at it any more
+    /// Drop all incoming packets
     Deaf,
-    /// Nothing that it sends arrives
+    /// Drop all outgoing packets
     Mute,
-    /// The thread in which it decides hangs, and its others go on
+    /// Block the protocol thread; the other threads keep running
     Deadlock,
-    /// What it writes to its disk is never answered: its data, or a peer's log
+    /// Block writes to a seed's data directory or a peer's event log
     HungDisk,
-    /// It has 5 ms of each 100 to run
+    /// Let the process run for only 5 ms in every 100 ms
     Starve,
-    /// It can open no file and no connection
+    /// Prevent the process from opening files and connections
     Descriptors,
 }
 
@@ -67,9 +67,9 @@ impl HostFault {
 pub enum Victim {
     /// Any peer
     Peer,
-    /// A seed that does not lead
+    /// A seed that is not the leader
     Follower,
-    /// The seed that leads
+    /// The leader
     Leader,
 }
 

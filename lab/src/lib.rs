@@ -240,7 +240,9 @@ impl Lab {
     fn namespaces(&mut self) -> io::Result<&mut Namespaces> {
         match &mut self.made_of {
             MadeOf::Namespaces(namespaces) => Ok(namespaces),
-            MadeOf::Containers(_) => Err(io::Error::other("only network namespaces can")),
+            MadeOf::Containers(_) => {
+                Err(io::Error::other("this operation requires network namespaces, not containers"))
+            }
         }
     }
 

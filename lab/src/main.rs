@@ -14,7 +14,7 @@ use coterie_lab::bench::{self, HostsArgs};
 use coterie_lab::matrix::{self, MatrixArgs};
 use coterie_lab::soak::{self, SoakArgs};
 
-/// Clusters on hosts of their own, containers or network namespaces
+/// Measure clusters whose nodes run in separate containers or network namespaces
 #[derive(Parser, Debug)]
 #[command(name = "lab", version)]
 struct LabCli {
@@ -25,13 +25,12 @@ struct LabCli {
 #[derive(Subcommand, Debug)]
 #[allow(clippy::large_enum_variant, reason = "there is one in a process")]
 enum Command {
-    /// From the death of a host (killed, paused, disconnected) to the last DEAD_CONFIRMED [example: lab hosts
-    /// --deaths 5]
+    /// Measure the time from a host failure to the last DEAD_CONFIRMED [example: lab hosts --deaths 5]
     Hosts(HostsArgs),
-    /// What each fault of a peer, a follower or a leader costs all others, and what the faulty one knows of it
+    /// Measure how the cluster recovers from each fault of a peer, a follower or the leader
     /// [example: lab matrix --faults pause,deaf]
     Matrix(MatrixArgs),
-    /// Whether anybody is suspected or removed where packets are lost or late, and how many are sent [example: lab soak
+    /// Count suspicions, removals and traffic under packet loss and delay [example: lab soak
     /// --network wan --delay 65ms --jitter 20ms --loss 1]
     Soak(SoakArgs),
     #[command(flatten)]

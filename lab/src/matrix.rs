@@ -32,23 +32,23 @@ const CANARY_PORT: u16 = 6999;
 /// Of what a node says on stderr, so much is shown.
 const SAID_CHARS: usize = 60;
 
-/// The options of `lab matrix`, as typed.
+/// Command-line options for `lab matrix`.
 #[derive(Args, Clone, Debug)]
 pub struct MatrixArgs {
-    /// How many seeds
-    #[arg(long, default_value_t = 3)]
+    /// Number of seeds
+    #[arg(long, default_value_t = 3, help_heading = "Simulation")]
     seeds: usize,
-    /// How many peers
-    #[arg(long, default_value_t = 6)]
+    /// Number of peers
+    #[arg(long, default_value_t = 6, help_heading = "Simulation")]
     peers: usize,
-    /// What happens; everything, where nothing is named [example: pause,deaf]
-    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
+    /// Faults to inject (default: all) [example: pause,deaf]
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', help_heading = "Simulation")]
     faults: Vec<HostFault>,
-    /// To whom; to each of them, where nobody is named
-    #[arg(long, value_name = "ROLE", value_delimiter = ',')]
+    /// Roles to inject the faults into (default: all)
+    #[arg(long, value_name = "ROLE", value_delimiter = ',', help_heading = "Simulation")]
     victims: Vec<Victim>,
-    /// How often each happens to each
-    #[arg(long, default_value_t = 3)]
+    /// Number of rounds per fault and role
+    #[arg(long, default_value_t = 3, help_heading = "Simulation")]
     rounds: usize,
     #[command(flatten)]
     lease: LeaseArgs,
@@ -60,14 +60,15 @@ pub struct MatrixArgs {
 pub fn run(args: &MatrixArgs) -> Result<(), Failure> {
     if args.seeds < 2 || args.peers < 2 || args.rounds < 1 {
         let problem = format!("--seeds {} --peers {} --rounds {}", args.seeds, args.peers, args.rounds);
-        return Err(Failure::usage(format!("{problem}: two seeds, two peers and a round at least")));
+        return Err(Failure::usage(format!("{problem}: use at least 2 seeds, 2 peers and 1 round")));
     }
     let faults = if args.faults.is_empty() { HostFault::value_variants() } else { &args.faults };
     let victims = if args.victims.is_empty() { Victim::value_variants() } else { &args.victims };
     let mut matrix = Matrix::prepare(args, faults.contains(&HostFault::HungDisk))?;
-    let title = format!("What each fault costs all others, {} times each{}", args.rounds, args.lease);
+    let title =
+        format!("Effect of each fault on the rest of the cluster, {} rounds each{}", args.rounds, args.lease);
     let mut results = Results::of(title, args.results);
-    results.say("\n| fault | of a | everything works again: median, most | removed | what it knew itself |");
+    results.say("\n| fault | victim | recovery time: median, max | removed after | logged by the victim |");
     results.say("|---|---|---|---|---|");
     for &fault in faults {
         for &victim in victims {
@@ -170,7 +171,7 @@ impl Matrix {
         let mut aftermath = Aftermath::new(wall(), (victim, address), self.bench.lab.hosts.len());
         fault.happen(&mut self.bench.lab, victim)?;
         let mut sung = Ok(());
-        self.bench.wait("what a canary wishes to be known to all", |index, event| {
+        self.bench.wait("the canary's tag updates to reach every node", |index, event| {
             sung = self.canary.wishes().map(|wishes| aftermath.wished(wishes));
             aftermath.take(index, event);
             sung.is_err() || aftermath.covers(LASTS)
@@ -186,7 +187,7 @@ impl Matrix {
         });
         self.bench.renew(victim)?;
         let knew = aftermath.knew().iter().map(|(event, when)| match when.checked_sub(ended) {
-            Some(later) => format!("{event} {} ms after it", later.as_millis()),
+            Some(later) => format!("{event} {} ms after the fault ended", later.as_millis()),
             None => format!("{event} {} ms", when.as_millis()),
         });
         // What is said there has no time.

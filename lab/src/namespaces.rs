@@ -131,7 +131,9 @@ impl Namespaces {
 
     fn process(&mut self, index: usize) -> io::Result<&mut NodeProcess> {
         let name = &self.names[index];
-        self.processes[index].as_mut().ok_or_else(|| io::Error::other(format!("no node runs in {name}")))
+        self.processes[index]
+            .as_mut()
+            .ok_or_else(|| io::Error::other(format!("no node is running in {name}")))
     }
 
     /// The process in which the node runs.

@@ -37,7 +37,9 @@ impl Lab {
     pub fn connect_at(&mut self, index: usize, ip: IpAddr) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.connect(index, ip),
-            MadeOf::Namespaces(_) => Err(io::Error::other("a namespace has no name to be found by")),
+            MadeOf::Namespaces(_) => {
+                Err(io::Error::other("host names require containers, not network namespaces"))
+            }
         }
     }
 

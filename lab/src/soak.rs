@@ -23,22 +23,34 @@ const ETHERNET_BYTES: u64 = 14;
 /// The events that are counted, in the logs of all nodes together.
 const COUNTED: [&str; 5] = ["DEAD_CONFIRMED", "SUSPICION", "LINK_DOWN", "LEADER", "QUORUM_LOST"];
 
-/// The options of `lab soak`, as typed.
+/// Command-line options for `lab soak`.
 #[derive(Args, Clone, Debug)]
 pub struct SoakArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// For how long
-    #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
+    /// Duration of the test
+    #[arg(
+        long = "for",
+        value_name = "TIME",
+        default_value = "10m",
+        value_parser = parse_duration,
+        help_heading = "Simulation"
+    )]
     time: Duration,
-    /// How many of a hundred packets are lost
-    #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=100))]
+    /// Percentage of packets to drop
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        default_value_t = 0,
+        value_parser = clap::value_parser!(u8).range(..=100),
+        help_heading = "Network"
+    )]
     loss: u8,
-    /// How long each packet takes at least, one way
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    /// Minimum one-way packet delay (default: none)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Network")]
     delay: Option<Duration>,
-    /// How much longer it may take
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    /// Maximum random delay added to --delay (default: none)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Network")]
     jitter: Option<Duration>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -51,9 +63,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     let least = args.delay.unwrap_or_default();
     let most = least + args.jitter.unwrap_or_default();
     let SoakArgs { cluster, time, loss, .. } = args;
-    let title = format!(
-        "{cluster}, for {time:?}: {loss} % of the packets lost, the others {least:?} to {most:?} late"
-    );
+    let title = format!("{cluster}, for {time:?}: {loss} % packet loss, delay {least:?} to {most:?}");
     let mut results = Results::of(title, args.results);
     for index in (0..bench.lab.hosts.len()).filter(|_| *loss > 0) {
         bench.lab.lose(index, f64::from(*loss) / 100.0)?;
@@ -70,7 +80,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
         let seconds = time.as_secs_f64() * bench.lab.of(role).len() as f64;
         let (packets, bytes) = ((now.0 - before.0) as f64 / seconds, (now.1 - before.1) as f64 / seconds);
         let line = format_args!(
-            "a {name} sends   {packets:6.1} packets and {bytes:.0} bytes a second, headers of IP included"
+            "each {name} sends {packets:6.1} packets and {bytes:.0} bytes per second, including IP headers"
         );
         results.add(name, line, &[("packets_per_second", packets), ("bytes_per_second", bytes)]);
     }
@@ -78,7 +88,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     let ms = bench.die(HostFault::Kill)?.last.as_secs_f64() * 1e3;
     results.add(
         "death",
-        format_args!("then a kill -9 is known to all after {ms:.0} ms"),
+        format_args!("after the soak, every node confirms a kill -9 within {ms:.0} ms"),
         &[("known_after_ms", ms)],
     );
     if let Some(packets) = delay.map(Delay::end).transpose()? {
@@ -87,7 +97,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     results.end();
     if lines.contains_key("DEAD_CONFIRMED") {
         let place = bench.lab.keep_files().display();
-        return Err(Failure::running(format!("somebody was removed who lives; the logs are in {place}")));
+        return Err(Failure::running(format!("a live member was removed; the logs are in {place}")));
     }
     Ok(())
 }
@@ -113,7 +123,7 @@ fn sent(lab: &mut Lab, role: Role) -> io::Result<(u64, u64)> {
         // Eight numbers tell what was received.
         let mut numbers = line.split_whitespace().skip(8).map(str::parse::<u64>);
         let (Some(Ok(bytes)), Some(Ok(packets))) = (numbers.next(), numbers.next()) else {
-            return Err(io::Error::other(format!("{path} does not tell what eth0 has sent")));
+            return Err(io::Error::other(format!("{path} has no transmit counters for eth0")));
         };
         all = (all.0 + packets, all.1 + bytes - packets * ETHERNET_BYTES);
     }

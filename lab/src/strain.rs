@@ -48,7 +48,9 @@ impl Strain {
         let Strain::Deadlock(tracer) = self else { return Ok(()) };
         while std::fs::read_to_string(format!("/proc/{pid}/status"))?.contains("TracerPid:\t0\n") {
             if let Some(status) = tracer.try_wait()? {
-                return Err(io::Error::other(format!("strace may not: {status}")));
+                return Err(io::Error::other(format!(
+                    "strace cannot attach ({status}); check the ptrace permissions"
+                )));
             }
             std::thread::park_timeout(LOOK_EVERY);
         }
@@ -57,7 +59,7 @@ impl Strain {
 
     pub(super) fn hunger(pid: u32) -> io::Result<Self> {
         let victim = i32::try_from(pid).ok().and_then(Pid::from_raw);
-        let victim = victim.ok_or_else(|| io::Error::other(format!("{pid} is no process")))?;
+        let victim = victim.ok_or_else(|| io::Error::other(format!("{pid} is not a valid process ID")))?;
         let (stop, stopped) = mpsc::channel::<()>();
         let starve = move || {
             let goes_on = |time| matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout));

@@ -19,29 +19,33 @@ use crate::sink::Sink;
 /// What repeats a run.
 const PROGRAM: &str = "cargo sim";
 
-/// Run simulated clusters through faults, and check that they keep every promise
+/// Simulate clusters under random faults and check their invariants
 #[derive(Parser, Clone, Debug)]
 #[command(name = "simulate", version)]
 pub struct SimulateArgs {
     #[command(flatten)]
     runner: RunnerArgs,
-    /// Plant a bug, which is to be found
-    #[arg(long, value_name = "BUG")]
+    /// Inject a known bug, to check that an invariant detects it
+    #[arg(long = "inject", alias = "plant", value_name = "BUG", help_heading = "Simulation")]
     plant: Option<PlantedBug>,
-    /// Put one of the faults to a cluster by which papers measure such systems, and count what comes of it
-    #[arg(long, value_enum)]
+    /// Run a fault scenario from the membership literature and print a table of results
+    ///
+    /// The columns are: peers in the cluster; faulty peers; faulty peers that were removed; removals of faulty peers;
+    /// removals of healthy peers; distinct views and cluster sizes that healthy peers saw; time to the last death
+    /// confirmation; time until the overlay was connected again; and the share of survivors that a broadcast reached.
+    #[arg(long, value_enum, help_heading = "Simulation")]
     scenario: Option<Scenario>,
-    /// Worlds of so many peers, instead of 5 to 30; 1,000 in a scenario
-    #[arg(long, value_name = "N")]
+    /// Simulate N peers (default: 5 to 30, or 1000 with --scenario)
+    #[arg(long, value_name = "N", help_heading = "Simulation")]
     large: Option<usize>,
-    /// Only so many peers: what a shrunk run is repeated with, as the next two
-    #[arg(long, value_name = "N")]
+    /// Keep only N peers; reproduces a shrunk run
+    #[arg(long, value_name = "N", help_heading = "Simulation")]
     peers: Option<usize>,
-    /// Only these faults of the plan, by their places; `none` for none
-    #[arg(long, value_name = "LIST", value_parser = parse_places)]
+    /// Keep only the faults with these comma-separated indices, or `none`; reproduces a shrunk run
+    #[arg(long, value_name = "LIST", value_parser = parse_places, help_heading = "Simulation")]
     keep: Option<Places>,
-    /// Chaos ends after this time
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    /// Stop injecting faults after this simulated time; reproduces a shrunk run
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Simulation")]
     until: Option<Duration>,
 }
 
@@ -53,7 +57,11 @@ fn parse_places(text: &str) -> Result<Places, String> {
     if text == "none" {
         return Ok(Places(Vec::new()));
     }
-    let place = |part: &str| part.parse().map_err(|_| format!("{part:?} is no place of a fault"));
+    let place = |part: &str| {
+        part.parse().map_err(|_| {
+            format!("{part:?} is not a fault index; give numbers separated by commas, or `none`")
+        })
+    };
     text.split(',').map(place).collect::<Result<_, _>>().map(Places)
 }
 
@@ -66,7 +74,9 @@ pub fn execute(args: &SimulateArgs) -> Result<(), Failure> {
     let total = runner::run_all(&args.runner, PROGRAM, run_one, |number, what| fail(args, number, what))?;
     total.show(&args.runner, &MARKS)?;
     match args.plant {
-        Some(bug) => Err(Failure::running(format!("no run found the planted bug {bug}"))),
+        Some(bug) => {
+            Err(Failure::running(format!("no run detected the injected bug {bug}; try more --runs")))
+        }
         None => Ok(()),
     }
 }
@@ -88,7 +98,7 @@ fn measure(scenario: Scenario, number: u64, peers: usize) -> Result<(), Failure>
         "views",
         "sizes",
         "confirmed",
-        "one again",
+        "reconnect",
         "reached"
     ));
     let time = |time: Option<Duration>| {
@@ -128,7 +138,7 @@ fn fail(args: &SimulateArgs, number: u64, violation: &Violation) -> Failure {
     let plan = plan(args, number);
     print(format_args!("run {number} violates {violation}"));
     print(format_args!("  {} faults, {}", plan.faults.len(), plan.swarm));
-    let planted = args.plant.map_or(String::new(), |bug| format!(" --plant {bug}"));
+    let planted = args.plant.map_or(String::new(), |bug| format!(" --inject {bug}"));
     let is_whole = args.peers.is_none() && args.keep.is_none() && args.until.is_none();
     if is_whole {
         let (restriction, violation) = shrink(&plan, violation);
@@ -140,9 +150,14 @@ fn fail(args: &SimulateArgs, number: u64, violation: &Violation) -> Failure {
         ));
         shrunk.faults.iter().for_each(|(at, fault)| print(format_args!("  {at:>6} ms {fault:?}")));
         let large = args.large.map_or(String::new(), |peers| format!(" --large {peers}"));
-        print(format_args!("again: {PROGRAM} --seeds 1 --tell --from {number}{large}{restriction}{planted}"));
+        print(format_args!(
+            "to reproduce: {PROGRAM} --runs 1 --trace --from {number}{large}{restriction}{planted}"
+        ));
         if args.large.is_none() && args.plant.is_none() {
-            print(format_args!("as a film: #run={number} on the page that `simulator/wasm/build DIR` makes"));
+            print(format_args!(
+                "to replay in a browser: run `simulator/wasm/build DIR` and open that page with \
+                 #run={number}"
+            ));
         }
     }
     Failure::running(format!("run {number} violates {}", violation.invariant))

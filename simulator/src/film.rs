@@ -47,7 +47,7 @@ impl FromStr for FilmScript {
         let (mut number, mut nodes, mut until, mut deeds) = (0, None, Duration::from_secs(20), Vec::new());
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let wrong = || format!("{line:?} is nothing that can be filmed");
+            let wrong = || format!("invalid script line {line:?}");
             match words[..] {
                 ["run", run] => number = run.parse().map_err(|_| wrong())?,
                 ["nodes", seeds, peers] => {
@@ -79,7 +79,7 @@ impl FromStr for FilmScript {
             Host::Seed(index) => *index < plan.swarm.seeds,
         };
         if let Some((_, fault)) = deeds.iter().find(|(_, fault)| !fault.hosts().iter().all(is_there)) {
-            return Err(format!("{fault:?}: there is no such node"));
+            return Err(format!("{fault:?}: no such node"));
         }
         plan.faults.extend(deeds);
         plan.faults.sort_by_key(|(at, _)| *at);
@@ -175,8 +175,8 @@ mod tests {
     #[test]
     fn what_cannot_be_filmed_is_named() {
         let problem = |text: &str| text.parse::<FilmScript>().unwrap_err();
-        assert_eq!(problem("5000 praise peer 4"), "\"5000 praise peer 4\" is nothing that can be filmed");
-        assert_eq!(problem("nodes 3 1000"), "\"nodes 3 1000\" is nothing that can be filmed");
-        assert_eq!(problem("nodes 3 4\n1 kill peer 4"), "Kill(Peer(4)): there is no such node");
+        assert_eq!(problem("5000 praise peer 4"), "invalid script line \"5000 praise peer 4\"");
+        assert_eq!(problem("nodes 3 1000"), "invalid script line \"nodes 3 1000\"");
+        assert_eq!(problem("nodes 3 4\n1 kill peer 4"), "Kill(Peer(4)): no such node");
     }
 }

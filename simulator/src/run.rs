@@ -27,7 +27,7 @@ pub fn caught(run: impl FnOnce() -> Result<RunReport, Violation>) -> Result<RunR
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        let what = text.unwrap_or_else(|| "something that is no text".to_owned());
+        let what = text.unwrap_or_else(|| "a panic without a message".to_owned());
         Err(Violation { invariant: "panic", at: Instant::START, what })
     })
 }

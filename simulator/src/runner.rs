@@ -15,30 +15,37 @@ use coterie_common::net::Failure;
 use crate::check::marks::Marks;
 use crate::check::report::{RunReport, Violation};
 
-/// How many runs, and what is printed of them.
+/// Command-line options that choose the runs and their output.
 #[derive(Args, Clone, Debug)]
 pub struct RunnerArgs {
-    /// How many runs [example: cargo sim --seeds 2000]
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    /// Number of runs [example: cargo sim --runs 2000]
+    #[arg(
+        long = "runs",
+        alias = "seeds",
+        value_name = "N",
+        default_value_t = 100,
+        help_heading = "Simulation"
+    )]
     pub seeds: u64,
-    /// The number of the first run; drawn afresh and printed, if it is not given
-    #[arg(long, value_name = "S")]
+    /// Number of the first run, which is also its RNG seed (default: random, and printed)
+    #[arg(long, value_name = "S", help_heading = "Simulation")]
     pub from: Option<u64>,
-    /// Go on for so many minutes, instead of counting runs
-    #[arg(long, value_name = "M")]
+    /// Run for this number of minutes, ignoring --runs
+    #[arg(long, value_name = "M", help_heading = "Simulation")]
     pub minutes: Option<u64>,
-    /// Threads
-    #[arg(long, value_name = "N", default_value_t = default_threads())]
+    /// Number of runs to execute in parallel
+    #[arg(long, value_name = "N", default_value_t = default_threads(), help_heading = "Simulation")]
     pub threads: usize,
-    /// Print what happens in the run
-    #[arg(long)]
+    /// Print each run's faults and log events
+    #[arg(long = "trace", alias = "tell", help_heading = "Output")]
     pub tell: bool,
-    /// Print the marks that were reached, and fail when one of the listed ones was not
-    #[arg(long)]
+    /// Print the coverage marks that the runs reached, and fail if a required mark is missing
+    #[arg(long, help_heading = "Output")]
     pub marks: bool,
-    /// Print the number and the digest of each run, in the order of the numbers: two programs that print the same
-    /// behave the same
-    #[arg(long)]
+    /// Print the number and digest of each run, in order
+    ///
+    /// Compare the digests of two builds to check that they behave the same.
+    #[arg(long, help_heading = "Output")]
     pub digests: bool,
 }
 
@@ -70,7 +77,8 @@ impl Total {
     pub fn show(&self, args: &RunnerArgs, marks_wanted: &[&'static str]) -> Result<(), Failure> {
         let RunReport { simulated, events, steps, marks, .. } = &self.report;
         print(format_args!(
-            "{} runs kept every promise: {:.0} simulated seconds in {:.1} s, {events} events ({:.0}/s), {steps} steps of cores",
+            "{} runs passed: {:.0} simulated seconds in {:.1} s, {events} events ({:.0}/s), {steps} state \
+             machine steps",
             self.digests.len(),
             simulated.as_secs_f64(),
             self.seconds,
@@ -81,7 +89,7 @@ impl Total {
         }
         if args.marks {
             for (mark, times) in marks.iter() {
-                print(format_args!("  {mark} {times}, in {} runs", self.reached_in.get(mark)));
+                print(format_args!("  {mark}: {times} hits in {} runs", self.reached_in.get(mark)));
             }
             check_marks(marks, marks_wanted)?;
         }
@@ -93,7 +101,9 @@ fn check_marks(marks: &Marks, wanted: &[&'static str]) -> Result<(), Failure> {
     let missing = marks.missing(wanted);
     match missing.is_empty() {
         true => Ok(()),
-        false => Err(Failure::running(format!("marks that no run reached: {}", missing.join(", ")))),
+        false => {
+            Err(Failure::running(format!("no run reached these coverage marks: {}", missing.join(", "))))
+        }
     }
 }
 
@@ -106,7 +116,7 @@ pub fn run_all(
 ) -> Result<Total, Failure> {
     let fresh = || u64::from_le_bytes(entropy()[..8].try_into().unwrap_or_default()) >> 24;
     let from = args.from.unwrap_or_else(fresh);
-    print(format_args!("runs from {from}: {program} --from {from} --seeds {}", args.seeds));
+    print(format_args!("starting at run {from}: {program} --from {from} --runs {}", args.seeds));
     let clock = Clock::start();
     let limit = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
     let count = if limit.is_some() { u64::MAX - from } else { args.seeds };

@@ -24,17 +24,17 @@ const MESSAGES: usize = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "command", derive(clap::ValueEnum))]
 pub enum Scenario {
-    /// (a) 10 peers crash at once: their processes, and then their hosts, which are silent from then on
+    /// (a) 10 peers crash at once: one row kills their processes, and one powers off their hosts
     Crash,
-    /// (b) 10 peers lose all incoming packets for 20 s, get them back for 20 s, and so on
+    /// (b) 10 peers lose all incoming packets for 20 s, then receive normally for 20 s, repeatedly
     Deaf,
-    /// (c) 1 % of the peers lose 80 % of their packets, both ways
+    /// (c) 1 % of the peers lose 80 % of their packets in both directions
     Lossy,
-    /// (d) 1, 4, 16 and 32 of 100 peers stop for random times
+    /// (d) 1, 4, 16 and 32 of 100 peers pause for random durations
     Stopped,
     /// (e) 10 to 95 % of the peers are killed at once
     Killed,
-    /// (f) the same, the biggest hubs first
+    /// (f) like `killed`, but the peers with the most links are killed first
     Hubs,
 }
 

@@ -67,15 +67,18 @@ impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Doubt::ForgotEntries { has, had } => {
-                write!(f, "it ends with {has}, and had {had}: it may have forgotten what it acknowledged")
+                write!(
+                    f,
+                    "its log ends at {has} but had reached {had}, so it may have lost acknowledged entries"
+                )
             }
             Doubt::ForgotVotes { has, had } => {
-                write!(f, "it is in term {has}, and had voted in term {had}: it has forgotten its vote")
+                write!(f, "it is in term {has} but had voted in term {had}, so it has lost that vote")
             }
             Doubt::EarlierRun { has, had } => {
-                write!(f, "it was started {has} times, and another copy of it {had} times")
+                write!(f, "it was started {has} times, but another copy was started {had} times")
             }
-            Doubt::Twin => f.write_str("another process has run on another copy of it"),
+            Doubt::Twin => f.write_str("another process has run on a different copy of it"),
         }
     }
 }

@@ -49,7 +49,7 @@ fn seated(
             None => {
                 let (cluster, address) = (history.cluster, &other.address);
                 let reason =
-                    format!("{address} is no seed of cluster {cluster}: run coterie seed-add {address}");
+                    format!("{address} is not a seed of cluster {cluster}; run coterie seed-add {address}");
                 return Err(CloseReason::Refused(reason));
             }
         }
@@ -77,30 +77,36 @@ type SeedKeys = BTreeMap<String, Option<PublicKey>>;
 
 fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
     if other.version != VERSION {
-        return Err(format!("protocol version {}, this seed speaks {VERSION}", other.version));
+        return Err(format!(
+            "protocol version {} is not supported (expected {VERSION}); run compatible releases on all seeds",
+            other.version
+        ));
     }
     if other.directory_id == 0 {
-        return Err("directory 0, which stands for none".to_owned());
+        return Err("data directory ID 0 is invalid".to_owned());
     }
     // Ids follow from the lists: that the lists differ is the better reason, where they do.
     match (&own.history, &other.history) {
         (Some(a), Some(b)) if a.cluster != b.cluster => {
             let (ours, theirs) = (a.cluster, b.cluster);
-            let empty = "empty its directory and run coterie seed-add";
+            let empty = "empty its data directory and run coterie seed-add";
             return Err(match () {
                 () if b.predecessors.contains(&ours) => {
                     format!(
-                        "cluster {theirs}, which goes on for {ours} without this seed: {empty} {}",
+                        "cluster {theirs} has replaced cluster {ours} and does not include {}; {empty} {0}",
                         own.address
                     )
                 }
                 () if a.predecessors.contains(&theirs) => {
                     format!(
-                        "cluster {theirs}, for which {ours} goes on without {}: {empty} {0}",
+                        "cluster {ours} has replaced cluster {theirs} and does not include {}; {empty} {0}",
                         other.address
                     )
                 }
-                () => format!("cluster {theirs}, this seed is of cluster {ours}"),
+                () => format!(
+                    "cluster {theirs} does not match cluster {ours}; check the seed lists and data \
+                     directories"
+                ),
             });
         }
         (None, None) if own.list != other.list => {
@@ -109,9 +115,16 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
             };
             let (ours, theirs) = (only(&own.list, &other.list), only(&other.list, &own.list));
             return Err(match ours.is_empty() && theirs.is_empty() {
-                true => format!("the seed list of {} has other keys", other.address),
+                true => format!(
+                    "the seed list of {} has different keys; give every seed the same list",
+                    other.address
+                ),
                 false => {
-                    format!("seed lists differ: only here [{ours}], only at {} [{theirs}]", other.address)
+                    format!(
+                        "seed lists differ: only here [{ours}], only at {} [{theirs}]; give every seed the \
+                         same list",
+                        other.address
+                    )
                 }
             });
         }
@@ -119,7 +132,10 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
     }
     // Before it has a seat, a seed goes by its rank in its own list, which may be anybody's id.
     if other.id == own.id && own.history.is_some() == other.history.is_some() {
-        return Err(format!("{} says that it is this seed, {}", other.address, own.address));
+        return Err(format!(
+            "{} claims the same seed ID as {}; check the seed lists",
+            other.address, own.address
+        ));
     }
     // Who has a history knows better than a list who the seeds are.
     match own.list.contains_key(&other.address) || own.history.is_some() || other.history.is_some() {
@@ -195,22 +211,26 @@ mod tests {
 
     #[test]
     fn seeds_of_two_clusters_refuse_each_other_by_both_names() {
-        let text = format!("cluster {}, this seed is of cluster {}", cluster(2), cluster(1));
+        let text = format!(
+            "cluster {} does not match cluster {}; check the seed lists and data directories",
+            cluster(2),
+            cluster(1)
+        );
         assert_eq!(said(&hello(0, Some(1)), hello(1, Some(2))), refused(&text));
         let mut successor = hello(1, Some(2));
         successor.history.iter_mut().for_each(|history| history.predecessors.push(cluster(1)));
         let (old, new) = (cluster(1), cluster(2));
-        let empty = "empty its directory and run coterie seed-add";
-        let text = format!("cluster {new}, which goes on for {old} without this seed: {empty} s0:1");
+        let empty = "empty its data directory and run coterie seed-add";
+        let text =
+            format!("cluster {new} has replaced cluster {old} and does not include s0:1; {empty} s0:1");
         assert_eq!(said(&hello(0, Some(1)), successor.clone()), refused(&text));
-        let text = format!("cluster {old}, for which {new} goes on without s0:1: {empty} s0:1");
         assert_eq!(said(&successor, hello(0, Some(1))), refused(&text));
     }
 
     #[test]
     fn who_has_no_seat_or_that_of_another_is_refused() {
         let own = hello(0, Some(1));
-        let text = format!("s9:1 is no seed of cluster {}: run coterie seed-add s9:1", cluster(1));
+        let text = format!("s9:1 is not a seed of cluster {}; run coterie seed-add s9:1", cluster(1));
         assert_eq!(said(&own, hello(9, None)), refused(&text));
         let moved = SeedHello { address: name(8), ..hello(1, Some(1)) };
         assert_eq!(said(&own, moved), refused("seed 1 has the address s1:1, not s8:1"));
@@ -218,7 +238,10 @@ mod tests {
         let twin = SeedHello { id: SeedId(0), ..hello(9, Some(1)) };
         assert_eq!(said(&own, twin), refused("seed 0 has the address s0:1, not s9:1"));
         let itself = SeedHello { id: SeedId(0), ..hello(1, None) };
-        assert_eq!(said(&hello(0, None), itself), refused("s1:1 says that it is this seed, s0:1"));
+        assert_eq!(
+            said(&hello(0, None), itself),
+            refused("s1:1 claims the same seed ID as s0:1; check the seed lists")
+        );
     }
 
     /// It stood still from before the founding until after it was removed, and waited for ever to be added.
@@ -255,19 +278,25 @@ mod tests {
     fn lists_that_differ_are_told_by_what_only_one_has() {
         let mut other = hello(1, None);
         other.list = [0, 1, 4].map(|id| (name(id), None)).into();
-        let text = "seed lists differ: only here [s2:1], only at s1:1 [s4:1]";
+        let text = "seed lists differ: only here [s2:1], only at s1:1 [s4:1]; give every seed the same list";
         assert_eq!(said(&hello(0, None), other.clone()), refused(text));
         let key = Some(coterie_common::SecretKey::from_bytes([1; 32]).public());
         other.list = (0..3).map(|id| (name(id), key)).collect();
-        assert_eq!(said(&hello(0, None), other), refused("the seed list of s1:1 has other keys"));
+        assert_eq!(
+            said(&hello(0, None), other),
+            refused("the seed list of s1:1 has different keys; give every seed the same list")
+        );
     }
 
     #[test]
     fn another_protocol_and_the_number_of_no_directory_are_refused() {
         let newer = SeedHello { version: VERSION + 1, ..hello(1, None) };
-        let text = format!("protocol version {}, this seed speaks {VERSION}", VERSION + 1);
+        let text = format!(
+            "protocol version {} is not supported (expected {VERSION}); run compatible releases on all seeds",
+            VERSION + 1
+        );
         assert_eq!(said(&hello(0, None), newer), refused(&text));
         let none = SeedHello { directory_id: 0, ..hello(1, None) };
-        assert_eq!(said(&hello(0, None), none), refused("directory 0, which stands for none"));
+        assert_eq!(said(&hello(0, None), none), refused("data directory ID 0 is invalid"));
     }
 }

@@ -252,7 +252,7 @@ impl Seed {
         self.disk_hangs = hangs.is_some();
         self.cx.urgent_trouble(
             "disk",
-            hangs.map(|time| format!("{:.1} s without an answer", time.as_secs_f64())),
+            hangs.map(|time| format!("a write has been stalled for {:.1} s", time.as_secs_f64())),
         );
     }
 

@@ -334,7 +334,7 @@ async fn tell_of_leaders(
         };
         if !changed {
             // In an orderly stop nobody minds.
-            let _ = notices.send(Notice::Fatal("it has ended without a word".to_owned())).await;
+            let _ = notices.send(Notice::Fatal("the Raft task exited unexpectedly".to_owned())).await;
             return;
         }
     }

@@ -49,7 +49,7 @@ pub struct Builder {
 }
 
 fn gone<E>(_: E) -> io::Error {
-    io::Error::other("the seed has ended")
+    io::Error::other("the seed has stopped")
 }
 
 impl Machine {
@@ -137,7 +137,9 @@ impl RaftStateMachine<Types> for Machine {
         let registry = read_registry(&snapshot)?;
         let (last, applied) = (meta.last_log_id.map_or(0, |last| last.index), registry.applied());
         if last != applied {
-            return Err(invalid(format!("a snapshot up to entry {last} has one up to {applied} in it")));
+            return Err(invalid(format!(
+                "the snapshot's metadata ends at entry {last}, but its data ends at entry {applied}"
+            )));
         }
         self.store.save_snapshot(meta, snapshot).await?;
         self.store.note_snapshot(&registry);
@@ -157,7 +159,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Vec<u8>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let registry = self.registry.take().ok_or_else(|| io::Error::other("the seed has ended"))?;
+        let registry = self.registry.take().ok_or_else(|| io::Error::other("the seed has stopped"))?;
         let snapshot = aside(move || to_bytes(&registry)).await?;
         self.store.save_snapshot(&self.meta, snapshot.clone()).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot })

@@ -178,7 +178,10 @@ impl Server {
         }
         let so_far = arriving.entry(key.clone()).or_default();
         if so_far.len() as u64 != offset {
-            return Err(format!("snapshot piece at {offset}, but {} bytes are here", so_far.len()));
+            return Err(format!(
+                "snapshot fragment starts at offset {offset}, but {} bytes have been received",
+                so_far.len()
+            ));
         }
         so_far.extend_from_slice(piece);
         Ok(if last { arriving.remove(&key) } else { None })
@@ -253,7 +256,7 @@ fn unreachable(reason: String) -> RPCError<Types> {
 }
 
 fn unexpected() -> RPCError<Types> {
-    RPCError::Network(NetworkError::from_string("a reply to something else"))
+    RPCError::Network(NetworkError::from_string("the reply does not match the request"))
 }
 
 impl RaftNetworkV2<Types> for Client {

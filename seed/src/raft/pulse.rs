@@ -42,7 +42,7 @@ pub(super) async fn watch(
     while !notices.is_closed() && consensus.until(true).await {
         looks.tick().await;
         if disk.look(clock.now(), store.first_unwritten_commit()) && consensus.leads() {
-            tracing::warn!("this seed leads, and its disk does not answer: it hands over to another");
+            tracing::warn!("the leader's disk is stalled; transferring leadership");
             consensus.hand_over(u64::MAX).await;
         }
         let answered = async {
@@ -54,12 +54,12 @@ pub(super) async fn watch(
         if !answers(answered, TIMES.0 * lenient).await && consensus.leads() {
             let is_again = late_at.replace(clock.now()).is_some_and(|at| clock.now().since(at) < CALM_AFTER);
             lenient = if is_again { (lenient * 2).min(LENIENT_MOST) } else { 1 };
-            tracing::warn!("this seed leads, and is too busy to decide anything: it hands over to another");
+            tracing::warn!("the leader is too busy to process requests; transferring leadership");
             // However much that one has of the log: nothing is decided here.
             consensus.hand_over(u64::MAX).await;
         }
         if starvation.look(&clock, store.last_index(), heartbeat).await && consensus.leads() {
-            tracing::warn!("this seed leads, and gets too little processor time: it hands over to another");
+            tracing::warn!("the leader is starved of CPU; transferring leadership");
             consensus.hand_over(u64::MAX).await;
         }
     }

@@ -118,7 +118,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
 /// The registry in a snapshot, if it is one that a log could have made.
 pub(super) fn read_registry(snapshot: &[u8]) -> io::Result<Registry> {
     let registry: Registry = read(snapshot)?;
-    registry.check().map_err(|why| invalid(format!("a snapshot that no log makes: {why}")))?;
+    registry.check().map_err(|why| invalid(format!("inconsistent snapshot: {why}")))?;
     Ok(registry)
 }
 
@@ -227,14 +227,14 @@ impl Store {
     async fn ask(&self, request: impl FnOnce(Done) -> Write) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.send(request(done))?;
-        answer.await.map_err(|_| io::Error::other("the log's writer has ended"))?
+        answer.await.map_err(|_| io::Error::other("the log writer has stopped"))?
     }
 
     fn send(&self, request: Write) -> io::Result<()> {
         let committed = lock(&self.shared.memory).committed_unsent.take();
         match self.shared.writer.send((request, committed)) {
             true => Ok(()),
-            false => Err(io::Error::other("the log's writer has ended")),
+            false => Err(io::Error::other("the log writer has stopped")),
         }
     }
 

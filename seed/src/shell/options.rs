@@ -10,7 +10,7 @@ use clap::{Args, Parser};
 use coterie_common::address::file_name_part;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
-use coterie_common::net::options::{NodeArgs, Place, parse, parse_lease};
+use coterie_common::net::options::{NodeArgs, Place, env_name, parse, parse_lease};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::{Guard, Whom, check, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
@@ -21,7 +21,7 @@ use super::asked::AskedSeed;
 use super::node::{ChangesFrom, Options, ProbeMode, clear_copy_mark, run};
 use crate::raft;
 
-/// The options of a seed, as typed.
+/// Command-line options for a seed.
 #[derive(Args, Clone, Debug)]
 pub struct SeedArgs {
     #[command(flatten)]
@@ -30,75 +30,136 @@ pub struct SeedArgs {
     #[command(flatten)]
     outlets: OutletArgs,
 
-    /// Where the durable log is kept; created if it is not there. {ip} is what the list calls this seed, be it an IP or
-    /// a name [example: /var/lib/coterie]
-    #[arg(long, value_name = "DIR", default_value = "data/seed_{ip}_{port}", env = "COTERIE_DATA_DIR")]
-    data_dir: String,
-
-    /// The key by which the others know this seed's votes, where the list has keys; `coterie keygen` makes both
-    #[arg(long, value_name = "FILE", default_value = SEED_KEY_FILE, env = "COTERIE_KEY_FILE")]
-    key_file: String,
-
-    /// Begin a cluster without this seed of the list, which will never come; may be given more than once, and to all
-    /// the others alike [example: 10.0.0.3:5011]
+    /// Directory for the Raft log and snapshots; created if missing
+    ///
+    /// {ip} expands to this seed's host as written in the seed list (an IP address or a name), and {port} to its port
+    /// [example: /var/lib/coterie]
     #[arg(
         long,
+        value_name = "DIR",
+        default_value = "data/seed_{ip}_{port}",
+        env = "COTERIE_DATA_DIR",
+        help_heading = "Storage"
+    )]
+    data_dir: String,
+
+    /// File with this seed's private key
+    ///
+    /// Required if the seed list has keys. `coterie keygen` creates the key files and the list.
+    #[arg(
+        long,
+        value_name = "FILE",
+        default_value = SEED_KEY_FILE,
+        env = "COTERIE_KEY_FILE",
+        help_heading = "Security"
+    )]
+    key_file: String,
+
+    /// Bootstrap a new cluster without this listed seed; requires --directories
+    ///
+    /// The first bootstrap normally waits for every listed seed. Use this option only for a seed that will never start.
+    /// Repeat it or separate addresses with commas, and give the same value to all remaining seeds, which must be a
+    /// majority of the list [example: 10.0.0.3:5011]
+    #[arg(
+        long = "bootstrap-without",
+        alias = "form-without",
         value_name = "IP:PORT",
         value_delimiter = ',',
         requires = "directories",
-        env = "COTERIE_FORM_WITHOUT"
+        env = env_name("COTERIE_BOOTSTRAP_WITHOUT", "COTERIE_FORM_WITHOUT"),
+        help_heading = "Recovery"
     )]
     form_without: Vec<String>,
 
-    /// The directories that --form-without holds for, as the seeds that wait print them [example: 8f3a21,91c0d7]
+    /// Data directory IDs of the seeds that bootstrap with --bootstrap-without
+    ///
+    /// Copy the IDs from the warning that a waiting seed prints. --bootstrap-without applies only to these directories,
+    /// so it has no effect after one of them is emptied [example: 8f3a21,91c0d7]
     #[arg(
         long,
         value_name = "IDS",
         value_delimiter = ',',
         requires = "form_without",
         value_parser = parse_directory_id,
-        env = "COTERIE_DIRECTORIES"
+        env = "COTERIE_DIRECTORIES",
+        help_heading = "Recovery"
     )]
     directories: Vec<u64>,
 
-    /// A majority of the seeds is lost for good: go on with the members of this cluster, and with this seed alone, as
-    /// another cluster. What the lost seeds decided without this one is lost with them. Holds for the cluster that it
-    /// names, once [example: 8f3a]
-    #[arg(long, value_name = "CLUSTER", env = "COTERIE_FORCE_NEW_CLUSTER", conflicts_with = "form_without")]
+    /// Recover the named cluster from this seed alone, after a majority of the seeds is permanently lost
+    ///
+    /// The cluster keeps its members and gets a new cluster ID. Changes that the other seeds committed without this
+    /// seed are lost. The option applies once, and only to the cluster that it names. See docs/operate/recovery.md
+    /// [example: 8f3a]
+    #[arg(
+        long,
+        value_name = "CLUSTER",
+        env = "COTERIE_FORCE_NEW_CLUSTER",
+        conflicts_with = "form_without",
+        help_heading = "Recovery"
+    )]
     force_new_cluster: Option<String>,
 
-    /// Start although another seed has reported this data directory as a copy. Give the number from the error message.
-    /// Use it only if the report is wrong: a seed on an older copy can lose committed changes [example: 3]
-    #[arg(long, value_name = "NUMBER", env = "COTERIE_CLEAR_COPY_MARK")]
+    /// Start although another seed has reported this data directory as a copy
+    ///
+    /// Give the number from the error message. Use this option only if the report is wrong, because a seed on an older
+    /// copy can lose committed changes [example: 3]
+    #[arg(long, value_name = "NUMBER", env = "COTERIE_CLEAR_COPY_MARK", help_heading = "Recovery")]
     clear_copy_mark: Option<u64>,
 
-    /// From where this seed accepts seed-add, seed-remove, seed-replace and revoke: its own host, nowhere, or anywhere.
-    /// In a secure cluster the command also needs this seed's key file
-    #[arg(long, value_enum, default_value_t = ChangesFrom::Host, env = "COTERIE_CHANGES_FROM")]
+    /// Where this seed accepts seed-add, seed-remove, seed-replace and revoke from
+    ///
+    /// In a secure cluster, these commands also need this seed's key file.
+    #[arg(
+        long,
+        value_enum,
+        default_value_t = ChangesFrom::Host,
+        env = "COTERIE_CHANGES_FROM",
+        help_heading = "Security"
+    )]
     changes_from: ChangesFrom,
 
-    /// Who may join a closed cluster: peers that have a token (`coterie token` makes them), or all that reach it. Say
-    /// the same to every seed
-    #[arg(long, value_enum, default_value_t = Admits::Token, env = "COTERIE_ADMIT")]
+    /// Which peers may join a secure cluster
+    ///
+    /// Use the same value on every seed. `coterie token` creates tokens.
+    #[arg(
+        long,
+        value_enum,
+        default_value_t = Admits::Token,
+        env = "COTERIE_ADMIT",
+        help_heading = "Security"
+    )]
     admit: Admits,
 
-    /// Promise members not to remove them for so long because they are silent, so that one that is cut off knows by
-    /// itself when it may have been. From 200ms to 60s; say the same to every seed [example: 500ms]
-    #[arg(long, value_name = "TIME", env = "COTERIE_LEASE", value_parser = parse_lease)]
+    /// Grant members leases of this duration, from 200ms to 60s (default: no leases)
+    ///
+    /// The seeds do not remove a silent member before its lease expires. A partitioned member therefore knows when it
+    /// may have been removed. Use the same value on every seed [example: 500ms]
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "COTERIE_LEASE",
+        value_parser = parse_lease,
+        help_heading = "Failure detection"
+    )]
     lease: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Admits {
+    /// Only peers with a valid token
     Token,
+    /// Any peer that can reach the seeds
     Open,
 }
 
 fn parse_directory_id(text: &str) -> Result<u64, String> {
-    u64::from_str_radix(text, 16).map_err(|_| format!("{text:?} is no number of a directory"))
+    u64::from_str_radix(text, 16).map_err(|_| {
+        format!("{text:?} is not a data directory ID; use the hexadecimal IDs that a waiting seed prints")
+    })
 }
 
-/// Keeps a cluster's registry, together with the other seeds of the list
+/// Run a seed, which keeps the cluster's member list together with the other seeds
 #[derive(Parser, Debug)]
 #[command(name = "seed", version)]
 struct Command {
@@ -130,14 +191,16 @@ impl SeedArgs {
         let (all, without) = (list.seeds.len(), form_without.len());
         if all - without < majority(all) {
             return Err(Failure::usage(format!(
-                "--form-without names {without} of {all} seeds, and {} are needed to decide anything: begin with a \
-                 list that has only those that are there",
+                "--bootstrap-without excludes {without} of {all} seeds, but a quorum needs {}; use a seed \
+                 list with only the available seeds",
                 majority(all)
             )));
         }
         let key = own_key(&key_file_of(&self.key_file, &own.host, own.port), &own)?;
         let bind = self.node.listen.unwrap_or_else(|| address.socket());
-        let listener = tcp::bind_soon(bind).await.map_err(|e| Failure::running(format!("{bind}: {e}")))?;
+        let listener = tcp::bind_soon(bind)
+            .await
+            .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
         // As the list calls it: a name stays when it gets another address, and so does what is in the directory.
         let host = file_name_part(&own.host);
         let data = self.data_dir.replace("{ip}", &host).replace("{port}", &own.port.to_string());
@@ -182,8 +245,8 @@ fn warn_of_loopback(own: &SeedEntry, address: Address, list: &SeedList) {
     let others = list.seeds.iter().filter(|seed| *seed != own).map(|seed| seed.host.as_str());
     if is_reached_by_nobody(&own.host, address.ip(), others) {
         tracing::warn!(
-            "{own} is {address} here, which no other host reaches: name it by its address in the list, or mend \
-             the name where this host looks it up (/etc/hosts)"
+            "{own} resolves to {address}, which other hosts cannot reach; put this seed's IP address in the \
+             seed list, or fix the name in /etc/hosts"
         );
     }
 }
@@ -200,10 +263,11 @@ fn is_reached_by_nobody<'a>(own: &str, ip: IpAddr, mut others: impl Iterator<Ite
 /// The lines of the list that these names are.
 fn listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> {
     let line = |name: &String| {
-        let asked = canonical(name).map_err(|why| Failure::usage(format!("--form-without {name}: {why}")))?;
+        let asked =
+            canonical(name).map_err(|why| Failure::usage(format!("--bootstrap-without {name}: {why}")))?;
         let line = list.seeds.iter().find(|seed| seed.to_string() == asked);
         line.cloned()
-            .ok_or_else(|| Failure::usage(format!("--form-without {name}: it is not in the seed list")))
+            .ok_or_else(|| Failure::usage(format!("--bootstrap-without {name}: not in the seed list")))
     };
     names.iter().map(line).collect()
 }
@@ -211,7 +275,7 @@ fn listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> 
 /// The line of the list that is this seed: the same text, or the same address after resolving.
 async fn find_own(place: &Place, list: &SeedList) -> Result<(SeedEntry, Address), Failure> {
     if place.host == "auto" {
-        return Err(Failure::usage("auto is for peers: a seed is where the list says"));
+        return Err(Failure::usage("`auto` is only for peers; give the seed its host from the seed list"));
     }
     let address = resolve::resolve(&place.host, place.port).await.map_err(Failure::running)?;
     if let Some(own) = list.seeds.iter().find(|seed| seed.host == place.host && seed.port == place.port) {
@@ -224,7 +288,7 @@ async fn find_own(place: &Place, list: &SeedList) -> Result<(SeedEntry, Address)
     }
     let names: Vec<String> = list.seeds.iter().map(ToString::to_string).collect();
     Err(Failure::usage(format!(
-        "{}:{} is not in the seed list ({})",
+        "{}:{} is not in the seed list ({}); use one of these addresses, or choose another list with --config",
         place.host,
         place.port,
         names.join(", ")

@@ -153,7 +153,7 @@ async fn ask_on(
         }
     }
     outbox.cut();
-    Some("takes nothing".to_owned())
+    Some("is not reading from the connection".to_owned())
 }
 
 // ---- answering ----

@@ -30,17 +30,25 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let Some(name) = &options.force_new_cluster else { return Ok(None) };
     let data = options.data.display();
     let Some(history) = store.history() else {
-        let text = format!("--force-new-cluster {name}: data directory {data} has no history to go on with");
+        let text = format!(
+            "--force-new-cluster {name}: data directory {data} has no cluster data to recover; check \
+             --data-dir"
+        );
         return Err(Failure::running(text));
     };
     let is_named = |cluster: &ClusterId| cluster.to_string() == *name;
     if history.predecessors.iter().any(is_named) {
-        tracing::warn!("--force-new-cluster {name}: it goes on as cluster {} already", history.cluster);
+        tracing::warn!(
+            "--force-new-cluster {name}: already recovered as cluster {}; remove the option",
+            history.cluster
+        );
         return Ok(None);
     }
     if !is_named(&history.cluster) {
-        let text =
-            format!("--force-new-cluster {name}: data directory {data} is of cluster {}", history.cluster);
+        let text = format!(
+            "--force-new-cluster {name}: data directory {data} belongs to cluster {}",
+            history.cluster
+        );
         return Err(Failure::running(text));
     }
     let own = options.own.to_string();
@@ -50,11 +58,16 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let asked_for = options.patience.scale(ASKED_FOR).max(ASKED_FOR);
     if !others.is_empty() {
         let (asked, time) = (others.join(", "), asked_for.as_secs());
-        tracing::warn!("--force-new-cluster {name}: for {time} s it asks whether they can decide: {asked}");
+        tracing::warn!(
+            "--force-new-cluster {name}: checking for {time} s whether the other seeds have a quorum: \
+             {asked}"
+        );
     }
     if let Some(seed) = who_decides(&options.guard, &others, asked_for).await {
-        let text =
-            format!("--force-new-cluster {name}: seed {seed} can have things decided, so nothing is lost");
+        let text = format!(
+            "--force-new-cluster {name}: seed {seed} still has a quorum, so no recovery is needed; remove \
+             the option"
+        );
         return Err(Failure::running(text));
     }
     let chance = entropy();
@@ -64,8 +77,9 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let forced = store.go_on_alone(&own, directory_id);
     let cluster = forced.map_err(|error| Failure::running(format!("data directory {data}: {error}")))?;
     tracing::warn!(
-        "cluster {name} goes on as cluster {cluster}, with its members and this seed alone. What the other seeds had \
-         decided without it is lost. They are of no cluster any more: empty their directories and run coterie seed-add"
+        "recovered cluster {name} as cluster {cluster}, with its members and only this seed. Changes that \
+         the other seeds committed without this seed are lost. To reuse those seeds, empty their data \
+         directories and run coterie seed-add"
     );
     Ok(Some(name.clone()))
 }

@@ -165,7 +165,7 @@ impl NodeCluster {
             ("it left", "departures", self.leaving.remove(&host)),
         ];
         let known = reasons.iter().find(|(text, _, may)| *may && what.contains(text));
-        self.common.seen.borrow_mut().hash(&format!("{host} ended: {what}"));
+        self.common.seen.borrow_mut().hash(&format!("{host} exited: {what}"));
         self.clear(host);
         match known {
             Some((_, mark, _)) => {
@@ -174,7 +174,7 @@ impl NodeCluster {
             }
             None => {
                 let at = self.common.seen.borrow().now;
-                Err(Violation { invariant: "seats", at, what: format!("{host} ended by itself: {what}") })
+                Err(Violation { invariant: "seats", at, what: format!("{host} exited unexpectedly: {what}") })
             }
         }
     }

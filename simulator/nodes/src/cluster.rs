@@ -166,7 +166,7 @@ impl NodeCluster {
 
     /// Whatever was wrong is wrong no longer; peers that are dead stay dead.
     fn heal(&mut self) {
-        self.common.seen.borrow_mut().hash("all is healed");
+        self.common.seen.borrow_mut().hash("all faults healed");
         self.ending.keys().copied().collect::<Vec<_>>().into_iter().for_each(|host| self.end_now(host));
         self.held.clear();
         self.dark.clear();
@@ -208,7 +208,7 @@ impl NodeCluster {
             Some((host, id))
         });
         let (host, id) = seats.find(|(host, id)| !seen.takes_part(host.address(), *id))?;
-        Some(("seats", format!("{host} does not take part as seed {id}")))
+        Some(("seats", format!("{host} is not ready as seed {id}")))
     }
 
     /// A seat that was asked for, and not answered, may be made after all: the operator finds it, and starts its seed.
@@ -234,13 +234,14 @@ impl NodeCluster {
             let changes = self.common.changes.borrow();
             let waits = changes.front().map(|wanted| &wanted.change).or(self.followed.first());
             let unsettled = match waits {
-                Some(change) => Some(("seats", format!("the operator waits for {change:?}"))),
+                Some(change) => Some(("seats", format!("the seed change {change:?} is still pending"))),
                 None => self.empty_seat(&seen).or_else(|| seen.unsettled()),
             };
             match unsettled {
                 None => return Ok(()),
                 Some((invariant, what)) if self.ticks >= end => {
-                    let what = format!("still, {CONVERGES_WITHIN:?} after everything was healed: {what}");
+                    let what =
+                        format!("not converged {CONVERGES_WITHIN:?} after all faults were healed: {what}");
                     return Err(Violation { invariant, at: seen.now, what });
                 }
                 Some(_) => {}

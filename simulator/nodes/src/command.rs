@@ -12,16 +12,16 @@ use super::{run, run_and_tell, run_apart};
 /// What repeats a run, in the directory of this crate.
 const PROGRAM: &str = "cargo sim";
 
-/// Run real nodes with real logs, on simulated time, network and disks, and check that they keep every promise
+/// Run real nodes and Raft with simulated time, network and disks, and check their invariants
 #[derive(Parser, Clone, Debug)]
 #[command(name = "simulate-nodes", version)]
 pub struct SimulateNodesArgs {
     #[command(flatten)]
     runner: RunnerArgs,
-    /// Plant a bug in the nodes' disks: they say that they have synced, and have not
-    #[arg(long)]
+    /// Inject a disk bug: syncs report success without persisting the data
+    #[arg(long, help_heading = "Simulation")]
     lying_disks: bool,
-    /// One run, whose outcome is for the process that started this one
+    /// Execute one run and print its outcome as JSON for the parent process
     #[arg(long, hide = true)]
     apart: bool,
 }
@@ -48,6 +48,6 @@ fn run_one(args: &SimulateNodesArgs, number: u64) -> Result<RunReport, Violation
 fn fail(args: &SimulateNodesArgs, number: u64, violation: &Violation) -> Failure {
     print(format_args!("run {number} violates {violation}"));
     let planted = if args.lying_disks { " --lying-disks" } else { "" };
-    print(format_args!("again: {PROGRAM} --seeds 1 --threads 1 --tell --from {number}{planted}"));
+    print(format_args!("to reproduce: {PROGRAM} --runs 1 --threads 1 --trace --from {number}{planted}"));
     Failure::running(format!("run {number} violates {}", violation.invariant))
 }

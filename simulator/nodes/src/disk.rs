@@ -160,7 +160,7 @@ impl File {
         }
         match state.opening == self.opening {
             true => Ok(state),
-            false => Err(io::Error::other("the process has ended")),
+            false => Err(io::Error::other("the process has exited")),
         }
     }
 }

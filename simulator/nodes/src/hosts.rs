@@ -85,18 +85,18 @@ impl Common {
         let outcome = match made {
             Some(true) => {
                 self.changed.borrow_mut().push_back(change.clone());
-                "made"
+                "applied"
             }
             Some(false) | None if is_replaced => {
                 self.changed.borrow_mut().push_back(change.clone());
-                "made before"
+                "already applied"
             }
-            Some(false) if is_pointless => "pointless",
+            Some(false) if is_pointless => "no longer needed",
             Some(false) | None if is_wanted => {
                 changes.push_back(wanted.clone());
-                "not made yet"
+                "will be retried"
             }
-            Some(false) | None => "not made",
+            Some(false) | None => "not applied",
         };
         self.seen.borrow_mut().hash(&format!("operator: {change:?} {outcome}"));
     }

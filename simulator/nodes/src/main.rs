@@ -13,6 +13,6 @@ fn main() -> ExitCode {
 
 #[cfg(not(coterie_simulated))]
 fn main() -> ExitCode {
-    eprintln!("simulate-nodes: built for real time; run `cargo sim` in the directory simulator/nodes");
+    eprintln!("simulate-nodes: this build does not use simulated time; run `cargo sim` in simulator/nodes");
     ExitCode::from(2)
 }

@@ -236,8 +236,8 @@ impl fmt::Display for Schedule {
             self;
         writeln!(
             f,
-            "{seeds} seeds, {peers} peers, {max_neighbours} neighbours, a snapshot every {snapshot_every} entries, \
-             leases of {lease:?}, packets take up to {latency:?}, faults for {chaos:?}: {kinds:?}"
+            "{seeds} seeds, {peers} peers, {max_neighbours} neighbours, a snapshot every {snapshot_every} \
+             entries, leases of {lease:?}, latency up to {latency:?}, faults for {chaos:?}: {kinds:?}"
         )?;
         self.acts.iter().try_for_each(|(at, act)| writeln!(f, "{at:>8} ms {act:?}"))
     }

@@ -71,7 +71,8 @@ impl Invariant for Accuracy {
                     let Event::Died(dead, _) = &change.event else { continue };
                     if let Some(seeds) = self.committing.remove(dead) {
                         return Err(format!(
-                            "{dead} was confirmed dead while {seeds} seeds had reached it for {:?}",
+                            "{dead} was confirmed dead although {seeds} seeds had been able to reach it for \
+                             {:?}",
                             well_for()
                         ));
                     }

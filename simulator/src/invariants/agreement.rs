@@ -38,14 +38,14 @@ fn compare(
         let (seen, expected) = (view.at(address).map(tenant), truth.tenant(epoch, address));
         if seen != expected {
             return Err(format!(
-                "under epoch {epoch} {whose} sees {seen:?} at {address}, the log has {expected:?} there"
+                "at epoch {epoch}, {whose} sees {seen:?} at {address}, but the log has {expected:?}"
             ));
         }
     }
     match (view.len(), truth.size(epoch)) {
         (seen, expected) if seen == expected => Ok(()),
         (seen, expected) => {
-            Err(format!("under epoch {epoch} {whose} sees {seen} members, the log has {expected}"))
+            Err(format!("at epoch {epoch}, {whose} sees {seen} members, but the log has {expected}"))
         }
     }
 }
@@ -59,7 +59,10 @@ impl Invariant for Agreement {
         match observed {
             Observed::Viewed { peer, from, view, .. } if !view.is_empty() && !truth.may_be_stale(*peer) => {
                 if !truth.is_epoch(view.epoch) {
-                    return Err(format!("{peer} has a view of epoch {}, which no entry made", view.epoch));
+                    return Err(format!(
+                        "{peer} has a view of epoch {}, which no log entry produced",
+                        view.epoch
+                    ));
                 }
                 compare(view, truth, truth.changed(*from, view.epoch), *peer)
             }
@@ -71,7 +74,7 @@ impl Invariant for Agreement {
                     || registry.applied() == truth.registry().applied() && *registry != truth.registry();
                 match is_compared && !registry.seed_sets().is_empty() && differs() {
                     true => Err(format!(
-                        "seed {seed} made another registry of the log up to {}",
+                        "seed {seed} built a different registry from the log up to entry {}",
                         registry.applied()
                     )),
                     false => Ok(()),
@@ -100,7 +103,7 @@ impl Invariant for Agreement {
         let (seed, core) = processes.seeds.iter().find(|(_, core)| core.registry() != truth)?;
         let (has, all) = (core.registry().applied(), truth.applied());
         Some(format!(
-            "seed {seed} has applied up to {has}, the log goes to {all}, and their registries differ"
+            "seed {seed} has applied {has} of {all} entries, and its registry differs from the log's"
         ))
     }
 }

@@ -17,15 +17,17 @@ impl Invariant for Comeback {
         processes.peers.iter().find_map(|(address, core)| {
             let core = (*core)?;
             match registry.at(*address) {
-                None => Some(format!("{address} lives and is no member")),
+                None => Some(format!("{address} is alive but is not a member")),
                 Some(member) if member.life != core.life() => {
-                    Some(format!("{} is of a former life", member.id))
+                    Some(format!("{} has the run ID of an earlier run", member.id))
                 }
                 Some(_) if core.view().epoch != registry.epoch() => {
                     let (own, all) = (core.view().epoch, registry.epoch());
-                    Some(format!("{address} has the view of {own}, the log that of {all}"))
+                    Some(format!("{address} is at epoch {own}, but the log is at epoch {all}"))
                 }
-                Some(_) if !core.carries_its_tags() => Some(format!("{address} does not carry its tags")),
+                Some(_) if !core.carries_its_tags() => {
+                    Some(format!("{address} does not have the tags that it requested"))
+                }
                 Some(_) => None,
             }
         })

@@ -29,10 +29,10 @@ impl Invariant for Completeness {
         let is_member =
             |(id, life): &&(MemberId, Life)| truth.registry().member(*id).is_some_and(|it| it.life == *life);
         if let Some((member, _)) = self.revoked.iter().find(is_member) {
-            return Some(format!("{member} is revoked and a member"));
+            return Some(format!("{member} is revoked but is still a member"));
         }
         let dead = processes.peers.iter().filter(|(_, core)| core.is_none());
         let member = dead.filter_map(|(address, _)| truth.registry().at(*address)).next()?;
-        Some(format!("{} is dead and a member", member.id))
+        Some(format!("{} is dead but is still a member", member.id))
     }
 }

@@ -16,7 +16,7 @@ impl Invariant for DeliveredAsSaid {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         let Observed::Delivered { peer, origin, content, .. } = observed else { return Ok(()) };
         match content.starts_with(FORGED) {
-            true => Err(format!("{peer} was given {content:?}, which {origin} has not said")),
+            true => Err(format!("{peer} received {content:?}, which {origin} did not send")),
             false => Ok(()),
         }
     }

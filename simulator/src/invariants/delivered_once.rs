@@ -24,7 +24,7 @@ impl Invariant for DeliveredOnce {
         let Observed::Delivered { peer, life, origin, content } = observed else { return Ok(()) };
         match self.given.insert((*peer, *life, *origin, (*content).clone())) {
             true => Ok(()),
-            false => Err(format!("{peer} was given {content:?} of {origin} twice")),
+            false => Err(format!("{peer} received {content:?} from {origin} twice")),
         }
     }
 }

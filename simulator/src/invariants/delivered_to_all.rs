@@ -35,7 +35,7 @@ impl Invariant for DeliveredToAll {
         for (origin, content) in stayed {
             for peer in alive().filter(|peer| peer != origin) {
                 if !self.heard.contains(&(peer, *origin, content.clone())) {
-                    return Some(format!("{peer} has not heard {content:?} of {origin}"));
+                    return Some(format!("{peer} has not received {content:?} from {origin}"));
                 }
             }
         }

@@ -33,7 +33,7 @@ impl Invariant for Departures {
                 self.left.insert(*member, now);
             }
             Observed::Said { by, line } if line.event() == "SUSPICION" && calm => {
-                let suspect = named(line, "suspect").ok_or("a line without the suspect")?;
+                let suspect = named(line, "suspect").ok_or("the SUSPICION event names no suspect")?;
                 if let Some(at) = self.left.get(&suspect) {
                     return Err(format!("{by} suspects {suspect}, which left {:?} ago", now.since(*at)));
                 }

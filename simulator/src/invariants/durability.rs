@@ -37,9 +37,10 @@ impl Invariant for Durability {
             }
             Observed::HandedOver { seed, index, payload } => match self.decided.get(index) {
                 Some(decided) if decided == *payload => Ok(()),
-                decided => {
-                    Err(format!("seed {seed} is given {payload:?} as entry {index}, which is {decided:?}"))
-                }
+                decided => Err(format!(
+                    "seed {seed} applies {payload:?} as entry {index}, but the committed entry is \
+                     {decided:?}"
+                )),
             },
             Observed::Committed { index, outcome: Some(outcome) } => {
                 for change in &outcome.changes {
@@ -50,13 +51,15 @@ impl Invariant for Durability {
                 Ok(())
             }
             Observed::Answered { member } if !self.admitted.contains_key(member) => {
-                Err(format!("{member} was answered ok, and no committed entry admits it"))
+                Err(format!("the registration of {member} succeeded, but no committed entry admits it"))
             }
             Observed::Said { by, line } if line.event() == "DEAD_CONFIRMED" => {
-                let dead = named(line, "dead").ok_or("a line without the dead")?;
+                let dead = named(line, "dead").ok_or("the DEAD_CONFIRMED event names no member")?;
                 match truth.end_of(dead).is_some() || truth.may_be_stale(by.address()) {
                     true => Ok(()),
-                    false => Err(format!("{by} announced the death of {dead}, which no committed entry has")),
+                    false => Err(format!(
+                        "{by} announced the death of {dead}, which is not in any committed entry"
+                    )),
                 }
             }
             Observed::SeedsRestored { entries } => {

@@ -42,13 +42,13 @@ impl Invariant for Epochs {
             Observed::Committed { index, outcome: Some(outcome), .. } => {
                 for change in &outcome.changes {
                     if change.epoch != Epoch(*index) {
-                        return Err(format!("the entry at {index} made a change of epoch {}", change.epoch));
+                        return Err(format!("entry {index} produced a change with epoch {}", change.epoch));
                     }
                     let (Event::Joined(new) | Event::Replaced { new, .. }) = &change.event else { continue };
                     let given = new.id.incarnation;
                     if given != Incarnation(*index) || given <= self.last {
                         return Err(format!(
-                            "the entry at {index} gave incarnation {given} after {}",
+                            "entry {index} assigned incarnation {given} after incarnation {}",
                             self.last
                         ));
                     }

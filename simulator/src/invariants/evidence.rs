@@ -28,13 +28,13 @@ fn check(verdict: &DeathRecord, seeds: usize) -> Result<(), String> {
             || vote.ballot != verdict.ballot
             || vote.finding.is_dead() != Some(true)
         {
-            return Err(format!("{dead} was confirmed dead by a vote about something else: {vote:?}"));
+            return Err(format!("{dead} was confirmed dead by an unrelated vote: {vote:?}"));
         }
     }
     let stages = &verdict.stages;
     // Clocks begin at the time that stands for none.
     if [stages.opened, stages.carried, stages.proposed].contains(&Timestamp::default()) {
-        return Err(format!("a stage of {dead}'s death has no time: {stages:?}"));
+        return Err(format!("a stage of {dead}'s death has no timestamp: {stages:?}"));
     }
     if stages.carried < stages.opened || stages.proposed < stages.carried {
         return Err(format!("the stages of {dead}'s death are out of order: {stages:?}"));
@@ -46,7 +46,7 @@ fn check(verdict: &DeathRecord, seeds: usize) -> Result<(), String> {
     }
     match (verdict.reporter, verdict.cause) {
         (None, Cause::Absent | Cause::Lapsing) => Ok(()),
-        (None, cause) => Err(format!("{dead} was confirmed dead for {cause}, and nobody reported it")),
+        (None, cause) => Err(format!("{dead} was confirmed dead with cause {cause}, but has no reporter")),
         (Some(reporter), _) if reporter == dead.address => Err(format!("{dead} reported its own death")),
         (Some(_), _) if verdict.jurors.iter().any(|juror| juror.juror.address == dead.address) => {
             Err(format!("{dead} was on its own jury"))

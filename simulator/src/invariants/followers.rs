@@ -45,7 +45,7 @@ impl Follower {
             return Ok(());
         }
         let followed = View::new(self.epoch, self.members.values().cloned());
-        Err(format!("{peer} has the view [{view}], its follower has [{followed}]"))
+        Err(format!("{peer} has the view [{view}], but its events add up to [{followed}]"))
     }
 }
 

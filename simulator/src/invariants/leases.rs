@@ -73,6 +73,6 @@ impl Invariant for Leases {
 
     fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
         let without = processes.peers.iter().find(|(_, core)| core.is_some_and(Peer::lacks_lease));
-        without.map(|(address, _)| format!("{address} is a member, and has no lease"))
+        without.map(|(address, _)| format!("{address} is a member but has no lease"))
     }
 }

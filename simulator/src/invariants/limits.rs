@@ -51,7 +51,10 @@ impl Invariant for Limits {
             opened.further = (opened.further - leaked).max(0.0) + connections.saturating_sub(1) as f64;
             opened.at = now;
             if opened.further > most {
-                return Err(format!("{by:?} opened {} further connections, at most {most}", opened.further));
+                return Err(format!(
+                    "{by:?} opened {} extra connections, but the limit is {most}",
+                    opened.further
+                ));
             }
         }
         Ok(())
@@ -60,16 +63,19 @@ impl Invariant for Limits {
     fn look(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
         let registry = &truth.registry();
         if registry.deaths().count() > DEATHS_KEPT || registry.ended().count() > ENDED_KEPT {
-            return Err("the registry keeps more than it may".to_owned());
+            return Err("the registry holds more deaths or removed members than its limit".to_owned());
         }
         for (address, core) in &processes.peers {
             let Some(core) = core else { continue };
             let most = processes.max_neighbours + self.mended.get(address).copied().unwrap_or(0);
             if core.neighbours().len() > most {
-                return Err(format!("{address} has {} links, at most {most}", core.neighbours().len()));
+                return Err(format!(
+                    "{address} has {} links, but the limit is {most}",
+                    core.neighbours().len()
+                ));
             }
             if core.suspicions().len() > SUSPICIONS_MAX.get() {
-                return Err(format!("{address} pursues {} suspicions", core.suspicions().len()));
+                return Err(format!("{address} has too many open suspicions ({})", core.suspicions().len()));
             }
         }
         Ok(())

@@ -24,7 +24,7 @@ impl Invariant for NoResurrection {
                 let there =
                     truth.changed(*from, view.epoch).filter_map(|address| view.at(address)).map(|m| m.id);
                 match there.into_iter().find(|member| resurrected(view, *member, truth)) {
-                    Some(member) => Err(format!("{peer} has {member} in its view again, which has ended")),
+                    Some(member) => Err(format!("{peer} has the removed member {member} in its view again")),
                     None => Ok(()),
                 }
             }
@@ -36,14 +36,14 @@ impl Invariant for NoResurrection {
         for member in truth.registry().members() {
             if truth.registry().is_ended(member.id.address, member.life) || truth.end_of(member.id).is_some()
             {
-                return Err(format!("{} is a member again", member.id));
+                return Err(format!("the removed member {} is a member again", member.id));
             }
         }
         for (address, core) in &processes.peers {
             let Some(core) = core.filter(|_| !truth.may_be_stale(*address)) else { continue };
             let gone = core.neighbours().find(|id| resurrected(core.view(), *id, truth));
             if let Some(gone) = gone {
-                return Err(format!("{address} is linked with {gone}, which has ended in its own view"));
+                return Err(format!("{address} has a link to {gone}, which its own view has removed"));
             }
         }
         Ok(())

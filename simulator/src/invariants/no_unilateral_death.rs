@@ -79,7 +79,7 @@ impl Invariant for NoUnilateralDeath {
                     let Event::Died(dead, _) = &change.event else { continue };
                     if let Some(found) = self.unfounded.get(dead) {
                         return Err(format!(
-                            "{dead} was confirmed dead, and only seeds {found:?} had found it dead"
+                            "{dead} was confirmed dead, but only seeds {found:?} had found it dead"
                         ));
                     }
                 }

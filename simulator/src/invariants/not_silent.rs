@@ -22,7 +22,7 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 const STOOD_STILL: Duration = Duration::from_millis(2_500);
 
 /// What a node says of its own uselessness. Other warnings do not count.
-const COMPLAINTS: [&str; 2] = ["no seed can have anything decided", "nothing can be decided here"];
+const COMPLAINTS: [&str; 2] = ["no seed can have anything decided", "this seed cannot commit changes"];
 
 #[derive(Default)]
 pub(super) struct NotSilent {
@@ -45,7 +45,7 @@ impl NotSilent {
         let (time, most) = (*time, at_longest(SILENT_MAX));
         let complains = self.complaints.get(&host).is_some_and(|complaints| !complaints.is_empty());
         match time > most && !complains {
-            true => Err(format!("{host} is of no use for {time:?}, and does not say why")),
+            true => Err(format!("{host} has not been ready for {time:?} and has raised no health warning")),
             false => Ok(()),
         }
     }

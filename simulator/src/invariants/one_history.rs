@@ -28,19 +28,22 @@ impl Invariant for OneHistory {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Greeted { by, clusters: (Some(own), Some(other)), .. } if own != other => {
-                return Err(format!("{by} is of cluster {own}, and lets in a seed of {other}"));
+                return Err(format!("{by} belongs to cluster {own} but accepted a seed of cluster {other}"));
             }
             Observed::Viewed { peer, start, told_by: Some(cluster), .. } => {
                 let known = *self.clusters.entry((*peer, *start)).or_insert(*cluster);
                 if known != *cluster {
-                    return Err(format!("{peer} has its view from cluster {known}, and then from {cluster}"));
+                    return Err(format!(
+                        "{peer} took a view from cluster {known} and then from cluster {cluster}"
+                    ));
                 }
             }
             Observed::Greeted { by, directory_id, state, .. } => {
                 let had = self.heard.get(&(*by, *directory_id)).copied().unwrap_or_default();
                 if state.last < had.committed || state.term < had.term || state.run < had.run {
                     return Err(format!(
-                        "{by} knew that directory {directory_id} had {had:?}: it has {state:?}"
+                        "{by} accepted data directory {directory_id} in state {state:?}, although it had \
+                         seen the state {had:?}"
                     ));
                 }
                 self.hear(*by, *directory_id, state);

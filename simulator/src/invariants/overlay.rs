@@ -29,6 +29,8 @@ impl Invariant for Overlay {
 
     fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
         let pieces = overlay_pieces(processes.peers.iter().copied());
-        pieces.get(1).map(|piece| format!("the overlay is in {} pieces, one of them {piece:?}", pieces.len()))
+        pieces.get(1).map(|piece| {
+            format!("the overlay is split into {} components, including {piece:?}", pieces.len())
+        })
     }
 }

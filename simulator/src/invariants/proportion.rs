@@ -85,7 +85,7 @@ impl Second {
         let count = counts.entry(life).or_insert(0);
         *count += 1;
         match *count as f64 > most as f64 * drawn() {
-            true => Err(format!("{life}: {count} {what} within a second, at most {most}")),
+            true => Err(format!("{life} caused {count} {what} within one second, but the limit is {most}")),
             false => Ok(()),
         }
     }
@@ -137,7 +137,9 @@ impl Invariant for Proportion {
         match dear {
             Some(((what, each), made)) => {
                 let most = most(*each);
-                Err(format!("doubts made {made} {what}, and what was wrong is worth {most:.0}"))
+                Err(format!(
+                    "suspicions caused {made} {what}, but the injected faults justify at most {most:.0}"
+                ))
             }
             None => Ok(()),
         }

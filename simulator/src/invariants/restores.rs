@@ -41,7 +41,8 @@ impl Invariant for Restores {
             }
             Observed::Said { by, line } if line.event() == "DECLARED_DEAD" => {
                 let incarnation = line.get("incarnation").and_then(|value| value.to_string().parse().ok());
-                let incarnation = Incarnation(incarnation.ok_or("a line without the incarnation")?);
+                let incarnation =
+                    Incarnation(incarnation.ok_or("the DECLARED_DEAD event has no incarnation")?);
                 let member = MemberId { address: by.address(), incarnation };
                 if truth.end_of(member).is_none() && !truth.may_be_stale(member.address) {
                     return Err(format!("{member} rejoins although no committed entry has removed it"));
@@ -55,7 +56,7 @@ impl Invariant for Restores {
     fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         processes.peers.iter().find_map(|(address, core)| {
             let view = core.filter(|_| truth.may_be_stale(*address))?.view();
-            Some(format!("{address} has the view [{view}], the seeds have [{}]", truth.registry().view()))
+            Some(format!("{address} has the view [{view}], but the seeds have [{}]", truth.registry().view()))
         })
     }
 }

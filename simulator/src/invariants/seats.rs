@@ -43,7 +43,8 @@ impl Invariant for Seats {
         match known == *directory_id {
             true => Ok(()),
             false => Err(format!(
-                "seed {seed} takes part with directory {directory_id:x}, and was {known:x} before"
+                "seed {seed} participates with data directory {directory_id:x}, but previously used \
+                 {known:x}"
             )),
         }
     }

@@ -228,7 +228,7 @@ impl FromStr for PlantedBug {
         let all = || PlantedBug::ALL.into_iter().map(|(bug, _)| bug).chain(in_worlds_of_their_own());
         all().find(|planted_bug| planted_bug.to_string() == text).ok_or_else(|| {
             let all: Vec<String> = all().map(|planted_bug| planted_bug.to_string()).collect();
-            format!("{text} is none of {}", all.join(", "))
+            format!("unknown bug {text}; choose one of {}", all.join(", "))
         })
     }
 }

@@ -233,8 +233,9 @@ impl fmt::Display for Swarm {
             self.kinds.iter().map(|(kind, weight)| format!("{kind:?} x{weight}")).collect();
         write!(
             f,
-            "seeds {} peers {} chaos {:?} start_within {:?} seeds_within {:?} latency {:?} network {:?} disk {:?} drift {} ppm overlay {:?} \
-             max_neighbours {} snapshot_lag {} refuses one in {} knobs {} crowded {} closed {} lease {:?} prices {:?} faults {} of [{}]",
+            "seeds {} peers {} chaos {:?} start_within {:?} seeds_within {:?} latency {:?} network {:?} \
+             disk {:?} drift {} ppm overlay {:?} max_neighbours {} snapshot_lag {} refuses one in {} knobs \
+             {} crowded {} secure {} lease {:?} prices {:?} faults {} of [{}]",
             self.seeds,
             self.peers,
             self.chaos,
@@ -248,7 +249,7 @@ impl fmt::Display for Swarm {
             self.max_neighbours,
             self.snapshot_lag,
             self.refuses_one_in,
-            if self.draws_knobs { "drawn" } else { "as they are" },
+            if self.draws_knobs { "random" } else { "default" },
             self.is_crowded,
             self.is_closed,
             self.lease,

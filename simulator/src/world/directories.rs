@@ -107,7 +107,10 @@ impl World {
             if let Err(doubt) = self.judge_directory(judge, judged) {
                 let address = Host::Seed(judged).address();
                 assert!(self.seeds[judged].is_restored, "{address} runs on no copy, and is refused: {doubt}");
-                self.sink.tell(format_args!("{:>12} -- {address} ends: {doubt}", ""));
+                self.sink.tell(format_args!(
+                    "{:>12} -- {address} exits, because its data directory is a copy: {doubt}",
+                    ""
+                ));
                 self.tally.marks.hit("copies_refused");
                 self.seeds[judged].is_lost = true;
                 self.end_process(Host::Seed(judged));

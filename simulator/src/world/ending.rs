@@ -130,8 +130,10 @@ impl World {
         match self.unsettled() {
             None => Ok(true),
             Some((invariant, what)) if self.now >= until => {
-                let what =
-                    format!("still, {:?} after everything was healed: {what}", self.converges_within());
+                let what = format!(
+                    "not converged {:?} after all faults were healed: {what}",
+                    self.converges_within()
+                );
                 Err(Violation { invariant, at: self.now, what })
             }
             Some(_) => Ok(false),

@@ -202,7 +202,7 @@ impl World {
             sink,
             plan,
         };
-        world.sink.tell(format_args!("{} of {}", world.plan.faults.len(), world.plan.swarm));
+        world.sink.tell(format_args!("{} faults, {}", world.plan.faults.len(), world.plan.swarm));
         world.plan.stories.iter().for_each(|story| world.tally.marks.hit(story.name()));
         world.schedule(Instant::START, Happening::LogTick);
         world.start_everybody();

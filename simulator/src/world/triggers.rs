@@ -159,7 +159,7 @@ impl World {
             return;
         }
         if let Some((demand, what)) = self.unsettled() {
-            let what = format!("{CALM_WITHIN:?} after the trigger has ended: {demand}: {what}");
+            let what = format!("not recovered {CALM_WITHIN:?} after the trigger ended: {demand}: {what}");
             self.checker.object(Violation { invariant: "calm", at: self.now, what });
         }
     }

@@ -127,7 +127,7 @@ impl Registrations {
         }
         // After the question whether it is a member: that answer costs nothing, however much is under way.
         if self.len() >= BALLOTS_MAX.get() {
-            let detail = format!("{BALLOTS_MAX} registrations are under way");
+            let detail = format!("too many registrations in progress (limit {BALLOTS_MAX}); retry later");
             return Opened::Answered(requests, Answer::Refused(Refusal::new(Why::Limit, detail)));
         }
         if self.has_room() && self.queue.len() == 0 {

@@ -47,19 +47,22 @@ pub(super) fn check(
             return Err(Refusal::new(Why::BadVotes, format!("{} voted twice", vote.juror.address)));
         }
         if vote.juror.address == dead.address || !may_judge(vote.juror) {
-            return Err(Refusal::new(Why::BadVotes, format!("{} may not vote", vote.juror)));
+            return Err(Refusal::new(Why::BadVotes, format!("{} is not eligible as a juror", vote.juror)));
         }
     }
     // Checked last: a report that is wrong is told so, however much is under way. This counts also for one about a life
     // whose ballot is open already.
     if open >= BALLOTS_MAX.get() {
-        return Err(Refusal::new(Why::Limit, format!("{BALLOTS_MAX} deaths are under way")));
+        return Err(Refusal::new(
+            Why::Limit,
+            format!("too many death ballots in progress (limit {BALLOTS_MAX})"),
+        ));
     }
     Ok(dead)
 }
 
 /// No jury is so large. Refused where it comes in, too: passed on, it might not fit a frame.
 pub(crate) fn too_many_votes(report: &DeathReport) -> Refusal {
-    let detail = format!("{} votes, a jury has {JURY_MAX} at most", report.votes.len());
+    let detail = format!("the report has {} votes, but a jury has at most {JURY_MAX}", report.votes.len());
     Refusal::new(Why::BadVotes, detail)
 }

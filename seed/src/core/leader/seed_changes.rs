@@ -57,13 +57,15 @@ pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChang
     match (&change, registry.seed_at(&address)) {
         // It may well be one: who the seeds are is not written down yet.
         (SeedChange::Remove(_) | SeedChange::Replace { .. }, None) if registry.cluster().is_none() => {
-            Err(Refusal::new(Why::NoQuorum, "the cluster is not founded yet"))
+            Err(Refusal::new(Why::NoQuorum, "the cluster has not bootstrapped yet"))
         }
         (SeedChange::Remove(_) | SeedChange::Replace { .. }, None) => Err(stranger(&address)),
         (SeedChange::Add { key, .. }, _) if key.is_some() != registry.is_closed() => {
             let why = match key {
-                Some(_) => "this cluster is open: its seeds have no keys",
-                None => "this cluster is closed: a seed needs a key, which `coterie keygen` makes",
+                Some(_) => "this cluster is insecure, so its seeds have no keys; add the seed without a key",
+                None => {
+                    "this cluster is secure, so the new seed needs a key; create one with `coterie keygen`"
+                }
             };
             Err(Refusal::new(Why::BadRequest, why))
         }
@@ -74,7 +76,7 @@ pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChang
 }
 
 fn stranger(address: &str) -> Refusal {
-    Refusal::new(Why::Stranger, format!("{address} is no seed of this cluster"))
+    Refusal::new(Why::Stranger, format!("{address} is not a seed of this cluster"))
 }
 
 impl SeedChanges {
@@ -220,13 +222,17 @@ fn entry_for(
         SeedChange::Add { address, key } => match registry.seed_at(&address) {
             // There was no such seed when this was asked: the answer was lost, and the seed has come meanwhile.
             Some(id) if seat.is_none() || waits(&id) && !registry.votes(id) => Ok(None),
-            Some(_) => Err(Refusal::new(Why::Superseded, format!("{address} is a seed already"))),
+            Some(_) => Err(Refusal::new(Why::Superseded, format!("{address} is already a seed"))),
             None if address.parse().is_ok_and(|address: Address| registry.at(address).is_some()) => {
-                Err(Refusal::new(Why::BadRequest, format!("{address} is a member, which no seed can be")))
+                Err(Refusal::new(
+                    Why::BadRequest,
+                    format!("{address} is in use by a member; choose another address for the seed"),
+                ))
             }
-            None if registry.seeds().len() >= SEEDS_MAX => {
-                Err(Refusal::new(Why::Limit, format!("{SEEDS_MAX} seeds")))
-            }
+            None if registry.seeds().len() >= SEEDS_MAX => Err(Refusal::new(
+                Why::Limit,
+                format!("the cluster already has the maximum of {SEEDS_MAX} seeds"),
+            )),
             None => Ok(Some(Body::SeedAdd { address, key, replaces: None })),
         },
         SeedChange::Remove(address) => match registry.seed_at(&address) {
@@ -243,8 +249,9 @@ fn entry_for(
         SeedChange::Replace { address, force } => match registry.seed_at(&address) {
             Some(id) if is_another(&id) || waits(&id) && !registry.votes(id) => Ok(None),
             Some(id) if is_available(id) && !force => {
-                let detail =
-                    format!("{address} is connected, with its directory; --force replaces it all the same");
+                let detail = format!(
+                    "{address} is connected and has its data directory; use --force to replace it anyway"
+                );
                 Err(Refusal::new(Why::BadRequest, detail))
             }
             Some(id) => {
@@ -278,7 +285,8 @@ fn check_majority_without(
     }
     let there = left.iter().filter(|id| is_available(**id)).count();
     let (all, needed) = (left.len(), majority(left.len()));
-    let detail = format!("only {there} of the {all} seeds that would be left take part, {needed} are needed");
+    let detail =
+        format!("only {there} of the {all} remaining seeds are available, but a quorum needs {needed}");
     Err(Refusal::new(Why::NoQuorum, detail))
 }
 
@@ -290,6 +298,7 @@ fn check_majority_now(registry: &Registry, is_available: impl Fn(SeedId) -> bool
     };
     let there = set.iter().filter(|id| is_available(**id)).count();
     let (all, needed) = (set.len(), majority(set.len()));
-    let detail = format!("only {there} of the {all} seeds take part, {needed} are needed for any change");
+    let detail =
+        format!("only {there} of the {all} seeds are available, but a change needs a quorum of {needed}");
     Err(Refusal::new(Why::NoQuorum, detail))
 }

@@ -35,12 +35,12 @@ impl Leadership {
     pub(crate) fn note_troubles(&self, cx: &mut Context, registry: &Registry) {
         // Before there is a cluster, what it waits for is known to the shell.
         let undecided = registry.cluster().is_some().then(|| self.undecided(cx.now, registry)).flatten();
-        cx.trouble("nothing can be decided here", undecided);
+        cx.trouble("this seed cannot commit changes", undecided);
         // Said by every seed, for whoever is asked: a seed that was removed must run until then.
         let wanted = registry.voters_wanted();
         let is_changing = registry.cluster().is_some() && registry.seed_sets() != [wanted.clone()];
         let waits = is_changing.then(|| self.lacks(cx.now, registry, &wanted)).flatten();
-        cx.trouble("the seeds keep the votes that they had", waits);
+        cx.trouble("a change of voters is blocked", waits);
     }
 
     /// What these voters lack to decide anything; none if they can.
@@ -50,7 +50,7 @@ impl Leadership {
         let away: Vec<String> = away.map(|seed| self.name(registry, *seed)).collect();
         (available < needed).then(|| {
             let (away, all) = (away.join(", "), voters.len());
-            format!("{available} of {all} voters take part, {needed} are needed; without {away}")
+            format!("{available} of {all} voters are available, but a quorum needs {needed}; missing {away}")
         })
     }
 
@@ -59,16 +59,20 @@ impl Leadership {
         if let Some(text) = registry.seed_sets().iter().find_map(|set| self.lacks(now, registry, set)) {
             return Some(text);
         }
-        let Some(leader) = self.leader else { return Some("no seed leads".to_owned()) };
+        let Some(leader) = self.leader else { return Some("no leader is elected".to_owned()) };
         if !self.is_available(now, registry, leader) {
-            return Some(format!("the leader, {}, does not answer", self.name(registry, leader)));
+            return Some(format!("the leader, {}, is not responding", self.name(registry, leader)));
         }
         if self.is_unacknowledged {
             return Some(
-                "the other seeds answer too late for the log: start all with a longer --patience".to_owned(),
+                "the other seeds respond too slowly; restart all seeds with a longer --failure-timeout"
+                    .to_owned(),
             );
         }
         let Some(late) = self.progress.lacks(now) else { return self.commit_stall.clone() };
-        Some(format!("entry {late} is committed, and {} applied", registry.applied()))
+        Some(format!(
+            "entry {late} is committed, but this seed has applied only up to entry {}",
+            registry.applied()
+        ))
     }
 }

@@ -40,7 +40,7 @@ impl Leadership {
             if why.is_none() {
                 cx.propose(Body::Close(listed.clone()));
             }
-            return cx.trouble("the cluster is not closed yet", why);
+            return cx.trouble("the cluster is not secure yet", why);
         }
         let own = cx.config.keys.own.iter().map(|key| (self.me, &key.changes));
         let known = self.others.iter().map(|(id, other)| (*id, &other.key_changes)).chain(own);

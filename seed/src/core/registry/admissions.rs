@@ -57,7 +57,7 @@ impl Admissions {
         let refused = |why: String| Err(Refusal::new(Why::NotAllowed, why));
         let Some(token) = joiner.token.as_deref() else {
             return refused(
-                "this cluster is closed, and wants a token, as `coterie token` makes them".to_owned(),
+                "this cluster is secure and requires a token; create one with `coterie token`".to_owned(),
             );
         };
         if self.knows(token, joiner.address) {
@@ -76,10 +76,13 @@ impl Admissions {
     ) -> Result<(), Refusal> {
         let refused = |why: String| Err(Refusal::new(Why::NotAllowed, why));
         if !seeds.values().any(|seat| seat.key == Some(token.seed)) || !token.is_genuine() {
-            return refused("the token is of no seed of this cluster".to_owned());
+            return refused("the token was not signed by a seed of this cluster".to_owned());
         }
         if token.until < now {
-            return refused(format!("the token was good until {}", token.until));
+            return refused(format!(
+                "the token expired at {}; create a new one with `coterie token`",
+                token.until
+            ));
         }
         match self.tokens.get(&token.id()).is_some_and(|used| used.is_revoked) {
             true => refused(REVOKED.to_owned()),
@@ -95,7 +98,10 @@ impl Admissions {
         match let_in.contains(&address) || !is_revoked && let_in.len() < may {
             true => Ok(()),
             false if *is_revoked => refused(REVOKED.to_owned()),
-            false => refused(format!("the token has let in {}, as it may", let_in.len())),
+            false => refused(format!(
+                "the token has reached its use limit ({}); create a new one with `coterie token`",
+                let_in.len()
+            )),
         }
     }
 
@@ -126,7 +132,7 @@ impl Admissions {
         let count: usize = self.tokens.values().map(UsedToken::count).sum();
         match count == self.count && count <= LET_IN_KEPT {
             true => Ok(()),
-            false => Err(format!("{} kept of tokens, and they are {count}", self.count)),
+            false => Err(format!("invalid token record count: stored {}, actual {count}", self.count)),
         }
     }
 

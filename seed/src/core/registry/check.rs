@@ -14,7 +14,10 @@ impl Registry {
     /// Whether there may be so `many` more bytes of tags: every new member is sent all of them.
     pub fn check_all_tags(&self, many: usize) -> Result<(), Refusal> {
         match self.tag_bytes + many > ALL_TAGS_BYTES_MAX {
-            true => Err(Refusal::new(Why::Limit, format!("{ALL_TAGS_BYTES_MAX} bytes of all members' tags"))),
+            true => Err(Refusal::new(
+                Why::Limit,
+                format!("the tags of all members would exceed the limit of {ALL_TAGS_BYTES_MAX} bytes"),
+            )),
             false => Ok(()),
         }
     }
@@ -32,21 +35,22 @@ impl Registry {
         let tags: usize = self.members.values().map(|member| tag_bytes(&member.tags)).sum();
         match () {
             () if self.tag_bytes != tags => {
-                Err(format!("{} bytes of tags, and they are {tags}", self.tag_bytes))
+                Err(format!("tag size mismatch: stored {} bytes, actual {tags}", self.tag_bytes))
             }
             () if self.epoch.0 > self.applied => {
-                Err(format!("epoch {} after entry {}", self.epoch, self.applied))
+                Err(format!("epoch {} is ahead of the last applied entry {}", self.epoch, self.applied))
             }
             () if self.cluster.is_none() && !self.members.is_empty() => {
-                Err(format!("{} members before the founding", self.members.len()))
+                Err(format!("{} members exist before bootstrap", self.members.len()))
             }
             () => match (misplaced, came_back) {
-                (Some((address, member)), _) => {
-                    Err(format!("{} stands at {address}, and entry {} was the last", member.id, self.applied))
-                }
-                (None, Some(member)) => Err(format!("{} has ended and is a member", member.id)),
+                (Some((address, member)), _) => Err(format!(
+                    "member {} at {address} has a wrong address or is newer than the last applied entry {}",
+                    member.id, self.applied
+                )),
+                (None, Some(member)) => Err(format!("{} was removed but is still a member", member.id)),
                 (None, None) if revocations::most_of_one_seed(self) > REVOCATIONS_KEPT => {
-                    Err(format!("{} revocations under way", self.revocations.len()))
+                    Err(format!("too many pending revocations ({})", self.revocations.len()))
                 }
                 (None, None) => self.ended.check().and_then(|()| self.admissions.check_count()),
             },

@@ -81,13 +81,18 @@ impl EndedLives {
         let indexed: BTreeSet<(Address, Life)> = self.lives.iter().map(EndedLife::key).collect();
         let tags: usize = self.lives.iter().map(|life| tag_bytes(&life.tags)).sum();
         match () {
-            () if indexed != self.index => Err("the index of ended lives is another".to_owned()),
-            () if self.without_tags > self.lives.len() => {
-                Err(format!("{} of {} lives without tags", self.without_tags, self.lives.len()))
+            () if indexed != self.index => {
+                Err("the index of removed members does not match their records".to_owned())
             }
-            () if tags != self.tag_bytes => {
-                Err(format!("{} bytes of former tags, and they are {tags}", self.tag_bytes))
-            }
+            () if self.without_tags > self.lives.len() => Err(format!(
+                "{} removed members are counted as having no tags, but only {} exist",
+                self.without_tags,
+                self.lives.len()
+            )),
+            () if tags != self.tag_bytes => Err(format!(
+                "tag size mismatch for removed members: stored {} bytes, actual {tags}",
+                self.tag_bytes
+            )),
             () => Ok(()),
         }
     }

@@ -85,7 +85,7 @@ impl Registry {
         let mut changes = Vec::new();
         let applied = match &entry.body {
             Body::Found { cluster, seeds } => self.found(*cluster, seeds),
-            _ if self.cluster.is_none() => refused(Why::BadRequest, "the cluster is not founded"),
+            _ if self.cluster.is_none() => refused(Why::BadRequest, "the cluster has not bootstrapped"),
             body @ (Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)
@@ -133,7 +133,7 @@ impl Registry {
 
     fn found(&mut self, cluster: ClusterId, seeds: &BTreeMap<SeedId, Seat>) -> Applied {
         if self.cluster.is_some() {
-            return refused(Why::Superseded, "the cluster is founded already");
+            return refused(Why::Superseded, "the cluster has already bootstrapped");
         }
         self.cluster = Some(cluster);
         self.seeds = seeds.clone();
@@ -160,7 +160,7 @@ impl Registry {
             return Applied::Refused(Why::Ended.into());
         }
         if present.map_or(Incarnation::NONE, |m| m.id.incarnation) != replaces {
-            return refused(Why::Superseded, "another life came first");
+            return refused(Why::Superseded, "the member at this address changed during the ballot");
         }
         if !self.carry(ballot, &Subject::admission(candidate, replaces), votes) {
             return Applied::Refused(Why::BadVotes.into());
@@ -288,7 +288,7 @@ impl Registry {
                 let is_known = pass.member.is_some_and(|address| self.admissions.still_knows(token, address));
                 if is_known { Ok(()) } else { Err(refusal) }
             }),
-            None => Err(Refusal::new(Why::NotAllowed, "it is no member, and has no token")),
+            None => Err(Refusal::new(Why::NotAllowed, "the client is not a member and has no token")),
         }
     }
 

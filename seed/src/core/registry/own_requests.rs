@@ -19,7 +19,7 @@ pub(super) fn grant(
         return Applied::Refused(Why::NotMember.into());
     };
     if registry.is_closed() && !request.is_of(member.life) {
-        return refused(Why::NotAllowed, "another has signed it");
+        return refused(Why::NotAllowed, "the request is not signed by this member");
     }
     match &request.wish {
         OwnWish::Leave(id) => {
@@ -42,7 +42,7 @@ fn relabel(
         return Applied::Updated;
     }
     if member.updated != update.after {
-        return refused(Why::Superseded, "it carries other tags than those that these were to follow");
+        return refused(Why::Superseded, "the member's tags changed after this update was made");
     }
     let (new, old) = (tag_bytes(&update.tags), tag_bytes(&member.tags));
     if let Err(refusal) = registry.check_all_tags(new.saturating_sub(old)) {

@@ -20,7 +20,7 @@ pub(super) fn hear(
     let key = registry.seeds.get(&seed).and_then(|seat| seat.key);
     let is_signed = |(cluster, key)| revocation.is_signed_by(cluster, key);
     if !registry.cluster.zip(key).is_some_and(is_signed) {
-        return refused(Why::NotAllowed, "its seed has not signed it");
+        return refused(Why::NotAllowed, "the revocation is not signed by the seed that it names");
     }
     if let Revoked::Member(id) = revoked
         && registry.member(id).is_none()

@@ -49,14 +49,14 @@ impl Seats<'_> {
     fn record(&mut self, seed: SeedId, directory_id: u64) -> Applied {
         match self.taken.get_mut(&seed) {
             // No seed says so of itself: a leader that lies may.
-            _ if directory_id == 0 => refused(Why::BadRequest, "0 stands for no directory"),
+            _ if directory_id == 0 => refused(Why::BadRequest, "data directory ID 0 is invalid"),
             Some(seat) if seat.directory_id.is_none() => {
                 seat.directory_id = Some(directory_id);
                 Applied::DirectoryRecorded
             }
             Some(seat) if seat.directory_id == Some(directory_id) => Applied::DirectoryRecorded,
             // The first stays: another directory at that seat has lost what the first acknowledged.
-            Some(_) => refused(Why::Superseded, "that seed has another directory id"),
+            Some(_) => refused(Why::Superseded, "the seed already has a different data directory ID"),
             None => refused(Why::Stranger, "no such seed"),
         }
     }
@@ -70,8 +70,8 @@ impl Seats<'_> {
         let present = self.taken.iter().find(|(_, seat)| seat.address == address).map(|(id, _)| *id);
         if present != replaces {
             return match present {
-                Some(id) => refused(Why::Superseded, &format!("{address} is seed {id}")),
-                None => refused(Why::Superseded, "the seed to be replaced is none any more"),
+                Some(id) => refused(Why::Superseded, &format!("{address} already belongs to seed {id}")),
+                None => refused(Why::Superseded, "the seed to replace is no longer in the cluster"),
             };
         }
         if let Some(old) = replaces {
@@ -100,7 +100,7 @@ impl Seats<'_> {
                 seat.key = Some(change.key);
                 Applied::KeysRecorded
             }
-            Some(_) => refused(Why::NotAllowed, "the key of that seed has not signed it"),
+            Some(_) => refused(Why::NotAllowed, "the key change is not signed by the seed's current key"),
             None => refused(Why::Stranger, "no such seed"),
         }
     }
@@ -108,10 +108,10 @@ impl Seats<'_> {
     /// All at once: a seed without a key has no vote in a closed cluster.
     fn close(&mut self, keys: &BTreeMap<SeedId, PublicKey>) -> Applied {
         if self.taken.values().any(|seat| seat.key.is_some()) {
-            return refused(Why::Superseded, "the cluster is closed already");
+            return refused(Why::Superseded, "the cluster is already secure");
         }
         if !self.taken.keys().eq(keys.keys()) {
-            return refused(Why::Superseded, "these are not the keys of all its seeds");
+            return refused(Why::Superseded, "the keys do not match the cluster's seeds");
         }
         self.taken.iter_mut().for_each(|(seed, seat)| seat.key = keys.get(seed).copied());
         let without = self.taken.iter().find(|(_, seat)| seat.key.is_none());

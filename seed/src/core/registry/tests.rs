@@ -81,7 +81,7 @@ fn nothing_happens_before_the_founding() {
     let mut registry = Registry::default();
     registry.set_seeds(0, vec![[SeedId(0)].into()]);
     let Outcome { applied, changes } = registry.apply(1, &join(1, 7, 0, &[0]));
-    assert_eq!(applied, refused(Why::BadRequest, "the cluster is not founded"));
+    assert_eq!(applied, refused(Why::BadRequest, "the cluster has not bootstrapped"));
     assert_eq!((changes.len(), registry.members().len(), registry.applied()), (0, 0, 1));
 }
 
@@ -224,24 +224,33 @@ fn a_registry_that_no_log_makes_is_told_from_one_that_some_log_does() {
         break_it(&mut registry);
         registry.check().unwrap_err()
     };
-    assert_eq!(broken(|r| r.epoch = Epoch(4)), "epoch 4 after entry 3");
-    assert_eq!(broken(|r| r.cluster = None), "1 members before the founding");
-    assert_eq!(broken(|r| r.ended.lives.clear()), "the index of ended lives is another");
-    assert_eq!(broken(|r| r.ended.index.clear()), "the index of ended lives is another");
+    assert_eq!(broken(|r| r.epoch = Epoch(4)), "epoch 4 is ahead of the last applied entry 3");
+    assert_eq!(broken(|r| r.cluster = None), "1 members exist before bootstrap");
+    assert_eq!(
+        broken(|r| r.ended.lives.clear()),
+        "the index of removed members does not match their records"
+    );
+    assert_eq!(
+        broken(|r| r.ended.index.clear()),
+        "the index of removed members does not match their records"
+    );
     assert_eq!(
         broken(|r| (r.epoch, r.applied) = (Epoch(2), 2)),
-        "127.0.0.1:1#3 stands at 127.0.0.1:1, and entry 2 was the last"
+        "member 127.0.0.1:1#3 at 127.0.0.1:1 has a wrong address or is newer than the last applied entry 2"
     );
     let moved = broken(|r| {
         let member = r.members.remove(&address(1)).unwrap();
         r.members.insert(address(2), member);
     });
-    assert_eq!(moved, "127.0.0.1:1#3 stands at 127.0.0.1:2, and entry 3 was the last");
+    assert_eq!(
+        moved,
+        "member 127.0.0.1:1#3 at 127.0.0.1:2 has a wrong address or is newer than the last applied entry 3"
+    );
     let back = broken(|r| {
         let member = r.members[&address(1)].clone();
         r.ended.add(&member, Epoch(3), Ending::Left);
     });
-    assert_eq!(back, "127.0.0.1:1#3 has ended and is a member");
+    assert_eq!(back, "127.0.0.1:1#3 was removed but is still a member");
 }
 
 /// The majority is lost; whoever is a member stays one, and no number is used again.
@@ -385,9 +394,9 @@ fn a_token_lets_in_so_many_and_whom_it_let_in_comes_back() {
     let forged = Token { uses: 9, ..token.clone() };
     let of_nobody = Token::signed(&SecretKey::from_bytes([9; 32]), 1, until, 9);
     let says = |candidate: &Candidate| registry.check_token(candidate, until).unwrap_err().to_string();
-    assert!(says(&joiner(3, &forged)).ends_with("of no seed of this cluster"));
-    assert!(says(&joiner(3, &of_nobody)).ends_with("of no seed of this cluster"));
-    assert!(says(&Candidate::new(address(3), Life(3))).contains("wants a token"));
+    assert!(says(&joiner(3, &forged)).ends_with("not signed by a seed of this cluster"));
+    assert!(says(&joiner(3, &of_nobody)).ends_with("not signed by a seed of this cluster"));
+    assert!(says(&Candidate::new(address(3), Life(3))).contains("requires a token"));
 }
 
 #[test]

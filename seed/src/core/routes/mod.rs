@@ -70,7 +70,10 @@ impl Seed {
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_) => {
                     let most = coterie_common::limits::FORWARDED_MAX.get();
-                    let refusal = Refusal::new(Why::Limit, format!("{most} requests are under way"));
+                    let refusal = Refusal::new(
+                        Why::Limit,
+                        format!("too many requests in progress (limit {most}); retry later"),
+                    );
                     self.answer(PendingRequest { forwarded, caller }, Answer::Refused(refusal));
                 }
                 // A refusal would be taken for a verdict; who reports or leaves asks again by itself.

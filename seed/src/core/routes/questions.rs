@@ -25,13 +25,13 @@ const TOLD_TOGETHER: usize = 1_000;
 const FEW_CHANGES: u64 = 100;
 
 /// Why a seed tells nothing.
-const NOT_LED: &str = "no leader has been heard of since this seed started";
+const NOT_LED: &str = "this seed has not seen a leader since it started";
 
 impl Seed {
     /// Why nothing can be told yet, if that is so.
     fn nothing_to_tell(&self) -> Option<&'static str> {
         match self.registry.cluster() {
-            None => Some("the cluster is not founded yet"),
+            None => Some("the cluster has not bootstrapped yet"),
             Some(_) if !self.leadership.was_led() => Some(NOT_LED),
             Some(_) => None,
         }
@@ -58,7 +58,8 @@ impl Seed {
 
     fn begin_read(&mut self, id: SessionId, about: Option<MemberId>) {
         if !self.may_ask(id) {
-            let detail = format!("at most {REQUESTS_PER_SECOND} such reads a second");
+            let detail =
+                format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} linearizable reads per second");
             return self.sessions.close(&mut self.cx, id, CloseReason::Refused(detail));
         }
         self.sessions.begin_read(&mut self.cx, id, about);
@@ -78,11 +79,11 @@ impl Seed {
     pub(super) fn on_say(&mut self, id: SessionId, content: bytes::Bytes, via: String) {
         // Checked here: passed on, it might not fit a frame of gossip.
         if content.len() > CONTENT_BYTES_MAX || via.len() > VIA_BYTES_MAX {
-            let detail = format!("at most {CONTENT_BYTES_MAX} bytes can be said");
+            let detail = format!("the message is too large: at most {CONTENT_BYTES_MAX} bytes");
             return self.sessions.send(&mut self.cx, id, SessionMessage::Said(Err(detail)));
         }
         if !self.may_ask(id) {
-            let detail = format!("at most {REQUESTS_PER_SECOND} messages a second");
+            let detail = format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} messages per second");
             return self.sessions.send(&mut self.cx, id, SessionMessage::Said(Err(detail)));
         }
         let said = match self.sessions.any_peer(&mut self.cx, &self.registry) {
@@ -91,7 +92,9 @@ impl Seed {
                 self.sessions.send(&mut self.cx, peer, SessionMessage::Say { content, via });
                 Ok(address)
             }
-            None if self.leadership.was_led() => Err("this seed holds no session of a peer".to_owned()),
+            None if self.leadership.was_led() => {
+                Err("no peer is connected to this seed to broadcast the message".to_owned())
+            }
             None => Err(NOT_LED.to_owned()),
         };
         self.sessions.send(&mut self.cx, id, SessionMessage::Said(said));
@@ -126,9 +129,11 @@ impl Seed {
                 }
                 return self.forward(ForwardedRequest::Revoke(revocation), Caller::Session(id));
             }
-            (Some(_) | None, _) => {
-                Refusal::new(Why::BadRequest, "this cluster is open: whoever is removed comes back at once")
-            }
+            (Some(_) | None, _) => Refusal::new(
+                Why::BadRequest,
+                "revocation requires a secure cluster, because a removed member can rejoin an insecure one \
+                 immediately",
+            ),
         };
         self.sessions.send(&mut self.cx, id, SessionMessage::Revocation(Err(refusal)));
     }

@@ -63,12 +63,17 @@ impl Seed {
         );
         let asks_for_some = matches!(message, SessionMessage::Open { .. } | SessionMessage::ChangesSince(_));
         if (asks_for_all || asks_for_some) && !self.sessions.may_have_view(self.cx.now, id) {
-            return Some(format!("at most {VIEWS_PER_SECOND} lists or views a second on one session"));
+            return Some(format!(
+                "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
+            ));
         }
         let members = self.registry.members().len();
         let is_too_much = asks_for_all && !self.sessions.may_ask_for_all(self.cx.now, id, members);
         is_too_much.then(|| {
-            format!("others have asked, and been told of {MEMBERS_TOLD_PER_SECOND} members within a second")
+            format!(
+                "rate limit exceeded: this seed lists at most {MEMBERS_TOLD_PER_SECOND} members per second \
+                 to all clients; retry later"
+            )
         })
     }
 
@@ -144,7 +149,8 @@ impl Seed {
             true => check_tags(&joiner),
             false => {
                 let most = REGISTRATIONS_PER_SECOND.get();
-                let detail = format!("at most {most} registrations a second on one session");
+                let detail =
+                    format!("rate limit exceeded: at most {most} registrations per second on one session");
                 Err(Refusal::new(Why::TooOften, detail))
             }
         };

@@ -22,7 +22,7 @@ const EVERY_FOR_EACH: Knob<Duration> = Knob::new("EVERY_FOR_EACH", Duration::fro
 const ALL_AT_LEAST: Knob<Duration> = Knob::new("ALL_AT_LEAST", Duration::from_secs(1));
 
 /// What is wrong with a seed whose probes come to nothing.
-const CANNOT_PROBE: &str = "no probe can be made, and no vote cast";
+const CANNOT_PROBE: &str = "this seed cannot probe or vote";
 
 impl Seed {
     pub(in crate::core) fn upkeep(&mut self) {
@@ -36,8 +36,10 @@ impl Seed {
         self.leadership.note_quorum(&mut self.cx, &self.registry);
         self.leadership.note_troubles(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);
-        self.cx
-            .trouble(CANNOT_PROBE, is_unable.then(|| "for want of descriptors, ports or a route".to_owned()));
+        self.cx.trouble(
+            CANNOT_PROBE,
+            is_unable.then(|| "it is out of file descriptors or ports, or has no route".to_owned()),
+        );
         self.cx.say_troubles();
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);
@@ -91,7 +93,8 @@ impl Seed {
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_) => {
-                    let detail = "it is decided, and this seed has not learnt in 10 s how: ask another";
+                    let detail = "the request was committed, but this seed did not receive the result \
+                                  within 10 s; ask another seed";
                     self.answer(request, Answer::Refused(Refusal::new(Why::NoQuorum, detail)));
                 }
             }
@@ -110,11 +113,11 @@ impl Seed {
                     continue;
                 }
                 ForwardedRequest::Register(_) => {
-                    "no leader with a majority of the seeds has decided within 10 s, which may have many before \
-                     this one: undecided, it may still happen"
+                    "no leader with a quorum decided within 10 s, possibly because many registrations are \
+                     queued; this one may still be committed"
                 }
                 ForwardedRequest::Seeds { .. } | ForwardedRequest::Revoke(_) => {
-                    "no leader with a majority of the seeds answered within 10 s: undecided, it may still happen"
+                    "no leader with a quorum answered within 10 s; the request may still be committed"
                 }
             };
             self.answer(request, Answer::Refused(Refusal::new(Why::NoQuorum, detail)));

@@ -59,7 +59,7 @@ pub(crate) const MEMBERS_TOLD_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_TOLD_PE
 
 /// Why a read is refused. An older view would be no answer: the latest was asked for.
 const NOT_CONFIRMED: &str = "no leader could confirm the read";
-const NOT_LEARNT: &str = "this seed has not learnt what was decided";
+const NOT_LEARNT: &str = "this seed has not caught up with the committed log";
 
 /// All sessions.
 #[derive(Clone, Debug)]
@@ -179,7 +179,7 @@ impl Sessions {
     ) -> bool {
         let before = self.session(id).cluster.replace(theirs).flatten();
         if before.is_some() && before != theirs {
-            self.close(cx, id, CloseReason::Protocol("of another cluster than before".to_owned()));
+            self.close(cx, id, CloseReason::Protocol("the cluster ID changed during the session".to_owned()));
             return true;
         }
         if let Some(own) = own {

@@ -289,7 +289,7 @@ impl Sessions {
         (member, life): (MemberId, Life),
     ) -> bool {
         if !self.names_cluster(id) {
-            let problem = "a member that does not say of which cluster".to_owned();
+            let problem = "the member did not send its cluster ID".to_owned();
             self.close(cx, id, CloseReason::Protocol(problem));
             return false;
         }
@@ -304,7 +304,7 @@ impl Sessions {
         let bound = self.member_on(id);
         // Another life at the same address may take over: the program has been admitted anew on it.
         if bound.is_some_and(|bound| bound.address != member.address) {
-            self.close(cx, id, CloseReason::Protocol("this session is another member's".to_owned()));
+            self.close(cx, id, CloseReason::Protocol("this session belongs to another member".to_owned()));
             return false;
         }
         true

@@ -14,9 +14,10 @@ use crate::core::registry::Registry;
 /// voter.
 pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
     match tag_bytes(&joiner.tags) {
-        bytes if bytes > TAG_BYTES_MAX => {
-            Err(Refusal::new(Why::Limit, format!("{bytes} bytes of tags, at most {TAG_BYTES_MAX}")))
-        }
+        bytes if bytes > TAG_BYTES_MAX => Err(Refusal::new(
+            Why::Limit,
+            format!("the tags are too large: {bytes} bytes, at most {TAG_BYTES_MAX}"),
+        )),
         _ => Ok(()),
     }
 }
@@ -25,16 +26,25 @@ pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
 pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterProposal) -> Result<(), Refusal> {
     let (joiner, me) = (&proposal.candidate, cx.config.address);
     if !joiner.address.is_reachable_in_principle() {
-        return Err(Refusal::new(Why::BadRequest, format!("{} is nobody's address", joiner.address)));
+        return Err(Refusal::new(
+            Why::BadRequest,
+            format!(
+                "{} is not a routable address; join with an address that other nodes can reach",
+                joiner.address
+            ),
+        ));
     }
     // By the addresses that can be compared: a seed that the list names by a host name is not recognised, but for this
     // one itself.
     let is_seed = |seed: &Seat| seed.address.parse() == Ok(joiner.address);
     if joiner.address == me || registry.seeds().values().any(is_seed) {
-        return Err(Refusal::new(Why::BadRequest, format!("{} is a seed", joiner.address)));
+        return Err(Refusal::new(
+            Why::BadRequest,
+            format!("{} is a seed's address; choose another address for the peer", joiner.address),
+        ));
     }
     if cx.config.keys.wants_tokens && !registry.is_closed() && cx.config.keys.own.is_some() {
-        return Err(Refusal::new(Why::NoQuorum, "the cluster is about to be closed"));
+        return Err(Refusal::new(Why::NoQuorum, "the cluster is switching to secure mode; retry later"));
     }
     if cx.config.keys.wants_tokens && registry.is_closed() {
         registry.check_token(joiner, cx.wall(cx.now))?;
@@ -42,7 +52,10 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
     check_tags(joiner)?;
     // A life that takes another's place adds nobody.
     if registry.at(joiner.address).is_none() && registry.members().len() >= MEMBERS_MAX {
-        return Err(Refusal::new(Why::Limit, format!("{MEMBERS_MAX} members")));
+        return Err(Refusal::new(
+            Why::Limit,
+            format!("the cluster already has the maximum of {MEMBERS_MAX} members"),
+        ));
     }
     if !joiner.tags.is_empty() {
         // The tags of a life that it would replace are counted with the others: a little too strict, and simple.

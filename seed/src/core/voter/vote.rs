@@ -29,9 +29,13 @@ pub(super) fn vote_on_joiner(
         Finding::Alive => None,
         Finding::OtherLife(_) => Some(Why::AddressInUse.into()),
         // Not which of them: else whoever asks could look through the seeds at ports that it cannot reach itself.
-        Finding::Refused | Finding::Silent => {
-            Some(Refusal::new(Why::NotAnswering, format!("nobody answers at {address} as that life")))
-        }
+        Finding::Refused | Finding::Silent => Some(Refusal::new(
+            Why::NotAnswering,
+            format!(
+                "no process with this run ID answers at {address}; check that the seeds can reach that \
+                 address"
+            ),
+        )),
         Finding::CannotProbe => Some(Why::CannotProbe.into()),
     });
     let subject = Subject::admission(&proposal.candidate, proposal.replaces);

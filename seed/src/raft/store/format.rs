@@ -22,11 +22,16 @@ pub(super) fn check(database: &Database) -> io::Result<()> {
             Some(FORMAT) => {}
             Some(other) => {
                 return Err(invalid(format!(
-                    "it is of format {other}, and this program knows format {FORMAT}"
+                    "the store has format {other}, but this program supports format {FORMAT}; run the \
+                     release that wrote it"
                 )));
             }
             None if is_new => drop(meta.insert("format", to_bytes(&FORMAT).as_slice()).map_err(disk)?),
-            None => return Err(invalid("it has no format: it is from before the first release".to_owned())),
+            None => {
+                return Err(invalid(
+                    "the store has no format version, so it predates the first release".to_owned(),
+                ));
+            }
         }
     }
     write.commit().map_err(disk)

@@ -14,25 +14,26 @@ use super::Node;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum ChangesFrom {
-    /// From nowhere: there is a proxy on its host, behind which anybody may be.
+    /// No client; use this if a proxy on the seed's host makes remote clients look local
     Nowhere,
-    /// From programs on its own host.
+    /// Clients on the seed's own host
     Host,
-    /// From anywhere.
+    /// Clients on any host
     Anywhere,
 }
 
 /// What somebody on another host is told.
-const FROM_HOST: &str = "this seed takes changes of the seeds from programs on its own host only, if at all: run coterie \
-                         there, or start it with another --changes-from";
+const FROM_HOST: &str = "this seed's --changes-from setting does not allow this request; run coterie on the \
+                         seed's host, or restart the seed with another --changes-from";
 
 /// The reason for refusing a change from a connection without this seed's key.
-const NEEDS_KEY: &str = "in a secure cluster this needs the key of the seed that is asked: run coterie on that seed's host, \
-                         with --key-file if the key is not in the current directory or beside the seed list";
+const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the seed that receives it; run \
+                         coterie on that seed's host, with --key-file if the key is not in the current \
+                         directory or beside the seed list";
 
 /// The reason for refusing a read from a connection without a credential.
 const CLOSED: &str =
-    "this cluster is closed: a request needs a token (--token-file) or a seed's key (--key-file)";
+    "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
 impl Node {
     fn is_from_this_host(&self, id: u64) -> bool {

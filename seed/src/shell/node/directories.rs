@@ -150,9 +150,9 @@ impl Node {
     fn check_older_run(&mut self, process: u64, ids: &[u64]) -> Result<(), CloseReason> {
         let now = self.clock.now();
         match self.directories.asked.get(&process).copied() {
-            Some((at, true)) if now.since(at) < OLDER_RUN_ANSWER_HOLDS => {
-                Err(CloseReason::DirectoryCopy("another process runs on it, and answers".to_owned()))
-            }
+            Some((at, true)) if now.since(at) < OLDER_RUN_ANSWER_HOLDS => Err(CloseReason::DirectoryCopy(
+                "another running process uses the same data directory ID".to_owned(),
+            )),
             Some((at, false)) if now.since(at) >= OLDER_RUN_TIME_MAX => {
                 ids.iter().for_each(|id| self.refuse(*id, CloseReason::Silent));
                 Ok(())
@@ -162,7 +162,8 @@ impl Node {
                     self.directories.asked.insert(process, (now, false));
                     ids.iter().for_each(|id| self.say(*id, &Message::Ping { nonce: 0 }));
                 }
-                let text = "another process was connected with this directory, and is asked whether it lives";
+                let text = "another process is connected with the same data directory ID; checking whether \
+                            it is still running";
                 Err(CloseReason::Refused(text.to_owned()))
             }
         }

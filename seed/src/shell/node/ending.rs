@@ -39,7 +39,8 @@ impl Reason {
             Reason::Asked => None,
             Reason::Removed => Some("this seed was removed from its cluster"),
             Reason::Replaced => Some(
-                "this seed was replaced by another at its address: with an empty data directory it takes that seat",
+                "this seed was replaced; to rejoin at the same address, start it with an empty data \
+                 directory",
             ),
         }
     }

@@ -24,7 +24,7 @@ use crate::raft::{Consensus, LogThread, Notice, StateRequest, Store};
 use crate::shell::replication::{OwnLog, answering};
 
 /// What is wrong with a seed that is in no cluster yet.
-const WAITING: &str = "in no cluster yet";
+const WAITING: &str = "not in a cluster yet";
 
 impl NodeLog {
     pub(super) fn new(store: Store) -> Result<Self, Failure> {
@@ -82,7 +82,8 @@ impl Node {
     fn has_lost_its_directory(&self, cluster: ClusterId) -> Failure {
         let own = &self.options.own;
         Failure::running(format!(
-            "data directory is empty, but cluster {cluster} has a history with this seed: run coterie seed-replace {own}"
+            "data directory is empty, but this seed previously held data of cluster {cluster}; run coterie \
+             seed-replace {own}"
         ))
     }
 
@@ -197,7 +198,7 @@ impl Node {
             |seed: &&SeedId| **seed != self.identity.id && !self.greetings.hellos.contains_key(*seed);
         let silent = self.names_of(seeds.iter().filter(is_silent));
         if !silent.is_empty() {
-            tracing::warn!("a cluster begins without {silent}: a history that is there is given up");
+            tracing::warn!("bootstrapping without {silent}; any cluster data stored there is abandoned");
         }
     }
 
@@ -215,16 +216,17 @@ impl Node {
                 let heard = self.greetings.hellos.values().map(|hello| hello.directory_id);
                 let mut there: Vec<u64> = heard.chain([self.identity.directory_id]).collect();
                 let (all, needed) = (self.greetings.listed.len(), majority(self.greetings.listed.len()));
+                let rule = format!(
+                    "the first bootstrap needs all {all} listed seeds; after that, a quorum of {needed} is enough"
+                );
                 if there.len() < needed {
-                    let text =
-                        format!("waiting for {names}: a cluster of {all} seeds needs {needed} of them");
-                    return self.core.trouble(WAITING, Some(text));
+                    return self.core.trouble(WAITING, Some(format!("waiting for {names}: {rule}")));
                 }
                 there.sort_unstable();
                 let there = there.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(",");
                 format!(
-                    "waiting for {names}: a cluster begins when every seed of the list has answered. If none of \
-                     them will ever come, start all others with --form-without {} --directories {there}",
+                    "waiting for {names}: {rule}. If the missing seeds will never start, restart the others \
+                     with --bootstrap-without {} --directories {there}",
                     names.replace(", ", ",")
                 )
             }

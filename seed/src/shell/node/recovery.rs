@@ -10,8 +10,9 @@ use crate::raft::Store;
 /// How to replace a seed's data. It must never suggest emptying a majority of the directories.
 fn replacement_advice(options: &Options) -> String {
     format!(
-        "If `coterie status` shows a leader without this seed, move the directory away, run coterie seed-replace {} \
-         and start this seed again. Otherwise keep every directory and read docs/disasters.md",
+        "If `coterie status` shows a leader without this seed, move the directory away, run coterie \
+         seed-replace {} and start this seed again. Otherwise keep every directory and read \
+         docs/operate/recovery.md",
         options.own
     )
 }
@@ -50,7 +51,9 @@ pub(in crate::shell) fn clear_copy_mark(options: &Options, run: u64) -> Result<(
             store.clear_copy_mark().map_err(failed)?;
             tracing::warn!("--clear-copy-mark {run}: cleared the mark ({report})");
         }
-        Some(_) => tracing::warn!("--clear-copy-mark {run}: ignored, because the mark has another number"),
+        Some(_) => {
+            tracing::warn!("--clear-copy-mark {run}: ignored, because the mark has a different number")
+        }
         None => tracing::warn!("--clear-copy-mark {run}: the directory has no mark; remove the option"),
     }
     Ok(())

@@ -40,7 +40,10 @@ pub(super) fn seeds_in_force(
         seeds.values().map(ToString::to_string).collect::<BTreeSet<_>>()
     };
     if names(&logged) != names(&listed) {
-        tracing::warn!("the seed list differs from the log, which rules: {:?}", names(&logged));
+        tracing::warn!(
+            "the seed list differs from the Raft log; using the seeds in the log: {:?}",
+            names(&logged)
+        );
     }
     logged
 }
@@ -52,13 +55,13 @@ pub(super) fn check_own_seat(store: &Store, identity: Identity, options: &Option
     let has_key = |logged| options.key.as_ref().is_some_and(|key| key.follows(logged));
     match seat {
         Some(Seat { key: Some(logged), .. }) if !has_key(*logged) => Err(Failure::running(format!(
-            "data directory {}: its cluster is closed, and knows {} by the key {logged}, which this seed has not: \
-             --key-file, and a seed list with the keys",
+            "data directory {}: the cluster is secure and expects {} to have the key {logged}; pass that \
+             key with --key-file and use a seed list with keys",
             options.data.display(),
             options.own,
         ))),
         Some(seat) if seat.address != options.own.to_string() => Err(Failure::running(format!(
-            "data directory {}: it is that of seed {}, and this seed is {}",
+            "data directory {}: it belongs to seed {}, but this seed is {}; check --data-dir",
             options.data.display(),
             seat.address,
             options.own,
@@ -219,7 +222,7 @@ impl Node {
         tokio::spawn(async move {
             let changed = match consensus {
                 Some(consensus) => consensus.change_voters(voters).await,
-                None => Err("the log has not begun".to_owned()),
+                None => Err("Raft has not started yet".to_owned()),
             };
             if let Err(problem) = changed {
                 let _ = arrivals.send(Arrival::VotersUnchanged(problem)).await;

@@ -26,9 +26,10 @@ impl Node {
     /// Says what it lacks.
     fn note_shortages(&mut self) {
         let (open, most) = (self.connections.len(), connections_max());
-        let full = (open >= most).then(|| format!("{open} are open, {most} may be"));
-        self.core.trouble("no room for more connections", full);
-        self.core.trouble("a seed is connected, but not its log", self.mesh.trouble_with_logs());
+        let full = (open >= most).then(|| format!("{open} connections are open, and the limit is {most}"));
+        self.core.trouble("connection limit reached", full);
+        self.core
+            .trouble("a seed is connected, but its Raft connection is down", self.mesh.trouble_with_logs());
         for (what, why) in shortages(self.clock.now(), &self.journal) {
             self.core.trouble(&what, why);
         }

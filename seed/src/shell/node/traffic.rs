@@ -85,7 +85,7 @@ impl Node {
                 self.step(Input::Probed { target: order.target(), finding, host });
             }
             Arrival::VotersUnchanged(problem) => {
-                self.say_sometimes("voters", &format!("the voters are not changed yet: {problem}"));
+                self.say_sometimes("voters", &format!("cannot change the voters yet: {problem}"));
                 self.step(Input::VotersUnchanged);
             }
             Arrival::ReadReady(read, index) => self.step(Input::ReadReady { read, index }),
@@ -286,7 +286,7 @@ impl Node {
                     CloseReason::Refused(why) => why.clone(),
                     other => other.to_string(),
                 };
-                self.say_sometimes(&address, &format!("seed {address} refused: {why}"));
+                self.say_sometimes(&address, &format!("rejected seed {address}: {why}"));
                 self.refuse(id, reason);
                 None
             }
@@ -357,7 +357,13 @@ impl Node {
         if self.log.store.history().is_none() && hello.history.is_some() {
             self.hear_hello(hello)?;
         } else {
-            self.say_sometimes("id", &format!("dialled seed {seed}, met seed {}", hello.id));
+            self.say_sometimes(
+                "id",
+                &format!(
+                    "connected to the address of seed {seed}, but seed {} answered; check the seed lists",
+                    hello.id
+                ),
+            );
         }
         if let Some(connection) = self.connections.get(id) {
             connection.outbox.close();
