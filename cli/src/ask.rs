@@ -25,21 +25,23 @@ use crate::seed_key::find_seed_key;
 /// How long a change of the seeds may take before it is said what it waits for.
 const WAITS_IN_SILENCE: Duration = Duration::from_secs(2);
 
-/// Any seed of a cluster: the one that is named, or those of its list, one after the other.
+/// Options that select the seed to contact and the credentials to present.
 #[derive(Args, Clone, Debug)]
 pub struct AnySeed {
-    /// The seed to ask; otherwise those of the list, until one answers
-    #[arg(long, value_name = "IP:PORT", env = "COTERIE_SEED")]
+    /// Contact only this seed [default: try each seed in the seed list until one answers]
+    #[arg(long, value_name = "IP:PORT", env = "COTERIE_SEED", help_heading = "Connection")]
     seed: Option<String>,
-    /// The seed list; otherwise config.csv, config.txt or config.json
-    #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG")]
+    /// Seed list file [default: config.csv, config.txt or config.json in the current directory]
+    #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG", help_heading = "Connection")]
     config: Option<PathBuf>,
     /// File with a join token, which allows reads in a secure cluster
-    #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE")]
+    #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
     token_file: Option<PathBuf>,
-    /// File with the key of the seed that is asked, which allows reads and changes in a secure cluster. Otherwise
-    /// seed_{ip}_{port}.key in the current directory or beside the seed list
-    #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE")]
+    /// Private key file of the contacted seed, which allows reads and changes in a secure cluster
+    ///
+    /// The default is seed_{ip}_{port}.key in the current directory or beside the seed list. The key of a different
+    /// seed allows reads only.
+    #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE", help_heading = "Security")]
     key_file: Option<String>,
 }
 
@@ -132,8 +134,8 @@ impl AnySeed {
         let named = directory.map_or(Ok(None), |directory| cluster::address_of(directory, word))?;
         named.ok_or_else(|| {
             Failure::usage(format!(
-                "{word:?} is neither an address, 10.0.0.7:6001,{other} nor a node that `coterie up` made beside the seed \
-                 list"
+                "{word:?} is not an address such as 10.0.0.7:6001{other} or the name of a `coterie up` node; to use a \
+                 name such as p3, pass that cluster's seed list with --config"
             ))
         })
     }
@@ -145,7 +147,7 @@ impl AnySeed {
 }
 
 pub(crate) fn no_seed() -> Failure {
-    Failure::usage("no seed to ask")
+    Failure::usage("no seed to contact; pass --seed or --config")
 }
 
 /// Writes a line; a reader that has gone is no failure, but ends the work.
@@ -160,7 +162,7 @@ pub(crate) fn print(line: &str) -> Result<bool, Failure> {
 /// A warning, if a seed may show old data.
 pub(crate) fn age_of(status: &SeedStatus) -> Option<String> {
     let (seed, age) = (&status.seed, status.as_of?.as_secs());
-    Some(format!("for {age} s {seed} has not known what is decided: this is older"))
+    Some(format!("this data may be stale: for {age} s, {seed} has been out of sync with the cluster"))
 }
 
 /// Has a peer broadcast a message.
@@ -178,9 +180,15 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
         session.say(SessionMessage::Say { content: text.clone().into(), via });
         // Who does not answer may have handed it on: another one would have it said twice.
         match session.answer().await? {
-            SessionMessage::Said(Ok(peer)) => return print(&format!("handed to {peer}")).map(|_| ()),
+            SessionMessage::Said(Ok(peer)) => {
+                return print(&format!("passed to {peer} for broadcast")).map(|_| ());
+            }
             SessionMessage::Said(Err(why)) => said = Some(session.failure(&why)),
-            _ => return Err(session.failure("answered something else")),
+            _ => {
+                return Err(
+                    session.failure("unexpected reply; the message may or may not have been broadcast")
+                );
+            }
         }
     }
     Err(said.or(unreached).unwrap_or_else(no_seed))
@@ -190,10 +198,12 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
 pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
     ask_to_change(seed, &change).await?;
     print(&match change {
-        SeedChange::Add { address, .. } => format!("{address} is a seed: it gets a vote as soon as it runs"),
-        SeedChange::Remove(address) => format!("{address} is a seed no longer, and stops"),
+        SeedChange::Add { address, .. } => {
+            format!("added seed {address}; it becomes a voter once it is running")
+        }
+        SeedChange::Remove(address) => format!("removed seed {address}; it shuts down if it is running"),
         SeedChange::Replace { address, .. } => {
-            format!("{address} may begin anew: it gets a vote as soon as it runs with an empty directory")
+            format!("replaced seed {address}; start it with an empty data directory to make it a voter again")
         }
     })
     .map(|_| ())
@@ -214,8 +224,11 @@ async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure
         };
         session.say(SessionMessage::ChangeSeeds(change.clone()));
         // It was asked: that the answer is lost does not tell that nothing happens.
-        let unknown =
-            |failure: Failure| Failure::running(format!("{failure}: undecided, it may still happen"));
+        let unknown = |failure: Failure| {
+            Failure::running(format!(
+                "{failure}; the change may still take effect, so check `coterie status`"
+            ))
+        };
         match wait_for_change(&mut session).await.map_err(unknown)? {
             Err(refusal) if refusal.why == Why::NotAllowed => {
                 said = Some(session.failure(&refusal.to_string()));
@@ -223,7 +236,7 @@ async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure
             answer => return answer.map_err(|refusal| session.failure(&refusal.to_string())),
         }
     }
-    let nobody = || Failure::usage(format!("the seed list has no seed but {but}"));
+    let nobody = || Failure::usage(format!("the seed list names only {but}; pass another seed with --seed"));
     Err(said.or(unreached).unwrap_or_else(nobody))
 }
 
@@ -239,7 +252,9 @@ async fn wait_for_change(session: &mut Observer) -> Result<Result<(), Refusal>, 
         return answer;
     }
     let most = REGISTRATION_TIME_MAX.get().as_secs();
-    diagnostics::say(&format!("{name} has not answered yet: for a leader with a majority it waits {most} s"));
+    diagnostics::say(&format!(
+        "{name} has not answered yet; it waits up to {most} s for a leader with a quorum"
+    ));
     answered.await
 }
 
@@ -253,7 +268,7 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
             return Ok(status);
         }
         of_no_cluster.set(Some(status));
-        Err(session.failure("is a seed of no cluster yet"))
+        Err(session.failure("has not joined a cluster yet"))
     };
     let answer = seed.ask(ask).await;
     let status = answer.or_else(|failure| of_no_cluster.take().ok_or(failure))?;
@@ -262,26 +277,27 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
         "seed {}: leader {leader}, term {}, applied {}",
         status.seed, status.term, status.applied
     ))?;
-    let vote = |votes: bool| if votes { "" } else { " (without a vote)" };
+    let vote = |votes: bool| if votes { "" } else { " (non-voter)" };
     let seeds: Vec<String> =
         status.seeds.iter().map(|(seed, votes)| format!("{seed}{}", vote(*votes))).collect();
     print(&format!("seeds {}", seeds.join(", ")))?;
     let cluster = status.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
     print(&format!("cluster {cluster}, log ends with {}", status.last))?;
     let voters = status.seeds.iter().filter(|(_, votes)| *votes).count();
-    print(&format!("{} of {voters} voters", status.available))?;
+    print(&format!("{} of {voters} voters available", status.available))?;
     print(&format!("epoch {}, {} members, {} sessions", status.epoch, status.members, status.sessions))?;
     if status.numbers.health > 1 {
         print(&format!(
-            "health {} of 1 to 8: it is slow, or hears hardly anybody, and bears silence longer",
+            "health score {} (1 is healthy, 8 is the worst): this seed is slow or gets few replies, so it extends its \
+             timeouts",
             status.numbers.health
         ))?;
     }
     if let Some(age) = status.as_of {
-        print(&format!("for {} s it has not known what is decided: what it tells is older", age.as_secs()))?;
+        print(&format!("out of sync with the cluster for {} s; this data may be stale", age.as_secs()))?;
     }
     for (trouble, lasts) in status.troubles {
-        print(&format!("trouble for {} s: {trouble}", lasts.as_secs()))?;
+        print(&format!("health warning for {} s: {trouble}", lasts.as_secs()))?;
     }
     for (name, count) in status.numbers.counters {
         print(&format!("{name} {count}"))?;

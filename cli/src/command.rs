@@ -32,177 +32,329 @@ use crate::top::top;
 use crate::up::{self, UpArgs};
 use crate::watch::watch;
 
-/// Knows who is in the cluster now
+/// Cluster membership with fast failure detection
+///
+/// Seeds keep the member list with Raft. Peers are the members: they gossip, watch their neighbours and report
+/// suspected failures. The seeds probe a suspect and remove it only by a majority vote.
+///
+/// Exit status: 0 on success or after a graceful shutdown, 1 after a failure at run time, 2 for a usage or
+/// configuration error. Errors are written to stderr, one line each.
 #[derive(Parser, Debug)]
-#[command(name = "coterie", version)]
+#[command(name = "coterie", version, after_help = "Example:\n  coterie up")]
 pub struct Cli {
-    /// What is to be done.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// One command, parsed.
+/// A parsed command. `--help` lists the commands in this order: run, inspect, change, security, tooling.
 #[derive(Subcommand, Debug)]
-#[allow(missing_docs, reason = "which seed a command asks is told by the options themselves")]
+#[allow(missing_docs, reason = "the flattened `AnySeed` documents its own options")]
 pub enum Command {
-    /// Run a seed [example: coterie seed 127.0.0.1 5011]
-    Seed(SeedArgs),
-    /// Run a peer [example: coterie peer 127.0.0.1 6001]
-    Peer(PeerArgs),
-    /// Run a whole cluster of processes on this machine [example: coterie up --peers 9]
+    /// Run a demo cluster on this machine
+    ///
+    /// Starts each seed and peer as a separate process on 127.0.0.1 and prints the address of the cluster's web page.
+    /// The seed list, event logs and data directories are kept in --dir. If that directory already holds a cluster,
+    /// the command resumes it with the same nodes and ports. All nodes stop when the command exits.
+    ///
+    /// On a terminal, the command shows a live table of the nodes and a prompt. Type help at the prompt for the
+    /// commands that kill, pause and restart nodes. If stdin or stdout is not a terminal, it prints events as lines.
+    ///
+    /// Exits with status 1 if the cluster does not form within 30 seconds or before --for expires.
+    #[command(after_help = "Example:\n  coterie up --peers 9 --kill-after 5s --for 20s")]
     Up(UpArgs),
-    /// Show the members [example: coterie members --tag role=cache --format json]
+    /// Run a seed, one of the nodes that keep the member list
+    ///
+    /// Seeds replicate the member list with Raft, admit peers, probe suspects and vote on removals. The seed's address
+    /// must be in the seed list. A new cluster bootstraps when every seed in the list is running. After that it needs
+    /// a majority of the seeds.
+    ///
+    /// The seed shuts down gracefully, with exit status 0, on SIGINT or SIGTERM or when it is removed from the cluster.
+    #[command(after_help = "Example:\n  coterie seed 127.0.0.1 5011")]
+    Seed(SeedArgs),
+    /// Run a peer, a member of the cluster
+    ///
+    /// A peer registers with the seeds in the seed list, links to some other peers, forwards their broadcasts and
+    /// reports neighbours that it suspects of having failed.
+    ///
+    /// On SIGINT or SIGTERM the peer leaves the cluster gracefully and exits with status 0.
+    #[command(after_help = "Example:\n  coterie peer 127.0.0.1 6001")]
+    Peer(PeerArgs),
+    /// List the members
+    ///
+    /// Prints one seed's view: the epoch, and each member's address, incarnation, degree (number of links) and tags.
+    /// If that seed is out of sync with the cluster, a warning on stderr says for how long.
+    #[command(after_help = "Example:\n  coterie members --tag role=cache --format json")]
     Members(MembersArgs),
-    /// Show changes of the view as they come [example: coterie watch --seed 127.0.0.1:5011 --for 1m]
+    /// Print membership changes as they happen
+    ///
+    /// Prints the current epoch and member count, then one line for each join, leave, death and change of tags. A
+    /// timeline of the detection follows each death.
+    ///
+    /// If the seed fails, the command tries the other seeds until one answers, then prints the changes that it missed.
+    /// It exits with status 1 if no seed answers at the start.
+    #[command(after_help = "Example:\n  coterie watch --seed 127.0.0.1:5011 --for 1m")]
     Watch {
         #[command(flatten)]
         seed: AnySeed,
-        /// End after this time
-        #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+        /// Exit after this time, such as 30s or 1m [default: run until interrupted]
+        #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, help_heading = "Output")]
         limit: Option<Duration>,
     },
-    /// Tell how a death was found, long after it [example: coterie explain 10.0.0.7:6001]
-    Explain {
-        /// An address, an incarnation, `last`, or a node of `up`, such as p3
-        #[arg(value_name = "WHICH", default_value = "last")]
-        death: WhichDeath,
-        /// How it is told
-        #[arg(long, value_name = "FORMAT", default_value = "text")]
-        format: DeathFormat,
-        #[command(flatten)]
-        seed: AnySeed,
-    },
-    /// Show the cluster at a glance, again each second; once, where nobody watches [example: coterie top]
+    /// Show a live overview of the seeds and members
+    ///
+    /// For each seed, shows its epoch, open sessions, health score (1 is healthy, 8 is the worst), probes in progress,
+    /// Raft role and health warnings. For each member, shows its incarnation, number of links and tags.
+    ///
+    /// The screen refreshes every second. Type quit or press Ctrl-C to exit. If stdin or stdout is not a terminal, the
+    /// command prints the overview once.
+    #[command(after_help = "Example:\n  coterie top")]
     Top {
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Ask every node, and list those that do not answer from here [example: coterie reach]
+    /// Show one seed's state, health warnings and counters
+    ///
+    /// Prints the leader, the Raft term and log position, the seeds and how many voters are available, the cluster ID,
+    /// the epoch, any health warnings, and the counters. The exit status is 0 whenever a seed answers, even if it is
+    /// unhealthy. For a health check, use the --check option of the seed command.
+    #[command(after_help = "Example:\n  coterie status --seed 127.0.0.1:5011")]
+    Status {
+        #[command(flatten)]
+        seed: AnySeed,
+        /// Print a description below each counter
+        #[arg(long, help_heading = "Output")]
+        explain: bool,
+    },
+    /// Show how a member's death was detected
+    ///
+    /// Prints a timeline: the first suspicion, the votes of the jurors (the peers asked to check the suspect), the
+    /// ballot (the seeds' vote), each seed's probe result, and when each node learned of the death. Times are
+    /// milliseconds since the first step. The timeline omits the delay between the report and the ballot, because
+    /// different hosts' clocks record the two.
+    ///
+    /// Exits with status 1 if no seed has a record of the death.
+    #[command(after_help = "Example:\n  coterie explain 10.0.0.7:6001")]
+    Explain {
+        /// The death: a member's address, an incarnation, a node name from `coterie up` such as p3, or `last`
+        #[arg(value_name = "WHICH", default_value = "last")]
+        death: WhichDeath,
+        /// Output format
+        #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = "Output")]
+        format: DeathFormat,
+        #[command(flatten)]
+        seed: AnySeed,
+    },
+    /// Check that every node is reachable from this host and ready
+    ///
+    /// Gets the seeds and members from one seed, pings each of them on its cluster port, and lists those that do not
+    /// answer or are not ready. Exits with status 1 if it lists any.
+    #[command(after_help = "Example:\n  coterie reach")]
     Reach {
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Tell how long it takes from one member to another and back [example: coterie rtt 10.0.0.7:6001 10.0.0.8:6001]
+    /// Measure the round-trip time between two members
+    ///
+    /// Asks each of the two members to ping the other, and prints both results in milliseconds. A member that uses the
+    /// JSON protocol cannot take this measurement, so its direction is skipped.
+    #[command(after_help = "Example:\n  coterie rtt 10.0.0.7:6001 10.0.0.8:6001")]
     Rtt {
-        /// A member: an address, or a node of `up`, such as p3
+        /// The first member: an address, or a node name from `coterie up` such as p3
         from: String,
-        /// Another one
+        /// The second member
         to: String,
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Say what of this host and of the seed list gives trouble, and what to do [example: coterie doctor --config
-    /// config.csv]
+    /// Check this host, the seed list and the seeds for common problems
+    ///
+    /// On this host, checks the open-file limit, permission to send ICMP, whether a seed's port is in the ephemeral
+    /// range, and how seed names resolve. For each seed, checks that it answers, has no health warnings, is in the same
+    /// cluster as the others, agrees with the seed list, and has a clock within one second of this host's.
+    ///
+    /// Exits with status 1 if a check fails.
+    #[command(after_help = "Example:\n  coterie doctor --config config.csv")]
     Doctor {
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Have a peer broadcast a message [example: coterie send hello]
+    /// Broadcast a message to all peers
+    ///
+    /// Sends the message to a seed, which passes it to one peer for broadcast. The command prints that peer's address
+    /// and does not wait for delivery.
+    #[command(after_help = "Example:\n  coterie send hello")]
     Send {
         #[command(flatten)]
         seed: AnySeed,
-        /// What is said
+        /// The message; several words are joined with spaces
         #[arg(required = true)]
         words: Vec<String>,
     },
-    /// Show how a seed is: leader, term, epoch, what is wrong, counters [example: coterie status --seed 127.0.0.1:5011]
-    Status {
-        #[command(flatten)]
-        seed: AnySeed,
-        /// Tell under each counter what it counts
-        #[arg(long)]
-        explain: bool,
-    },
-    /// Have a running cluster take one more seed [example: coterie seed-add 127.0.0.1:5014]
+    /// Add a seed to a running cluster
+    ///
+    /// Run this command first. Then start the new seed with a seed list that names all seeds, including itself. It
+    /// becomes a voter once it is running.
+    ///
+    /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
+    /// secure cluster the command also needs that seed's key file. If the answer is lost, the command exits with status
+    /// 1, but the change may still take effect.
+    #[command(after_help = "Example:\n  coterie seed-add 127.0.0.1:5014")]
     SeedAdd {
-        /// The new seed; start it with a list that has all seeds and itself
+        /// Address of the new seed
         #[arg(value_name = "IP:PORT", value_parser = canonical)]
         address: String,
-        /// The public half of its key, in a closed cluster
-        #[arg(long)]
+        /// Public key of the new seed; required in a secure cluster
+        #[arg(long, help_heading = "Security")]
         key: Option<PublicKey>,
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Have a running cluster do without a seed [example: coterie seed-remove 127.0.0.1:5013]
+    /// Remove a seed from a running cluster
+    ///
+    /// The removed seed shuts down gracefully when it learns of the change. The cluster rejects the request if the
+    /// remaining seeds would have no quorum.
+    ///
+    /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
+    /// secure cluster the command also needs that seed's key file. If the answer is lost, the command exits with status
+    /// 1, but the change may still take effect.
+    #[command(after_help = "Example:\n  coterie seed-remove 127.0.0.1:5013")]
     SeedRemove {
-        /// The seed that goes; it stops when it hears of it
+        /// Address of the seed to remove
         #[arg(value_name = "IP:PORT", value_parser = canonical)]
         address: String,
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Give the place of a seed that lost its data directory to a new one at the same address [example: coterie
-    /// seed-replace 127.0.0.1:5013]
+    /// Replace a seed that lost its data directory
+    ///
+    /// Run this command first. Then start the seed at the same address with an empty data directory. It becomes a voter
+    /// again once it is running. The other seeds must have a quorum.
+    ///
+    /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
+    /// secure cluster the command also needs that seed's key file. If the answer is lost, the command exits with status
+    /// 1, but the change may still take effect.
+    #[command(after_help = "Example:\n  coterie seed-replace 127.0.0.1:5013")]
     SeedReplace {
-        /// The seed that lost its directory; start it again afterwards, with an empty one
+        /// Address of the seed to replace
         #[arg(value_name = "IP:PORT", value_parser = canonical)]
         address: String,
-        /// Also where that seed has its directory and takes part: it ends
-        #[arg(long)]
+        /// Replace the seed even if it is healthy; it then shuts down, and its data directory cannot be used again
+        #[arg(long, help_heading = "Recovery")]
         force: bool,
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Make keys for the seeds of a list: their cluster is a closed one then, in which no vote is believed that its
-    /// seed has not signed [example: coterie keygen]
+    /// Generate seed keys for a secure cluster
+    ///
+    /// Generates a key for each seed in the seed list that has none. Each private key is written beside the list, to a
+    /// file such as seed_10.0.0.1_5011.key, and each public key is added to the list as a third column. The list must
+    /// have one ip,port line per seed.
+    ///
+    /// A seed list with keys makes the cluster secure: connections use TLS, votes are signed, and peers need a join
+    /// token by default. Copy the list to every node, and each key file to its own seed only.
+    #[command(after_help = "Example:\n  coterie keygen --config config.csv")]
     Keygen {
-        /// The seed list; otherwise config.csv
-        #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG")]
+        /// Seed list file [default: config.csv, config.txt or config.json in the current directory]
+        #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG", help_heading = "Security")]
         config: Option<PathBuf>,
-        /// Give this seed another key in place of its own, where its key file is; then start it again
-        #[arg(long, value_name = "IP:PORT", value_parser = canonical)]
+        /// Rotate the key of this seed
+        ///
+        /// Run this where the seed's key file is, then restart the seed. The old key signs the new one, so nodes with
+        /// an older seed list accept it; Python clients need the new list. Join tokens signed with the old key admit no
+        /// new members afterwards.
+        #[arg(long, value_name = "IP:PORT", value_parser = canonical, help_heading = "Security")]
         exchange: Option<String>,
-        /// Leave the list as it is: put one with the keys into this directory, and the keys beside it
-        #[arg(long, value_name = "DIR")]
+        /// Write the keys and an updated copy of the seed list to this existing directory, and leave the original as is
+        #[arg(long, value_name = "DIR", help_heading = "Output")]
         to: Option<PathBuf>,
     },
-    /// Remove a member from a closed cluster for good, or have a token let in nobody new. A majority of the seeds has
-    /// to be told, each from where it takes changes [example: coterie revoke 10.0.0.7:6001]
+    /// Create a join token for a secure cluster
+    ///
+    /// Signs a token with a seed's private key. The command does not contact the cluster. Pass the token to peers with
+    /// --token-file. An address that the token has admitted can rejoin with it even after the token expires.
+    #[command(
+        after_help = "Example:\n  coterie token --key-file seed_10.0.0.1_5011.key --uses 6 --to join.token"
+    )]
+    Token {
+        /// Private key file of any seed
+        #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE", help_heading = "Security")]
+        key_file: PathBuf,
+        /// How long the token admits new addresses, such as 30m or 1h
+        #[arg(
+            long = "for",
+            value_name = "TIME",
+            default_value = "1h",
+            value_parser = parse_duration,
+            help_heading = "Security"
+        )]
+        lasts: Duration,
+        /// Number of different addresses that the token admits
+        #[arg(
+            long,
+            value_name = "N",
+            default_value_t = 1,
+            value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64),
+            help_heading = "Security"
+        )]
+        uses: u32,
+        /// Write the token to this file, readable only by its owner, instead of stdout
+        #[arg(long, value_name = "FILE", help_heading = "Output")]
+        to: Option<PathBuf>,
+    },
+    /// Revoke a member or a join token in a secure cluster
+    ///
+    /// A revoked member is removed and needs a new token to rejoin. The token that admitted it admits no new members.
+    /// With --token, only the token is revoked, and current members stay.
+    ///
+    /// A majority of the seeds must each accept the request. Each needs its own key file, and by default accepts the
+    /// request only from its own host, so repeat the command on other seeds' hosts until it succeeds. Until then it
+    /// exits with status 1 and prints how many seeds are missing. If the member holds a lease, the command waits for
+    /// the lease to expire.
+    #[command(after_help = "Example:\n  coterie revoke 10.0.0.7:6001")]
     Revoke {
-        /// The member: an address, or a node of `up`, such as p3. It needs another token to come back
+        /// The member: an address, or a node name from `coterie up` such as p3
         #[arg(value_name = "MEMBER", required_unless_present = "token", conflicts_with = "token")]
         member: Option<String>,
-        /// The file with the token
-        #[arg(long, value_name = "FILE")]
+        /// Revoke the join token in this file instead of a member
+        #[arg(long, value_name = "FILE", help_heading = "Security")]
         token: Option<PathBuf>,
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Make a token that lets peers into a closed cluster [example: coterie token --key-file seed_10.0.0.1_5011.key
-    /// --uses 6 --to join.token]
-    Token {
-        /// The key of a seed
-        #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE")]
-        key_file: PathBuf,
-        /// How long it lets in somebody new; whom it has let in comes back with it at any time
-        #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
-        lasts: Duration,
-        /// How many addresses it lets in
-        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
-        uses: u32,
-        /// Put it into this file, which nobody else may read, instead of printing it
-        #[arg(long, value_name = "FILE")]
-        to: Option<PathBuf>,
-    },
-    /// Let everybody write into a directory, such as that of the logs of containers [example: coterie share logs]
+    /// Run a benchmark on this machine
+    ///
+    /// Each benchmark starts the processes that it needs and stops them afterwards. It exits with status 1 if it times
+    /// out or sees a wrong result, such as the removal of a live member. After a failure, the temporary directory with
+    /// the event logs is kept.
+    #[command(after_help = "Example:\n  coterie bench detect")]
+    Bench(BenchArgs),
+    /// Make a directory writable by all users
+    ///
+    /// Creates the directory if necessary and, on Unix, sets its mode to 0777. The container image has no shell, so the
+    /// Docker Compose demo uses this command to prepare the log directory for its unprivileged containers.
+    #[command(after_help = "Example:\n  coterie share logs")]
     Share {
-        /// The directory; made if it is not there
+        /// The directory
         directory: PathBuf,
     },
-    /// Print what a shell needs to complete commands [example: coterie completions bash]
+    /// Print a shell completion script
+    ///
+    /// Writes the script to stdout. Save it where your shell looks for completions, or source it.
+    #[command(after_help = "Example:\n  coterie completions bash")]
     Completions {
-        /// The shell
+        /// The shell to generate the script for
         shell: Shell,
     },
-    /// Print a page of the manual [example: coterie man | man -l -]
+    /// Print a man page
+    ///
+    /// Writes the page to stdout in roff format. To read it, pipe it to `man -l -`.
+    #[command(after_help = "Example:\n  coterie man seed-add")]
     Man {
-        /// One of the commands; without it, the page of the program
+        /// The command to describe [default: the program as a whole]
         #[arg(value_name = "COMMAND")]
         page: Option<String>,
     },
-    /// Measure [example: coterie bench detect]
-    Bench(BenchArgs),
 }
 
 impl Command {
@@ -246,4 +398,26 @@ impl Command {
 
 fn change(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
     block_on(ask::change_seeds(seed, change))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    fn assert_examples_parse(command: &clap::Command) {
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let example = help.strip_prefix("Example:\n");
+        let example = example.unwrap_or_else(|| panic!("{} has no example", command.get_name()));
+        if let Err(error) = Cli::try_parse_from(example.split_whitespace()) {
+            panic!("{example}: {error}");
+        }
+        command.get_subcommands().filter(|command| !command.is_hide_set()).for_each(assert_examples_parse);
+    }
+
+    #[test]
+    fn every_command_has_a_valid_example() {
+        assert_examples_parse(&Cli::command());
+    }
 }

@@ -44,37 +44,43 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
                 findings.extend(clock(&status.seed, status.numbers.clock, wall()));
             }
             Err::<_, Failure>(failure) => {
-                findings
-                    .push(Err(format!("{failure}: is it started, and does nothing keep packets from it?")));
+                findings.push(Err(format!(
+                    "{failure}; this host cannot query that seed. Check that it is running, that no firewall blocks \
+                     its port and, in a secure cluster, that you pass --key-file or --token-file"
+                )));
             }
         }
     }
     let wrong = findings.iter().filter(|finding| finding.is_err()).count();
     for finding in &findings {
         print(&match finding {
-            Ok(said) => format!("well   {said}"),
-            Err(said) => format!("WRONG  {said}"),
+            Ok(said) => format!("ok    {said}"),
+            Err(said) => format!("FAIL  {said}"),
         })?;
     }
-    if wrong == 0 { Ok(()) } else { Err(Failure::running(format!("wrong: {wrong} of {}", findings.len()))) }
+    if wrong == 0 {
+        Ok(())
+    } else {
+        Err(Failure::running(format!("{wrong} of {} checks failed", findings.len())))
+    }
 }
 
 fn descriptors() -> Finding {
     platform::raise_descriptor_limit();
     match platform::descriptor_limit() {
         Some(limit) if limit < DESCRIPTORS_MIN => Err(format!(
-            "a process may open {limit} files here, and a node has one for each connection: raise the hard limit \
-             (`ulimit -Hn`, LimitNOFILE of a service) to {DESCRIPTORS_MIN} or more"
+            "the open-file limit is {limit}. A node needs one file descriptor per connection and may run out. Raise \
+             the hard limit to at least {DESCRIPTORS_MIN} (`ulimit -Hn`, or LimitNOFILE in a systemd unit)"
         )),
-        Some(limit) => Ok(format!("a process may open {limit} files")),
-        None => Ok("a process may open as many files as it likes".to_owned()),
+        Some(limit) => Ok(format!("the open-file limit is {limit}")),
+        None => Ok("there is no open-file limit".to_owned()),
     }
 }
 
 fn pings() -> Finding {
     match Pinger::new().1 {
         Some(trouble) => {
-            Err(format!("{trouble}; `sysctl net.ipv4.ping_group_range=\"0 2147483647\"` allows it"))
+            Err(format!("{trouble}. To allow ICMP, run `sysctl net.ipv4.ping_group_range=\"0 2147483647\"`"))
         }
         None => Ok("ICMP is allowed".to_owned()),
     }
@@ -98,15 +104,15 @@ fn port(name: &str, dialled: RangeInclusive<u16>) -> Option<Finding> {
     let port = parse_port(split_host_port(name).ok()?.1).ok()?;
     let reserved = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_reserved_ports").unwrap_or_default();
     if !dialled.contains(&port) || is_reserved(&reserved, port) {
-        return Some(Ok(format!("{name}: its port is none of those that are given to whoever dials")));
+        return Some(Ok(format!("{name}: the port is outside the ephemeral range or reserved")));
     }
     let all = match reserved.trim() {
         "" => port.to_string(),
         others => format!("{others},{port}"),
     };
     Some(Err(format!(
-        "{name}: any program that dials may hold port {port} when the seed starts ({} to {} are given to them): take \
-         another, or reserve it with `sysctl net.ipv4.ip_local_reserved_ports={}`",
+        "{name}: port {port} is in this host's ephemeral range ({} to {}). An outgoing connection may take it and keep \
+         the seed from starting. Use another port, or run `sysctl net.ipv4.ip_local_reserved_ports={}`",
         dialled.start(),
         dialled.end(),
         all
@@ -121,38 +127,49 @@ async fn address(name: &str) -> Option<Finding> {
     }
     Some(match resolve_all(host, parse_port(port).ok()?).await {
         Ok(found) if found.iter().any(|address| address.ip().is_loopback()) => Err(format!(
-            "{name}: here {host} is {}, where no other host reaches it: mend /etc/hosts",
+            "{name}: {host} resolves to a loopback address on this host (first result: {}). Other hosts cannot reach a \
+             seed there. Correct /etc/hosts or DNS",
             found[0].ip()
         )),
-        Ok(found) => Ok(format!("{name} is {}", found[0].ip())),
-        Err(why) => Err(format!("{name}: {why}")),
+        Ok(found) => Ok(format!("{name} resolves to {}", found[0].ip())),
+        Err(why) => Err(format!(
+            "{name}: {why}. Nodes on this host cannot find that seed. Correct the seed list, DNS or /etc/hosts"
+        )),
     })
 }
 
 /// What a seed says of itself against the list, and against the cluster of those before it.
 fn agreement(status: &SeedStatus, list: Option<&BTreeSet<&str>>, cluster: Option<ClusterId>) -> Vec<Finding> {
     let seed = &status.seed;
-    let troubles = status.troubles.iter().map(|(trouble, _)| Err(format!("{seed}: {trouble}")));
+    let troubles = status.troubles.iter().map(|(trouble, _)| {
+        Err(format!("{seed} has a health warning: {trouble}. See docs/operate/monitoring.md"))
+    });
     let mut findings: Vec<Finding> = troubles.collect();
     let Some((own, cluster)) = status.cluster.zip(cluster) else {
-        findings.push(Err(format!("{seed} is in no cluster yet: it waits for the other seeds of its list")));
+        findings.push(Err(format!(
+            "{seed} has not joined a cluster yet, so it cannot admit peers. Start every seed in its list or, if the \
+             cluster is already running, add this seed with `coterie seed-add`"
+        )));
         return findings;
     };
     if own != cluster {
-        let why = "one of them has the data of another cluster";
-        findings.push(Err(format!("{seed} is of cluster {own}, and a seed before it of {cluster}: {why}")));
+        findings.push(Err(format!(
+            "{seed} is in cluster {own}, but an earlier seed in the list is in cluster {cluster}. Seeds of different \
+             clusters reject each other. Check the seed list and each seed's --data-dir"
+        )));
     }
     let known: BTreeSet<&str> = status.seeds.iter().map(|(seed, _)| seed.as_str()).collect();
     let join = |seeds: &BTreeSet<&str>| seeds.iter().copied().collect::<Vec<_>>().join(", ");
     if let Some(list) = list.filter(|list| **list != known) {
         findings.push(Err(format!(
-            "{seed} knows the seeds {}, and the list has {}: correct the list, or see `seed-add` and `seed-remove`",
+            "{seed} reports the seeds {}, but the seed list has {}. A node that starts with this list may not find the \
+             cluster. Correct the list, or change the seeds with `coterie seed-add` and `coterie seed-remove`",
             join(&known),
             join(list)
         )));
     }
     if findings.is_empty() {
-        let agrees = if list.is_some() { ", and knows the same seeds" } else { "" };
+        let agrees = if list.is_some() { " and agrees with the seed list" } else { "" };
         findings.push(Ok(format!("{seed} answers{agrees}")));
     }
     findings
@@ -167,8 +184,8 @@ fn clock(seed: &str, there: Timestamp, here: Timestamp) -> Option<Finding> {
     };
     (apart > CLOCKS_APART_MAX).then(|| {
         Err(format!(
-            "{seed}: its clock was {:.1} s {direction} this host's when it started, and so are the times of deaths that \
-             it tells: have both hosts set theirs by NTP, and start it again",
+            "{seed}: its clock is {:.1} s {direction} this host's. The times that it reports are off by as much. \
+             Synchronise both hosts with NTP, then restart the seed, which reads the system clock only at startup",
             apart.as_secs_f64()
         ))
     })
@@ -184,9 +201,9 @@ mod tests {
         let said = |here| clock("s1:5001", at(10), at(here));
         assert!(said(9).is_none() && said(11).is_none());
         assert!(
-            matches!(said(3), Some(Err(why)) if why.starts_with("s1:5001: its clock was 7.0 s ahead of "))
+            matches!(said(3), Some(Err(why)) if why.starts_with("s1:5001: its clock is 7.0 s ahead of "))
         );
-        assert!(matches!(said(12), Some(Err(why)) if why.contains(" was 2.0 s behind ")));
+        assert!(matches!(said(12), Some(Err(why)) if why.contains(" is 2.0 s behind ")));
     }
 
     #[test]

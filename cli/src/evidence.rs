@@ -46,19 +46,28 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
         steps.extend(suspected.map(|_| (0, format!("{reporter} suspects it: {}", evidence.cause))));
         steps.extend(evidence.jurors.iter().map(|vote| {
             let found = if vote.dead { "dead" } else { "alive" };
-            (clock.reporter(vote.at), format!("{} finds it {found}", vote.juror.address))
+            (clock.reporter(vote.at), format!("juror {} votes {found}", vote.juror.address))
         }));
-        let report = format!("{reporter} reports it: {dead} of {jury} jurors say dead");
+        let report = format!("{reporter} reports it: {dead} of {jury} jurors voted dead");
         steps.extend(reported.map(|at| (clock.reporter(at), report)));
     }
     let cause = if evidence.reporter.is_none() { format!(": {}", evidence.cause) } else { String::new() };
-    steps.push((clock.leader(opened), format!("ballot {} of the seeds{cause}", evidence.ballot)));
+    steps.push((clock.leader(opened), format!("the leader opens ballot {}{cause}", evidence.ballot)));
     let found = evidence.seeds.iter();
-    steps.extend(found.map(|it| (clock.leader(it.at), format!("{} finds it {}", it.seed, it.finding))));
-    steps.push((clock.leader(carried), format!("carried: {} seeds are enough", evidence.seeds.len())));
-    steps.push((clock.leader(proposed), format!("to be committed as epoch {}", evidence.epoch)));
+    steps
+        .extend(found.map(|it| (clock.leader(it.at), format!("seed {} probes it: {}", it.seed, it.finding))));
+    steps.push((
+        clock.leader(carried),
+        format!("the ballot passes with the votes of {} seeds", evidence.seeds.len()),
+    ));
+    steps.push((
+        clock.leader(proposed),
+        format!("the leader proposes the removal as epoch {}", evidence.epoch),
+    ));
     let told = confirmed.iter();
-    steps.extend(told.map(|(node, at)| (clock.leader((*at).max(proposed)), format!("{node} is told"))));
+    steps.extend(
+        told.map(|(node, at)| (clock.leader((*at).max(proposed)), format!("{node} learns of the death"))),
+    );
     steps.sort_by_key(|(at, _)| *at);
     let line = |(at, what): (u64, String)| format!("{:>12.3} ms  {what}", at as f64 / 1e3);
     let members = match evidence.jurors.iter().filter(|vote| vote.dead).count() {
@@ -69,11 +78,11 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
     let last = steps.last().map_or(0, |(at, _)| *at) as f64 / 1e3;
     let known = match confirmed.len() {
         0 => String::new(),
-        nodes => format!(", and known to {nodes} nodes after {last:.1}"),
+        nodes => format!(", known to {nodes} nodes after {last:.1} ms"),
     };
     let (dead, took) = (evidence.dead.address, clock.leader(proposed) as f64 / 1e3);
     let title = format!(
-        "how the death of {dead} was found, by {members}{} seeds in {took:.1} ms{known}:",
+        "death of {dead}, detected by {members}{} seeds in {took:.1} ms{known}:",
         evidence.seeds.len()
     );
     [title].into_iter().chain(steps.into_iter().map(line)).collect()
@@ -117,17 +126,17 @@ mod tests {
             },
         };
         let expected = [
-            "how the death of 10.0.0.9:6003 was found, by 1 member and 2 seeds in 1.8 ms, and known to 2 nodes after 2.8:",
+            "death of 10.0.0.9:6003, detected by 1 member and 2 seeds in 1.8 ms, known to 2 nodes after 2.8 ms:",
             "       0.000 ms  10.0.0.8:6001 suspects it: pings_missed",
-            "       1.000 ms  10.0.0.9:6004 finds it dead",
-            "       1.500 ms  10.0.0.8:6001 reports it: 1 of 1 jurors say dead",
-            "       1.500 ms  ballot 2.5 of the seeds",
-            "       1.500 ms  s1 finds it refused",
-            "       1.700 ms  s2 finds it refused",
-            "       1.750 ms  carried: 2 seeds are enough",
-            "       1.750 ms  to be committed as epoch 12",
-            "       2.500 ms  s1 is told",
-            "       2.750 ms  10.0.0.8:6001 is told",
+            "       1.000 ms  juror 10.0.0.9:6004 votes dead",
+            "       1.500 ms  10.0.0.8:6001 reports it: 1 of 1 jurors voted dead",
+            "       1.500 ms  the leader opens ballot 2.5",
+            "       1.500 ms  seed s1 probes it: refused",
+            "       1.700 ms  seed s2 probes it: refused",
+            "       1.750 ms  the ballot passes with the votes of 2 seeds",
+            "       1.750 ms  the leader proposes the removal as epoch 12",
+            "       2.500 ms  s1 learns of the death",
+            "       2.750 ms  10.0.0.8:6001 learns of the death",
         ];
         let told =
             [("s1".to_owned(), micros(hour + 15_000)), ("10.0.0.8:6001".to_owned(), micros(hour + 15_250))];

@@ -42,7 +42,7 @@ impl WhichDeath {
     /// The same, at the node's address where it has a name.
     fn placed(self, seed: &AnySeed) -> Result<Self, Failure> {
         let WhichDeath::Named(name) = &self else { return Ok(self) };
-        Ok(WhichDeath::At(seed.place_of(name, " nor an incarnation, 7, nor `last`,")?))
+        Ok(WhichDeath::At(seed.place_of(name, ", an incarnation such as 7, `last`,")?))
     }
 
     fn is(&self, life: &Ended) -> bool {
@@ -56,16 +56,16 @@ impl WhichDeath {
     }
 }
 
-/// What a death is told as.
+/// Output formats of `coterie explain`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum DeathFormat {
-    /// In words, step by step
+    /// A timeline with one step per line
     Text,
-    /// The same as `/v1/deaths/N` over HTTP
+    /// The same object as `/v1/deaths/N` in the HTTP API
     Json,
-    /// A trace that ui.perfetto.dev opens
+    /// A trace to open in ui.perfetto.dev
     Perfetto,
-    /// A log that ShiViz draws: who knew of what
+    /// A log with vector clocks, for the ShiViz visualiser
     Shiviz,
 }
 
@@ -75,11 +75,11 @@ pub async fn explain(seed: AnySeed, which: WhichDeath, format: DeathFormat) -> R
     let evidence = seed.ask(async |mut session| {
         session.say(SessionMessage::Observe { linearizable: false });
         let SessionMessage::Whole { roster, ended } = session.answer().await? else {
-            return Err(session.failure("answered something else"));
+            return Err(session.failure("unexpected reply to a request for the member list"));
         };
         let last = ended.iter().filter(|life| which.is(life)).max_by_key(|life| life.epoch);
         // Another seed may know of it.
-        let unknown = |session: &Observer| session.failure("remembers no such death");
+        let unknown = |session: &Observer| session.failure("has no record of a matching death");
         let life = last.ok_or_else(|| unknown(&session))?;
         let is_evidence = |message| match message {
             SessionMessage::Evidence(evidence) => Some(evidence),

@@ -24,8 +24,7 @@ pub fn keygen(list: Option<&Path>, exchanged: Option<&str>, to: Option<&Path>) -
     }
     let text = std::fs::read_to_string(&file).map_err(|e| named(e.to_string()))?;
     SeedList::parse_unfinished(&file, &text).map_err(Failure::usage)?;
-    let no_room =
-        || named("has no room for keys: write each seed on a line of its own, `ip,port`".to_owned());
+    let no_room = || named("this format cannot hold keys; write one `ip,port` line per seed".to_owned());
     let (mut lines, mut is_exchanged) = (Vec::new(), exchanged.is_none());
     for line in text.lines() {
         let (seed, remark) = line.split_once('#').unwrap_or((line, ""));
@@ -45,7 +44,7 @@ pub fn keygen(list: Option<&Path>, exchanged: Option<&str>, to: Option<&Path>) -
                 is_exchanged = true;
                 let key = exchange_key(&place)?;
                 print(&format!(
-                    "{}  is another key, signed by the former: start {seed} again",
+                    "{}: new private key, signed with the old one; restart {seed} to use it",
                     place.display()
                 ))?;
                 key
@@ -54,7 +53,7 @@ pub fn keygen(list: Option<&Path>, exchanged: Option<&str>, to: Option<&Path>) -
             None => {
                 let key = make_key(&place)?;
                 print(&format!(
-                    "{}  is the key of {seed}: for its host, and for nobody else",
+                    "{}: private key of {seed}; copy it to that seed's host only",
                     place.display()
                 ))?;
                 key
@@ -63,10 +62,10 @@ pub fn keygen(list: Option<&Path>, exchanged: Option<&str>, to: Option<&Path>) -
         lines.push(format!("{},{},{key}{remark}", seed.host, seed.port));
     }
     if let (false, Some(seed)) = (is_exchanged, exchanged) {
-        return Err(named(format!("has no {seed} with a key to be exchanged")));
+        return Err(named(format!("cannot rotate the key of {seed}: that seed is not listed with a key")));
     }
     let new = file.with_extension("new");
     let written = std::fs::write(&new, lines.join("\n") + "\n").and_then(|()| std::fs::rename(&new, &file));
     written.map_err(|e| named(e.to_string()))?;
-    print(&format!("{}  has the public half of each: for all nodes", file.display())).map(drop)
+    print(&format!("{}: seed list with the public keys; copy it to every node", file.display())).map(drop)
 }

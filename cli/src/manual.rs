@@ -22,7 +22,7 @@ pub(crate) fn man(command: Option<&str>) -> Result<(), Failure> {
     let page = match command {
         None => program,
         Some(name) => {
-            let unknown = || Failure::usage(format!("{name:?} is no command: --help lists them"));
+            let unknown = || Failure::usage(format!("unknown command {name:?}; see --help"));
             program.find_subcommand(name).ok_or_else(unknown)?.clone()
         }
     };

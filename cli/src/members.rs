@@ -9,30 +9,30 @@ use serde::Serialize;
 
 use crate::ask::{AnySeed, age_of, print};
 
-/// The options of `coterie members`, as typed.
+/// Command-line options of `coterie members`.
 #[derive(Args, Debug)]
 pub struct MembersArgs {
     #[command(flatten)]
     seed: AnySeed,
-    /// Wait for everything that was answered anywhere before, by way of the leader
-    #[arg(long)]
+    /// Confirm with the leader that the list includes every change committed so far; needs a quorum
+    #[arg(long, help_heading = "Connection")]
     linearizable: bool,
-    /// Only those that carry this tag; may be given more than once [example: role=cache]
-    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
+    /// List only members with this tag, such as role=cache; repeat it to require several tags
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag, help_heading = "Output")]
     tags: Vec<(String, String)>,
-    /// How they are told
-    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "table", help_heading = "Output")]
     format: MembersFormat,
 }
 
-/// What members are told as.
+/// Output formats of `coterie members`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum MembersFormat {
-    /// A line each, after one that counts them
+    /// A summary line, then one line per member
     Table,
-    /// The same words as `/v1/view` over HTTP, and how many links each has
+    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree`
     Json,
-    /// A head, and a row each, with its tags as `key=value key=value`
+    /// A header row, then one row per member; tags are space-separated key=value pairs
     Csv,
 }
 

@@ -45,9 +45,11 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     silent.sort();
     silent.iter().try_for_each(|line| print(line).map(drop))?;
     let (all, well) = (nodes.len(), nodes.len() - silent.len());
-    let said = format!("{well} of {all} nodes take part");
+    let said = format!("{well} of {all} nodes are ready");
     match silent.is_empty() {
-        true => print(&format!("{said}, and answer within {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop),
+        true => {
+            print(&format!("{said}; the slowest answered in {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop)
+        }
         false => Err(Failure::running(said)),
     }
 }

@@ -20,7 +20,7 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
     let revoked = match (&member, &token) {
         (Some(member), _) => the_member(&seed, member).await?,
         (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
-        (None, None) => return Err(Failure::usage("who is to be revoked?")),
+        (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
     };
     let (mut progress, mut waiting) = (Progress::default(), Vec::new());
     for name in seed.names()? {
@@ -86,20 +86,22 @@ impl Progress {
     fn shortfall(&self) -> String {
         match self.missing {
             _ if self.is_gone => {
-                "the member is gone, but it may have left or died before the revocation took effect. \
-                                  If it rejoins, revoke it again"
+                "the member is gone, but it may have left or died before the revocation took effect; if it rejoins, \
+                 revoke it again"
                     .to_owned()
             }
-            Some(more) => format!("{more} more of the seeds have to be told the same, each on its own host"),
-            None => "nothing is revoked".to_owned(),
+            Some(more) => format!(
+                "not revoked yet: {more} more of the seeds must accept it; repeat the command on their hosts"
+            ),
+            None => "not revoked: no seed accepted the request".to_owned(),
         }
     }
 }
 
 fn report_success(revoked: Revoked) -> Result<(), Failure> {
     print(match revoked {
-        Revoked::Member(_) => "revoked: it is no member any more, and needs another token to come back",
-        Revoked::Token(_) => "revoked: it lets in nobody new",
+        Revoked::Member(_) => "revoked: the member is removed and needs a new token to rejoin",
+        Revoked::Token(_) => "revoked: the token admits no new members",
     })
     .map(drop)
 }
@@ -108,6 +110,7 @@ async fn the_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {
     let address = seed.place_of(member, "")?;
     let (roster, _) = seed.members(false).await?;
     let found = roster.members.iter().find(|(member, _)| member.id.address == address);
-    let found = found.ok_or_else(|| Failure::running(format!("{address} is no member")))?;
+    let found =
+        found.ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))?;
     Ok(Revoked::Member(found.0.id))
 }

@@ -16,13 +16,13 @@ pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure>
         let mut members = roster.members.iter().map(|(member, _)| member);
         members
             .find(|member| member.id.address == address)
-            .ok_or_else(|| Failure::running(format!("{address} is no member")))
+            .ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))
     };
     let (guard, both) = (seed.guard()?, [(member(from)?, to), (member(to)?, from)]);
     for (member, to) in both {
         let from = member.id.address;
         let told = match member.wire {
-            Wire::Json => "speaks JSON, and cannot be asked".to_owned(),
+            Wire::Json => "not measured, because the sender uses the JSON protocol".to_owned(),
             Wire::Native => ask(&guard, member, to).await?,
         };
         print(&format!("{from} to {to}: {told}"))?;
@@ -39,6 +39,8 @@ async fn ask(guard: &Guard, member: &Member, to: Address) -> Result<String, Fail
         _ => None,
     };
     let took = ask_node(guard, (&from.to_string(), whom), &question, answer).await?;
-    let took = took.ok_or_else(|| Failure::running(format!("{from} gets no answer from {to}")))?;
+    let took = took.ok_or_else(|| {
+        Failure::running(format!("{from} got no answer from {to}; check the network between them"))
+    })?;
     Ok(format!("{:.3} ms", took.as_secs_f64() * 1e3))
 }

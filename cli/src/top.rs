@@ -36,7 +36,7 @@ struct Glance {
 pub async fn top(seed: AnySeed) -> Result<(), Failure> {
     let clock = Clock::start();
     let first = look(&seed, &clock).await?;
-    let mut screen = Screen::open(Vec::new(), &["quit"], "quit")?;
+    let mut screen = Screen::open(Vec::new(), &["quit"], "type quit or press Ctrl-C to exit")?;
     if !screen.is_terminal() {
         return print(&first.picture(None).text()).map(drop);
     }
@@ -108,13 +108,13 @@ impl Glance {
         let leader = well.clone().find_map(|status| Some((status.leader.clone()?, status.term)));
         let leads = leader
             .as_ref()
-            .map_or("NO LEADER".to_owned(), |(name, term)| format!("{name} leads, term {term}"));
+            .map_or("NO LEADER".to_owned(), |(name, term)| format!("leader {name}, term {term}"));
         let changes = before.map_or(0.0, |(at, epoch)| {
             self.roster.epoch.0.saturating_sub(epoch.0) as f64 / self.at.since(at).as_secs_f64()
         });
         let mut head = vec![
             format!(
-                "epoch {}, {} members, {changes:.1} views a second",
+                "epoch {}, {} members, {changes:.1} view changes/s",
                 self.roster.epoch,
                 self.roster.members.len()
             ),
@@ -132,17 +132,17 @@ impl Glance {
                     status.sessions,
                     numbers.health,
                     numbers.probes,
-                    if is_leader { "leads" } else { "follows" },
+                    if is_leader { "leader" } else { "follower" },
                     troubles.collect::<String>()
                 )
             }
             Err(why) => format!("{name:<22} {:>7} {:>8} {:>6} {:>6}  {why}", "-", "-", "-", "-"),
         }));
         head.push(String::new());
-        head.push(format!("{:<22} {:>7} {:>8}  tags", "member", "life", "links"));
+        head.push(format!("{:<22} {:>11} {:>8}  tags", "member", "incarnation", "links"));
         let rows = self.roster.members.iter().map(|(member, degree)| {
-            let (address, life) = (member.id.address.to_string(), member.id.incarnation);
-            format!("{address:<22} {life:>7} {degree:>8} {}", tags_in_words(&member.tags))
+            let (address, incarnation) = (member.id.address.to_string(), member.id.incarnation);
+            format!("{address:<22} {incarnation:>11} {degree:>8} {}", tags_in_words(&member.tags))
         });
         Picture { alarm: None, head, rows: rows.collect() }
     }

@@ -17,17 +17,19 @@ pub(crate) fn perfetto(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
         spans.push((reporter.to_string(), format!("suspects {dead}: {}", evidence.cause), 0, until));
         spans.extend(evidence.jurors.iter().map(|vote| {
             let found = if vote.dead { "dead" } else { "alive" };
-            (vote.juror.address.to_string(), format!("finds it {found}"), 0, clock.reporter(vote.at))
+            (vote.juror.address.to_string(), format!("votes {found}"), 0, clock.reporter(vote.at))
         }));
     }
     let (opened, carried) = (clock.leader(opened), clock.leader(carried));
     spans.push(("ballot".to_owned(), evidence.ballot.to_string(), opened, carried));
     spans.extend(evidence.seeds.iter().map(|found| {
-        (found.seed.clone(), format!("finds it {}", found.finding), opened, clock.leader(found.at))
+        (found.seed.clone(), format!("probe: {}", found.finding), opened, clock.leader(found.at))
     }));
     spans.push(("log".to_owned(), format!("epoch {}", evidence.epoch), carried, clock.leader(proposed)));
     let told = confirmed.iter().map(|(node, at)| (node, clock.leader((*at).max(proposed))));
-    spans.extend(told.map(|(node, at)| (node.clone(), "is told".to_owned(), clock.leader(proposed), at)));
+    spans.extend(
+        told.map(|(node, at)| (node.clone(), "learns of the death".to_owned(), clock.leader(proposed), at)),
+    );
     let name = json!({ "name": format!("death of {dead}") });
     let mut events = vec![json!({ "name": "process_name", "ph": "M", "pid": 1, "args": name })];
     for (track, (who, what, from, to)) in (1..).zip(spans) {
@@ -53,7 +55,7 @@ pub(crate) fn shiviz(evidence: &Evidence) -> Vec<String> {
         for vote in &evidence.jurors {
             let (juror, found) = (vote.juror.address.to_string(), if vote.dead { "dead" } else { "alive" });
             if juror != reporter {
-                happens(&juror, json!({ &juror: 1, &reporter: 1 }), format!("finds {dead} {found}"));
+                happens(&juror, json!({ &juror: 1, &reporter: 1 }), format!("votes {found} on {dead}"));
                 known.insert(juror, 1.into());
             }
         }
@@ -65,7 +67,7 @@ pub(crate) fn shiviz(evidence: &Evidence) -> Vec<String> {
     for found in &evidence.seeds {
         let mut clock = asked.clone();
         clock.insert(found.seed.clone(), 1.into());
-        happens(&found.seed, clock.into(), format!("finds {dead} {}", found.finding));
+        happens(&found.seed, clock.into(), format!("probes {dead}: {}", found.finding));
         known.insert(found.seed.clone(), 1.into());
     }
     known.insert(LEADER.to_owned(), 2.into());

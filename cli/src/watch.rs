@@ -82,7 +82,7 @@ async fn follow(
                 // only the members count as an answer.
                 let tells = matches!(message, SessionMessage::Whole { .. });
                 if tells && std::mem::take(&mut shown.is_interrupted) {
-                    diagnostics::say(&format!("coterie: {} answers: watching on", session.name()));
+                    diagnostics::say(&format!("coterie: reconnected to {}", session.name()));
                 }
                 for line in changed(shown, message, session) {
                     if !print(&line)? {
@@ -91,7 +91,11 @@ async fn follow(
                 }
             }
             Err(_) if end.is_some_and(|end| clock.now() >= end) => {
-                return if shown.has_begun { Ok(()) } else { Err(session.failure("has told of no members")) };
+                return if shown.has_begun {
+                    Ok(())
+                } else {
+                    Err(session.failure("did not send the member list in time"))
+                };
             }
             // Where nothing is told, it may be that nothing is decided any more.
             Err(_) => {
@@ -124,7 +128,7 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
         SessionMessage::Cluster(Some(cluster)) => match shown.cluster.replace(cluster) {
             Some(former) if former != cluster => {
                 *view = View::default();
-                vec![format!("cluster {cluster}: another than was shown, {former}")]
+                vec![format!("cluster ID changed from {former} to {cluster}; earlier epochs no longer apply")]
             }
             Some(_) | None => Vec::new(),
         },
@@ -141,7 +145,10 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
             if shown.is_checking {
                 let nobody = MemberId { address: session.me(), incarnation: Incarnation::NONE };
                 session.say(SessionMessage::Confirm(nobody));
-                return vec![format!("epoch {}: older than what was shown; waiting for news", next.epoch)];
+                return vec![format!(
+                    "epoch {}: this seed's view is older than the last one shown; waiting for a newer one",
+                    next.epoch
+                )];
             }
             let missed = view.difference(&next, &ended);
             *view = next;
@@ -177,7 +184,7 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
             let doubt = age_of(&status);
             if std::mem::replace(&mut shown.is_old, doubt.is_some()) != doubt.is_some() {
                 diagnostics::say(
-                    &doubt.unwrap_or_else(|| format!("{} knows again what is decided", status.seed)),
+                    &doubt.unwrap_or_else(|| format!("{} is in sync with the cluster again", status.seed)),
                 );
             }
             Vec::new()
@@ -205,10 +212,10 @@ fn tell(change: &Change, view: &View, session: &Observer) -> String {
 fn describe(change: &Change, members: usize) -> String {
     let what = match &change.event {
         Event::Joined(member) => format!("{} joined", member.id.address),
-        Event::Replaced { new, .. } => format!("{} came back as another life", new.id.address),
+        Event::Replaced { new, .. } => format!("{} rejoined with a new run ID", new.id.address),
         Event::Left(id) => format!("{} left", id.address),
         Event::Died(id, _) => format!("{} died", id.address),
-        Event::Updated(member) => format!("{} carries other tags", member.id.address),
+        Event::Updated(member) => format!("{} changed its tags", member.id.address),
     };
     format!("epoch {}: {what}; {members} members", change.epoch)
 }

@@ -22,18 +22,18 @@ const MEMBERS: u32 = 100;
 /// Neighbours of whom is asked.
 const NEIGHBOURS: u32 = 5;
 
-/// One of the things.
+/// An operation whose instructions are counted.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Chore {
     /// A peer answers a neighbour's ping.
     Ping,
-    /// A peer hears something new, and tells its neighbours.
+    /// A peer receives a new message and forwards it to its neighbours.
     Gossip,
-    /// The registry takes in one more member.
+    /// The registry applies one join.
     Join,
-    /// A view is written, whose members are encoded once for all who are told.
+    /// A view is encoded. Its members are encoded once and reused for all recipients.
     Encode,
-    /// It is read.
+    /// A view is decoded.
     Decode,
 }
 
@@ -107,7 +107,7 @@ fn linked_peer() -> Peer {
         let message = Message::Link(hello);
         peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
     }
-    assert_eq!(peer.neighbours().len(), NEIGHBOURS as usize, "those who said hello are no neighbours");
+    assert_eq!(peer.neighbours().len(), NEIGHBOURS as usize, "the peer did not accept every link");
     peer
 }
 
@@ -115,7 +115,7 @@ fn linked_peer() -> Peer {
 fn hear(peer: &mut Peer, message: Message) {
     let input = Input::Frame { connection: ConnectionId(1), wire: Wire::Native, message };
     let effects = peer.step(Instant::START, input);
-    assert!(!effects.is_empty(), "nothing came of it");
+    assert!(!effects.is_empty(), "the message had no effect");
 }
 
 fn rumor(sequence: u64) -> Message {
@@ -141,5 +141,5 @@ fn join(times: usize) {
         let entry = Entry::new(Body::Join { ballot, candidate, replaces, votes });
         registry.apply(number as u64 + 1, &entry);
     }
-    assert_eq!(registry.members().len(), times, "not all have joined");
+    assert_eq!(registry.members().len(), times, "the registry did not apply every join");
 }

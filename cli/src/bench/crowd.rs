@@ -35,26 +35,26 @@ const CALM_LASTS: Duration = Duration::from_secs(12);
 /// How often the logs are read: hundreds of files, of a machine that is to be busy with something else.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The options of `coterie bench crowd`, as typed.
+/// Command-line options of `coterie bench crowd`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct CrowdArgs {
-    /// How many peers, each a process, beside 3 seeds
+    /// Number of peers
     #[arg(long, default_value_t = 150)]
     peers: usize,
-    /// For how long they are watched, once formed, before anything is done to them
+    /// Length of the idle phase, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     idle: u64,
-    /// For how long 16 busy loops a core take the machine away; one peer is killed in the midst
+    /// Length of the overload (16 busy threads per core), in seconds; one peer is killed halfway through
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     burst: u64,
-    /// All of them are stopped instead (SIGSTOP), and continued at the end
+    /// Pause all nodes with SIGSTOP instead of overloading the CPU
     #[arg(long)]
     stop: bool,
-    /// As this user; the directory must be one that it may write to
+    /// Run the nodes with this user ID, through setpriv; the user must be able to write to --dir
     #[arg(long)]
     uid: Option<u32>,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -117,10 +117,10 @@ impl Crowd {
         let line = format_args!("{how} for {} s: {}", args.burst, starved.show(opened, self.victim));
         results.add(how, line, &starved.values(args.burst as f64, opened, self.victim));
         let Some(calm) = calm else {
-            return Err(Failure::running(format!("not calm within {CALM_TIME_MAX:?}")));
+            return Err(Failure::running(format!("the cluster did not settle within {CALM_TIME_MAX:?}")));
         };
         let after = calm.as_secs_f64();
-        results.add("calm", format_args!("calm {after:.1} s after that"), &[("s", after)]);
+        results.add("calm", format_args!("settled {after:.1} s after the disruption ended"), &[("s", after)]);
         let victim = self.victim.map(|address| address.to_string()).unwrap_or_default();
         if !starved.removed.contains(&victim) {
             return Err(Failure::running(format!("{victim} was killed and is still a member")));
@@ -131,7 +131,7 @@ impl Crowd {
                 results.end();
                 Ok(())
             }
-            false => Err(Failure::running(format!("wrongly removed: {}", wrong.join(", ")))),
+            false => Err(Failure::running(format!("live peers were removed: {}", wrong.join(", ")))),
         }
     }
 
@@ -144,7 +144,8 @@ impl Crowd {
         }
         self.watch_for(half);
         let victim = self.cluster.of(Role::Peer).choose(&mut rand::rng()).copied();
-        let victim = victim.ok_or_else(|| Failure::running("there is no peer to be killed".to_owned()))?;
+        let victim = victim
+            .ok_or_else(|| Failure::running("no peer to kill; --peers must be at least 1".to_owned()))?;
         self.victim = Some(self.cluster.nodes[victim].record.address);
         if let Some(process) = &mut self.cluster.nodes[victim].process {
             process.kill();
@@ -192,7 +193,7 @@ impl Crowd {
             if clock.now() >= Instant::START + time {
                 let (count, place) = (missing.len(), self.cluster.directory.path().display());
                 let problem =
-                    format!("after {time:?} {count} peers have not {event}; the logs are in {place}");
+                    format!("{count} peers did not log {event} within {time:?}; the logs are in {place}");
                 return Err(Failure::running(problem));
             }
             std::thread::park_timeout(LOOK_EVERY);
@@ -250,8 +251,8 @@ impl Happened {
         let (suspicions, ballots, wrong) =
             (self.suspicions.len(), self.ballots.len(), self.wrong(victim).len());
         format!(
-            "{suspicions} suspicions, {ballots} ballots, {connections} connections opened, {wrong} wrongly removed, \
-             {} suspicions were false",
+            "{suspicions} suspicions ({} false), {ballots} ballots, {connections} connections opened, \
+             {wrong} live peers removed",
             self.false_suspicions(victim)
         )
     }

@@ -24,34 +24,34 @@ use crate::cluster::{Cluster, Directory, Layout, LogEvent, TimesArgs};
 /// has from time to time: none of them is to come at the same time after each return.
 const SETTLE_MS: std::ops::Range<u64> = 700..1_700;
 
-/// The options of `coterie bench detect`, as typed.
+/// Command-line options of `coterie bench detect`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct DetectArgs {
-    /// How many seeds
+    /// Number of seeds
     #[arg(long, default_value_t = 3)]
     seeds: usize,
-    /// How many peers
+    /// Number of peers, at least 2
     #[arg(long, default_value_t = 9)]
     peers: usize,
-    /// How many are killed, one after the other
+    /// Number of rounds; each kills and restarts one peer
     #[arg(long, default_value_t = 50)]
     rounds: usize,
-    /// Between a peer's return and the next death
+    /// Time between a peer's restart and the next kill
     #[arg(long, value_name = "TIME", default_value = "300ms", value_parser = parse_duration)]
     pause: Duration,
-    /// How many read the seeds' events over HTTP meanwhile
+    /// Number of HTTP clients that stream the seeds' events during the run
     #[arg(long, default_value_t = 0)]
     readers: usize,
-    /// Stop them, so that nothing speaks against them but their silence, instead of killing them
+    /// Pause peers with SIGSTOP instead of killing them, so that only timeouts can detect the failure
     #[arg(long)]
     stop: bool,
     #[command(flatten)]
     times: TimesArgs,
-    /// Measure a closed cluster: its connections are encrypted, and its votes signed
-    #[arg(long)]
+    /// Measure a secure cluster, with TLS and signed votes
+    #[arg(long = "secure", alias = "closed", help_heading = "Security")]
     closed: bool,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     others: OthersArgs,
@@ -62,7 +62,7 @@ pub(super) struct DetectArgs {
 pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     if args.peers < 2 || args.rounds < 1 {
         let problem = format!("--peers {} --rounds {}", args.peers, args.rounds);
-        return Err(Failure::usage(format!("{problem}: two peers and a round at least")));
+        return Err(Failure::usage(format!("{problem}: needs at least two peers and one round")));
     }
     let rounds = in_directory(args.dir.as_deref(), |directory| {
         let (mut seed_args, peer_args) = (args.times.for_seeds(), args.times.for_quiet_peers());
@@ -80,7 +80,7 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     })?;
     let what = if args.stop { "SIGSTOP" } else { "kill -9" };
     let title = format!(
-        "{what} -> DEAD_CONFIRMED, {} seeds, {} peers, {} times{}",
+        "{what} -> DEAD_CONFIRMED, {} seeds, {} peers, {} rounds{}",
         args.seeds,
         args.peers,
         rounds.len(),
@@ -97,8 +97,12 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     // In medians of the floor.
     let [median, p99] =
         [0.5, 0.99].map(|share| both.quantile(share).as_secs_f64() / floor.quantile(0.5).as_secs_f64());
-    let line = format_args!("in floors      median {median:5.1}   p99 {p99:5.1}");
+    let line = format_args!("both / floor   median {median:5.1}   p99 {p99:5.1}");
     results.add("in floors", line, &[("median", median), ("p99", p99)]);
+    results.say("both: the time until every surviving peer and every seed has confirmed the death");
+    results.say(
+        "floor: a kill -9, six loopback round trips and two disk syncs on this machine, without Coterie",
+    );
     let of_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, args.stop, rounds);
     args.others.compare(&mut results, "serf", &both, of_serf)?;
     results.end();
@@ -173,7 +177,7 @@ impl Bench {
             if self.stops { process.pause() } else { process.kill() }
         }
         let (mut last_peer, mut last_seed) = (Duration::ZERO, Duration::ZERO);
-        self.wait(&format!("all to know of the death of {dead}"), |index, event| {
+        self.wait(&format!("all nodes to confirm the death of {dead}"), |index, event| {
             if logs::confirms(event, dead) && unaware.remove(&index) {
                 let last = if seeds.contains(&index) { &mut last_seed } else { &mut last_peer };
                 *last = event.after(killed).max(*last);
@@ -191,7 +195,7 @@ impl Bench {
         }
         self.cluster.start(victim)?;
         let (mut joined, mut linked) = (false, false);
-        self.wait("the killed peer to return", |index, event| {
+        self.wait("the killed peer to rejoin", |index, event| {
             joined |= index == victim && event.event == "JOINED";
             linked |= index == victim && event.event == "LINK_UP";
             joined && linked

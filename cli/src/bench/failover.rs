@@ -23,20 +23,20 @@ const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// How long a registration may take.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The options of `coterie bench failover`, as typed.
+/// Command-line options of `coterie bench failover`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct FailoverArgs {
-    /// How many seeds
+    /// Number of seeds, at least 3
     #[arg(long, default_value_t = 3)]
     seeds: usize,
-    /// How many leaders end, one after the other
+    /// Number of rounds; each kills and restarts the leader
     #[arg(long, default_value_t = 30)]
     rounds: usize,
-    /// Stop each leader where it stands (SIGSTOP) instead of killing it: then it is silent, and nothing proves its end
+    /// Pause the leader with SIGSTOP instead of killing it, so that only timeouts can detect the failure
     #[arg(long)]
     stop: bool,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     others: OthersArgs,
@@ -48,7 +48,7 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
     if args.seeds < 3 || args.rounds < 1 {
         let problem = format!("--seeds {} --rounds {}", args.seeds, args.rounds);
         return Err(Failure::usage(format!(
-            "{problem}: a round at least, and three seeds, so that a majority is left"
+            "{problem}: needs at least one round and three seeds, so that a quorum survives the leader"
         )));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -62,7 +62,7 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
     })?;
     let ends = if args.stop { "SIGSTOP" } else { "kill -9" };
     let title =
-        format!("{ends} of the leader -> next registration, {} seeds, {} times", args.seeds, times.len());
+        format!("{ends} of the leader -> next registration, {} seeds, {} rounds", args.seeds, times.len());
     let mut results = Results::of(title, args.results);
     let times = Figures::new(times);
     results.add_series("registered", &times);
@@ -105,13 +105,18 @@ impl Failover {
         let is_it =
             |index: &usize| Some(self.cluster.nodes[*index].record.address.to_string()) == self.leader;
         let leading = (0..self.cluster.nodes.len()).find(is_it);
-        leading.ok_or_else(|| Failure::running(format!("nobody leads at {:?}", self.leader)))
+        leading.ok_or_else(|| {
+            Failure::running(format!(
+                "cannot find the leader among the seeds (last reported: {:?})",
+                self.leader
+            ))
+        })
     }
 
     /// Ends the leader while somebody is about to register with another seed.
     async fn replace(&mut self, leader: usize, stop: bool) -> Result<Duration, Failure> {
         let other = self.cluster.of(Role::Seed).into_iter().find(|seed| *seed != leader);
-        let Some(other) = other else { return Err(Failure::usage("one seed alone is replaced by nobody")) };
+        let Some(other) = other else { return Err(Failure::usage("failover needs more than one seed")) };
         let stub = StubPeer::at(([127, 0, 0, 1], 0).into())?;
         let life = Life(entropy().first_chunk().copied().map_or(1, u64::from_be_bytes).max(1));
         stub.live(life);
@@ -160,7 +165,7 @@ async fn register(session: &mut Stream, me: Address, life: Life) -> Result<(), F
             Some(Registration::Admitted { .. }) => return Ok(()),
             Some(Registration::Refused(refusal)) if refusal.why.may_retry() => {}
             Some(Registration::Refused(refusal)) => return Err(Failure::running(refusal)),
-            None => return Err(Failure::running("the seed has closed the session")),
+            None => return Err(Failure::running("the seed closed the session")),
         }
     }
 }

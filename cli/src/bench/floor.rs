@@ -72,7 +72,7 @@ impl Floor {
                 here.read_exact(&mut [0])?;
             }
             let took = elapsed(&clock);
-            echo.join().unwrap_or_else(|_| Err(io::Error::other("the echo has ended"))).map(|()| took)
+            echo.join().unwrap_or_else(|_| Err(io::Error::other("the echo thread panicked"))).map(|()| took)
         })
     }
 

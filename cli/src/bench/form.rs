@@ -38,20 +38,20 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// So many of those that were wrongly removed are named.
 const NAMED_MAX: usize = 5;
 
-/// The options of `coterie bench form`, as typed.
+/// Command-line options of `coterie bench form`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct FormArgs {
-    /// How many peers, all in this process, beside 3 seeds
+    /// Number of peers that start together
     #[arg(long, default_value_t = 2_000)]
     peers: usize,
-    /// How many newcomers come to them, one after the other
+    /// Number of further peers that then join, one at a time
     #[arg(long, default_value_t = 20)]
     newcomers: usize,
-    /// How many of them stop without a word, all at once
+    /// Number of peers that finally stop at once without leaving gracefully
     #[arg(long, default_value_t = 200)]
     stopped: usize,
-    /// Where the seeds' logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -59,7 +59,10 @@ pub(super) struct FormArgs {
 
 pub(super) fn run(args: &FormArgs) -> Result<(), Failure> {
     if args.stopped > args.peers {
-        return Err(Failure::usage(format!("--stopped {}: there are {} peers", args.stopped, args.peers)));
+        return Err(Failure::usage(format!(
+            "--stopped {} must not exceed --peers {}",
+            args.stopped, args.peers
+        )));
     }
     in_directory(args.dir.as_deref(), |directory| {
         let layout = Layout::of_this_program(SEEDS, 0)?;
@@ -141,7 +144,7 @@ impl Formation {
             let watched = self.start_peer(index < staying)?;
             self.peers.push(watched);
         }
-        self.wait_for_members(args.peers, "all to see all")?;
+        self.wait_for_members(args.peers, "every view to contain all peers")?;
         let took = self.seconds_since(began);
         let line = format!("formed: {} members in every view after {took:.2} s", args.peers);
         self.tell("formed", &line, took);
@@ -151,7 +154,7 @@ impl Formation {
         }
         if !answers.is_empty() {
             let answers = Figures::new(answers);
-            let line = format_args!("{} newcomers have their answers: {answers}", args.newcomers);
+            let line = format_args!("{} newcomers, time to join: {answers}", args.newcomers);
             let (busy, shown) = self.seeds_were_busy();
             let values = answers.values().map(|(name, value)| (name, value.into()));
             self.results.add("newcomers", line, &[&values[..], &[busy]].concat());
@@ -164,11 +167,10 @@ impl Formation {
         let began = self.clock.now();
         let watched = self.start_peer(true)?;
         let count = self.peers.len() + 1;
-        self.wait(|| watched.seen().members >= count, "a newcomer to have its answer")
-            .map_err(Failure::running)?;
+        self.wait(|| watched.seen().members >= count, "a new peer to join").map_err(Failure::running)?;
         let answered = watched.seen().at.since(began);
         self.peers.push(watched);
-        self.wait_for_members(count, "all to see a newcomer")?;
+        self.wait_for_members(count, "every view to contain the new peer")?;
         Ok(answered)
     }
 
@@ -184,9 +186,9 @@ impl Formation {
         let began = self.clock.now();
         let empty = Builder::new_multi_thread().build()?;
         std::mem::replace(&mut self.stopping, empty).shutdown_background();
-        self.wait_for_members(self.peers.len(), "all to see that some have stopped")?;
+        self.wait_for_members(self.peers.len(), "the stopped peers to be removed from every view")?;
         let (count, took) = (stopped.len(), self.seconds_since(began));
-        let line = format!("{count} stopped without a word: confirmed to all {took:.2} s later");
+        let line = format!("{count} stopped abruptly: removed from every view after {took:.2} s");
         self.tell("stopped", &line, took);
         // Who was removed as well came back as another one.
         let after = self.incarnations();
@@ -200,7 +202,7 @@ impl Formation {
         });
         match left {
             Some(peer) => {
-                Err(Failure::running(format!("{} has one of the stopped in its view", peer.address)))
+                Err(Failure::running(format!("{} still has a stopped peer in its view", peer.address)))
             }
             None if wrong.is_empty() => {
                 self.results.end();
@@ -209,7 +211,7 @@ impl Formation {
             None => {
                 let (count, named) = (wrong.len(), wrong[..wrong.len().min(NAMED_MAX)].join(", "));
                 let others = if count > NAMED_MAX { ", and others" } else { "" };
-                Err(Failure::running(format!("{count} wrongly removed: {named}{others}")))
+                Err(Failure::running(format!("{count} live peers were removed: {named}{others}")))
             }
         }
     }
@@ -257,7 +259,7 @@ impl Formation {
         let (busy, shown) = self.seeds_were_busy();
         let values = [("s", took.into()), ("views_median", median.into()), ("views_max", most.into()), busy];
         self.results.add(name, line, &values);
-        self.results.say(format_args!("        in {median} views (median), {most} at most"));
+        self.results.say(format_args!("        view updates per peer: median {median}, max {most}"));
         self.results.say(shown);
     }
 
@@ -265,7 +267,7 @@ impl Formation {
     fn seeds_were_busy(&mut self) -> ((&'static str, Value), String) {
         let busy: Vec<f64> = self.work.spent().iter().map(|spent| spent.in_all.as_secs_f64()).collect();
         let shown: Vec<String> = busy.iter().map(|seconds| format!("{seconds:.2} s")).collect();
-        (("seeds_busy_s", busy.into()), format!("        the seeds were busy for {}", shown.join(", ")))
+        (("seeds_busy_s", busy.into()), format!("        CPU time per seed: {}", shown.join(", ")))
     }
 
     fn seconds_since(&self, began: Instant) -> f64 {
@@ -279,7 +281,7 @@ impl Formation {
             sizes.sort_unstable();
             let (least, most) = (sizes.first().copied(), sizes.last().copied());
             Failure::running(format!(
-                "{problem}: of {count} members views have {} to {}, half of them {} or more",
+                "{problem}: expected {count} members, but views have {} to {} (median {})",
                 least.unwrap_or_default(),
                 most.unwrap_or_default(),
                 sizes.get(sizes.len() / 2).copied().unwrap_or_default(),
@@ -287,7 +289,7 @@ impl Formation {
         })?;
         match self.peers.iter().find(|peer| peer.seen().has_missed) {
             Some(peer) => {
-                Err(Failure::running(format!("{}: views came too quickly to be counted", peer.address)))
+                Err(Failure::running(format!("{}: view updates arrived too fast to count", peer.address)))
             }
             None => Ok(()),
         }
@@ -297,7 +299,7 @@ impl Formation {
         let until = self.clock.now() + TIME_MAX;
         while !is_there() {
             if self.clock.now() >= until {
-                return Err(format!("waited {TIME_MAX:?} for {what}"));
+                return Err(format!("timed out after {TIME_MAX:?} waiting for {what}"));
             }
             std::thread::park_timeout(LOOK_EVERY);
         }

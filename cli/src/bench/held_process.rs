@@ -16,12 +16,12 @@ pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 /// How often it is looked whether it is there.
 const LOOKS_EVERY: Duration = Duration::from_millis(1);
 
-/// The options of that process: nobody types them.
+/// Command-line options of the hidden `coterie bench hold`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct HoldArgs {
-    /// Where to connect
+    /// Address to connect to
     address: SocketAddr,
-    /// How much memory to fill, in MiB
+    /// Memory to fill, in MiB
     #[arg(long, default_value_t = 0)]
     memory: usize,
 }
@@ -80,7 +80,9 @@ impl HeldProcess {
                 Err(_) => {}
             }
             if let Some(status) = self.child.try_wait()? {
-                return Err(io::Error::other(format!("who was to be killed has ended by itself: {status}")));
+                return Err(io::Error::other(format!(
+                    "the child process exited before it connected: {status}"
+                )));
             }
             if clock.now().since(Instant::START) > ANSWERS_WITHIN {
                 return Err(io::Error::from(io::ErrorKind::TimedOut));
@@ -105,7 +107,7 @@ impl HeldProcess {
         match read {
             Ok(0) => Ok(took),
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(took),
-            Ok(_) => Err(io::Error::other("who was killed speaks")),
+            Ok(_) => Err(io::Error::other("the killed process sent unexpected data")),
             Err(error) => Err(error),
         }
     }

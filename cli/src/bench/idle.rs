@@ -16,22 +16,22 @@ use crate::cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess, TimesArg
 /// After the last has joined: links are still being made, and what was allocated for that is freed.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
-/// The options of `coterie bench idle`, as typed.
+/// Command-line options of `coterie bench idle`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct IdleArgs {
-    /// How many seeds
+    /// Number of seeds
     #[arg(long, default_value_t = 3)]
     seeds: usize,
-    /// How many peers
+    /// Number of peers
     #[arg(long, default_value_t = 30)]
     peers: usize,
-    /// For how long it is looked at
+    /// Length of the measurement
     #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     time: Duration,
     #[command(flatten)]
     times: TimesArgs,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -72,7 +72,7 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     logs::settle(args.time, Vec::new);
     let sent = bytes_on_loopback().saturating_sub(sent);
     let title =
-        format!("{} seeds and {} peers, {:?} at rest{}", args.seeds, args.peers, args.time, args.times);
+        format!("{} seeds and {} peers, idle for {:?}{}", args.seeds, args.peers, args.time, args.times);
     let mut results = Results::of(title, args.results);
     for (name, mut spent, processes) in roles {
         let spent: Vec<Duration> = spent.spent().iter().map(|spent| spent.in_all).collect();
@@ -85,8 +85,8 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
         let (average, most) = (percent(average), percent(most));
         let (own, memory) = (mib_max(own_memory), mib_max(resident));
         let line = format_args!(
-            "{name}  {average:6.3} % of a core, at most {most:6.3} %, {own:4.1} MiB of its own, \
-             with the program {memory:4.1} MiB at most"
+            "{name}  CPU mean {average:6.3} % of a core, max {most:6.3} %; memory max {own:4.1} MiB private, \
+             {memory:4.1} MiB resident"
         );
         let values = [
             ("core_percent", average),
@@ -98,7 +98,7 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     }
     // Whatever else this machine says to itself is in it.
     let each = sent as f64 / args.time.as_secs_f64() / cluster.nodes.len() as f64;
-    let line = format_args!("sent  {each:6.0} bytes a second by each node, with all headers");
+    let line = format_args!("sent  {each:6.0} bytes/s per node, including packet headers");
     results.add("sent", line, &[("bytes_per_second", each)]);
     results.end();
     Ok(())

@@ -20,13 +20,13 @@ const TIMES: usize = 1_000;
 /// More than that share of what it took before is too much.
 const MORE_MAX: f64 = 1.05;
 
-/// The options of `coterie bench instructions`, as typed.
+/// Command-line options of `coterie bench instructions`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct InstructionsArgs {
-    /// Fail if anything takes a twentieth more than in this file, which `--json` has printed
+    /// Fail if a count is more than 5% above the one in this file, which holds earlier --json output
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// What is counted: nobody types it
+    /// Run only this operation; used internally under valgrind
     #[arg(long, hide = true, requires = "times")]
     chore: Option<Chore>,
     #[arg(long, hide = true)]
@@ -41,7 +41,7 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let before = args.baseline.as_deref().map(read).transpose()?;
-    let mut results = Results::of("Instructions".to_owned(), args.results);
+    let mut results = Results::of("Instructions per operation".to_owned(), args.results);
     let mut problems = Vec::new();
     for chore in Chore::value_variants() {
         let name = as_typed(chore);
@@ -49,9 +49,9 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
         results.add(&name, format_args!("{name:<8} {each:8.0}"), &[("instructions", each.round())]);
         match before.as_ref().map(|before| before.get(&name)) {
             Some(Some(before)) if each > before * MORE_MAX => {
-                problems.push(format!("{name} takes {each:.0} instructions, and took {before:.0}"));
+                problems.push(format!("{name} takes {each:.0} instructions, up from {before:.0}"));
             }
-            Some(None) => problems.push(format!("the baseline says nothing of {name:?}")),
+            Some(None) => problems.push(format!("the baseline has no entry for {name:?}")),
             Some(Some(_)) | None => {}
         }
     }
@@ -64,7 +64,9 @@ fn read(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
     let failed = |why: &dyn std::fmt::Display| Failure::running(format!("{}: {why}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
     let told: serde_json::Value = serde_json::from_str(&text).map_err(|error| failed(&error))?;
-    let results = told["results"].as_array().ok_or_else(|| failed(&"has no \"results\""))?;
+    let results = told["results"]
+        .as_array()
+        .ok_or_else(|| failed(&"no \"results\" array; pass a file written with --json"))?;
     let entry = |result: &serde_json::Value| {
         Some((result["name"].as_str()?.to_owned(), result["instructions"].as_f64()?))
     };
@@ -79,11 +81,13 @@ fn count(chore: &str, times: usize) -> Result<f64, Failure> {
         .args(["bench", "instructions", "--chore", chore, "--times", &times.to_string()])
         .stdin(Stdio::null())
         .output();
-    let output = output.map_err(|error| Failure::running(format!("valgrind, which counts them: {error}")))?;
+    let output = output.map_err(|error| {
+        Failure::running(format!("cannot run valgrind: {error}; check that it is on the PATH"))
+    })?;
     let said = String::from_utf8_lossy(&output.stderr);
     let counted = said.split_once("Collected :").and_then(|(_, rest)| rest.split_whitespace().next());
     match counted.and_then(|counted| counted.parse().ok()) {
         Some(counted) if output.status.success() => Ok(counted),
-        _ => Err(Failure::running(format!("valgrind, which counts them: {said}"))),
+        _ => Err(Failure::running(format!("valgrind produced no instruction count: {said}"))),
     }
 }

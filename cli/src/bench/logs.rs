@@ -38,7 +38,7 @@ pub(super) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> Resu
             return Ok(it);
         }
         if clock.now() >= Instant::START + STEP_TIME_MAX {
-            return Err(format!("waited {STEP_TIME_MAX:?} for {what}"));
+            return Err(format!("timed out after {STEP_TIME_MAX:?} waiting for {what}"));
         }
     }
 }

@@ -21,13 +21,13 @@ const WAYS: [(&str, Killing); 3] = [
     }),
 ];
 
-/// The options of `coterie bench memory`, as typed.
+/// Command-line options of `coterie bench memory`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct MemoryArgs {
-    /// How much memory the processes have filled, in MiB
+    /// Memory sizes to measure, in MiB, separated by commas
     #[arg(long, value_delimiter = ',', default_values_t = [16, 64, 256, 1024, 4096])]
     sizes: Vec<usize>,
-    /// How many are killed of each size
+    /// Number of processes to kill for each size
     #[arg(long, default_value_t = 10)]
     rounds: usize,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(super) struct MemoryArgs {
 }
 
 pub(super) fn run(args: &MemoryArgs) -> Result<(), Failure> {
-    let title = format!("kill -9 -> the end of its connection, {} times each", args.rounds);
+    let title = format!("kill -9 -> connection closed, {} rounds each", args.rounds);
     let mut results = Results::of(title, args.results);
     for (way, kill) in WAYS {
         for size in &args.sizes {

@@ -30,7 +30,7 @@ use coterie_common::net::process::{self};
 pub use figures::Figures;
 pub use results::{Results, ResultsArgs};
 
-/// What is to be measured.
+/// Command-line options of `coterie bench`.
 #[derive(Args, Clone, Debug)]
 pub struct BenchArgs {
     #[command(subcommand)]
@@ -39,30 +39,72 @@ pub struct BenchArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum Benchmark {
-    /// From kill -9 of a peer to DEAD_CONFIRMED at the last survivor and the last seed; compared with serf
+    /// Measure how long the cluster takes to detect a killed peer
     ///
-    /// The floor is what this machine takes at least: to end a process, for six round trips, and for two syncs.
+    /// Kills a random peer in each round and measures the time until the last surviving peer and the last seed log
+    /// DEAD_CONFIRMED. If serf is on the PATH, it is measured in the same way, with its default settings.
+    ///
+    /// The output includes the floor: the time that this machine needs for the unavoidable steps, measured without
+    /// Coterie. These are a killed process's connection closing, six loopback round trips and two disk syncs.
+    #[command(after_help = "Example:\n  coterie bench detect --peers 9 --rounds 50")]
     Detect(detect::DetectArgs),
-    /// From the end of the leading seed to the next registration that is committed; compared with etcd
+    /// Measure how long the seeds take to replace a killed leader
+    ///
+    /// Kills the leader in each round and measures the time until another seed confirms a new registration. If etcd is
+    /// on the PATH, the time until its next committed write is measured too, with its default settings.
+    #[command(after_help = "Example:\n  coterie bench failover --rounds 30")]
     Failover(failover::FailoverArgs),
-    /// A crowd of peers on this machine: how it forms, and what it does when the machine is taken away from it
+    /// Count false suspicions while many peers are starved of CPU
+    ///
+    /// Starts 3 seeds and many peers as separate processes, lets them idle, then overloads every core and kills one
+    /// peer. Reports suspicions, ballots (votes among the seeds) and new connections for each phase. Fails if a live
+    /// peer is removed or the killed peer is not.
+    #[command(after_help = "Example:\n  coterie bench crowd --peers 150")]
     Crowd(crowd::CrowdArgs),
-    /// Thousands of peers in this process beside 3 seeds: how they form, a newcomer, and a mass death
+    /// Measure startup, single joins and a mass failure in a large cluster
+    ///
+    /// Runs the peers in this process, on real sockets, with 3 seeds as separate processes. Fails if a live peer is
+    /// removed or a stopped peer stays in a view.
+    #[command(after_help = "Example:\n  coterie bench form --peers 2000")]
     Form(form::FormArgs),
-    /// What is killed to measure the floor
+    /// Hold a connection open until killed; used by the detect and memory benchmarks
     #[command(hide = true)]
     Hold(held_process::HoldArgs),
-    /// What a cluster takes in which nothing happens: time, memory, and bytes on the network
+    /// Measure the CPU, memory and network use of an idle cluster
+    ///
+    /// Needs Linux. The network figure counts all loopback traffic on this machine, including that of other programs.
+    #[command(after_help = "Example:\n  coterie bench idle --peers 30 --for 60s")]
     Idle(idle::IdleArgs),
-    /// How many instructions the cores take for what they do most often, as valgrind counts them
+    /// Count the CPU instructions of the most frequent operations
+    ///
+    /// The operations are answering a ping, forwarding gossip, applying a join, and encoding and decoding a view of
+    /// 100 members. Needs valgrind on the PATH. The counts do not depend on the machine's load.
+    #[command(after_help = "Example:\n  coterie bench instructions")]
     Instructions(instructions::InstructionsArgs),
-    /// How much later the death of a process is noticed that has much memory
+    /// Measure how a process's memory size delays the detection of its death
+    ///
+    /// Linux frees a killed process's memory before it closes its connections. This benchmark measures that delay with
+    /// normal pages, with huge pages, and with a small sidecar process that holds the connection instead.
+    #[command(after_help = "Example:\n  coterie bench memory --sizes 16,256")]
     Memory(memory::MemoryArgs),
-    /// Registrations a second: the commit path alone, and complete
+    /// Measure registration throughput and latency
+    ///
+    /// Runs 3 seeds in this process, with real sockets and durable Raft logs. The "commit path" results skip the probe
+    /// of each new member and the event log. The "complete" results include both.
+    #[command(after_help = "Example:\n  coterie bench register --in-flight 1,64")]
     Register(register::RegisterArgs),
-    /// Thousands of members whose seeds all go and come back
+    /// Measure recovery after all seeds of a large cluster restart
+    ///
+    /// Registers stub members, which only keep sessions with the seeds and answer probes. Measures the seeds' CPU use,
+    /// kills and restarts all seeds, then measures how soon each session is served again. Fails if a member is removed
+    /// or the leader changes again.
+    #[command(after_help = "Example:\n  coterie bench return --members 5000")]
     Return(returns::ReturnArgs),
-    /// What idle sessions cost a seed, and what a join costs it that has to tell all of them
+    /// Measure what idle client sessions cost a seed
+    ///
+    /// Opens many observer sessions to one of 3 seeds. Reports memory per session, idle CPU use, and the time and CPU
+    /// needed to notify every session of a join.
+    #[command(after_help = "Example:\n  coterie bench sessions --sessions 9000")]
     Sessions(sessions::SessionsArgs),
 }
 

@@ -30,17 +30,17 @@ use super::{Figures, Results, ResultsArgs, in_directory};
 /// How long the seeds may take to elect a leader.
 const FORMING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The options of `coterie bench register`, as typed.
+/// Command-line options of `coterie bench register`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RegisterArgs {
-    /// How many clients are in flight, one after the other
+    /// Numbers of concurrent clients to measure, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256")]
     in_flight: Vec<usize>,
-    /// How long each is measured
-    #[arg(long = "for", default_value = "3s", value_parser = parse_duration)]
+    /// Length of each measurement
+    #[arg(long = "for", value_name = "TIME", default_value = "3s", value_parser = parse_duration)]
     time: Duration,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -48,7 +48,7 @@ pub(super) struct RegisterArgs {
 
 pub(super) fn run(args: &RegisterArgs) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let mut results = Results::of("Registrations a second".to_owned(), args.results);
+    let mut results = Results::of("Registrations per second, and their latency".to_owned(), args.results);
     in_directory(args.dir.as_deref(), |directory| {
         runtime.block_on(async {
             for (name, probe_mode) in [("commit path", ProbeMode::Assumed), ("complete", ProbeMode::Sockets)]
@@ -132,7 +132,7 @@ impl LoadClient {
                     return Err(Failure::running(refusal));
                 }
                 Some(Answer::Refused(_) | Answer::Recorded { .. }) => {}
-                None => return Err(Failure::running("the seed has ended")),
+                None => return Err(Failure::running("the seed stopped during the benchmark")),
             }
         }
     }

@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 
 use super::Figures;
 
-/// How results are printed, as typed.
+/// Command-line options for the output of a benchmark.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ResultsArgs {
     /// Print one JSON object at the end instead of a table
-    #[arg(long)]
+    #[arg(long, help_heading = "Output")]
     json: bool,
 }
 

@@ -36,17 +36,17 @@ const JOINS: u32 = 9;
 /// Within that time all are told of one.
 const TOLD_WITHIN: Duration = Duration::from_secs(4);
 
-/// The options of `coterie bench return`, as typed.
+/// Command-line options of `coterie bench return`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ReturnArgs {
-    /// How many members, each with sessions with 2 of 3 seeds
+    /// Number of members; each keeps a session with 2 of the 3 seeds
     #[arg(long, default_value_t = 5_000)]
     members: u32,
-    /// One of the seeds is down all the time: each of the others has a session of every member
+    /// Keep one seed down throughout, so that each of the other two serves every member
     #[arg(long)]
     one_down: bool,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -54,7 +54,7 @@ pub(super) struct ReturnArgs {
 
 pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
     if args.members == 0 {
-        return Err(Failure::usage("--members 0: there is nothing to measure"));
+        return Err(Failure::usage("--members must be greater than zero"));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     in_directory(args.dir.as_deref(), |directory| {
@@ -72,7 +72,7 @@ fn measure(
     args: &ReturnArgs,
     runtime: &tokio::runtime::Runtime,
 ) -> Result<(), Failure> {
-    let title = format!("{} members, whose seeds all go and come back", args.members);
+    let title = format!("{} members, restart of all seeds", args.members);
     let mut results = Results::of(title, args.results);
     let clock = Clock::start();
     let all: Vec<Address> =
@@ -87,11 +87,11 @@ fn measure(
     let places = runtime.block_on(async { StubPeers::at_any_port() })?;
     let crowd = StubMembers::new(runtime, args.members, &seeds, places.port());
     let began = clock.now();
-    runtime.block_on(crowd.wait_for_served(2 * args.members, "all to be members"))?;
+    runtime.block_on(crowd.wait_for_served(2 * args.members, "all members to join"))?;
     let took = clock.now().since(began).as_secs_f64();
-    let line = format_args!("all have sessions with 2 of {} seeds after {took:.1} s", seeds.len());
+    let line = format_args!("all members have sessions with 2 of {} seeds after {took:.1} s", seeds.len());
     results.add("formed", line, &[("s", took)]);
-    assert!(before.members == 0, "a cluster of its own");
+    assert!(before.members == 0, "the new cluster already has members");
     measure_rest(cluster, (&crowd, args.members), runtime, &mut results)?;
 
     kill(cluster, up.clone());
@@ -100,20 +100,26 @@ fn measure(
     let expected = u64::from(args.members + JOINS);
     let has_all = |status: &SeedStatus| status.leader.is_some() && status.members == expected;
     let led = runtime.block_on(until(&seeds, has_all))?;
-    results.say("all seeds were killed and started again, and have all members in their log");
+    results.say("killed and restarted all seeds; they recovered every member from the Raft log");
     let began = clock.now();
     let _ = crowd.returned.send(Some(began));
-    runtime.block_on(crowd.wait_for_served(2 * args.members, "all to be served again"))?;
+    runtime.block_on(crowd.wait_for_served(2 * args.members, "all sessions to be served again"))?;
     let served = Figures::new(crowd.took());
-    let line = format_args!("all came back within {RETURN_WITHIN:?}: served again {served}");
+    let line = format_args!("members reconnect over {RETURN_WITHIN:?}; time until served again: {served}");
     results.add("served again", line, &served.values());
     runtime.block_on(async { sleep(LOOKED_AFTER_FOR).await });
     let after = runtime.block_on(until(&seeds, |_| true))?;
     let line = format_args!("        {} members {LOOKED_AFTER_FOR:?} later", after.members);
     results.add("left", line, &[("members", after.members)]);
     match (after.members == expected, after.term == led.term) {
-        (false, _) => Err(Failure::running(format!("{} members are left", after.members))),
-        (_, false) => Err(Failure::running(format!("an election: term {} after {}", after.term, led.term))),
+        (false, _) => Err(Failure::running(format!(
+            "expected {expected} members after the restart, found {}",
+            after.members
+        ))),
+        (_, false) => Err(Failure::running(format!(
+            "unexpected election: the term rose from {} to {}",
+            led.term, after.term
+        ))),
         (true, true) => {
             results.end();
             Ok(())
@@ -146,9 +152,9 @@ fn measure_rest(
     for (seed, (idle, more)) in idle.into_iter().zip(more).enumerate() {
         let idle = Figures::new(idle).quantile(0.5).as_secs_f64() / TOLD_WITHIN.as_secs_f64() * 1e2;
         let (name, more) = (format!("seed{}", seed + 1), Figures::new(more));
-        let line = format_args!("        {name} takes {idle:.1} % of a core while nothing happens");
+        let line = format_args!("        {name} uses {idle:.1} % of a core when idle");
         results.add(&name, line, &[("core_percent", idle)]);
-        let line = format_args!("              and more for each join: {more}");
+        let line = format_args!("              extra CPU time per join: {more}");
         results.add(&format!("{name}, more for each join"), line, &more.values());
     }
     Ok(())
@@ -179,5 +185,7 @@ async fn until(seeds: &[Address], is_wanted: impl Fn(&SeedStatus) -> bool) -> Re
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(TIME_MAX, look).await.map_err(|_| Failure::running("no seed answers as it should"))
+    timeout(TIME_MAX, look)
+        .await
+        .map_err(|_| Failure::running(format!("no seed reached the expected state within {TIME_MAX:?}")))
 }

@@ -39,20 +39,20 @@ const SESSIONS_OF_A_HOST: usize = 1_000;
 /// In how many parts all of them speak within a second.
 const PARTS: usize = 20;
 
-/// The options of `coterie bench sessions`, as typed.
+/// Command-line options of `coterie bench sessions`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct SessionsArgs {
-    /// How many sessions with one of the 3 seeds
+    /// Number of sessions, all with the same seed
     #[arg(long, default_value_t = 9_000)]
     sessions: usize,
-    /// How long they are idle
-    #[arg(long = "for", default_value = "10s", value_parser = parse_duration)]
+    /// Length of the idle measurement
+    #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     time: Duration,
-    /// How many join, one after the other
+    /// Number of members that join, one at a time
     #[arg(long, default_value_t = 20)]
     joins: u32,
-    /// Where logs and data are kept; a temporary directory otherwise
-    #[arg(long, value_name = "DIR")]
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     results: ResultsArgs,
@@ -62,7 +62,7 @@ pub(super) fn run(args: &SessionsArgs) -> Result<(), Failure> {
     let nothing =
         [("--sessions", args.sessions == 0), ("--joins", args.joins == 0), ("--for", args.time.is_zero())];
     if let Some((option, _)) = nothing.iter().find(|(_, is_none)| *is_none) {
-        return Err(Failure::usage(format!("{option} 0: there is nothing to measure")));
+        return Err(Failure::usage(format!("{option} must be greater than zero")));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     in_directory(args.dir.as_deref(), |directory| {
@@ -89,21 +89,23 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
             sleep(LOOK_EVERY).await;
         }
     };
-    timeout(TIME_MAX, first).await.map_err(|_| Failure::running("the seeds take nobody in"))?;
+    timeout(TIME_MAX, first)
+        .await
+        .map_err(|_| Failure::running(format!("the seeds admitted no member within {TIME_MAX:?}")))?;
     wait_until_serving(seeds[0]).await?;
     let before = resident(processes[0]);
     let mut sessions = IdleSessions::open(seeds[0], args.sessions).await?;
     sessions.wait_for_views(1).await?;
     let each = resident(processes[0]).saturating_sub(before) / args.sessions as u64;
     let each = each as f64 / 1024.0;
-    results.add("memory", format_args!("{each:.1} KiB each"), &[("kib_each", each)]);
+    results.add("memory", format_args!("memory: {each:.1} KiB per session"), &[("kib_each", each)]);
     sleep(Duration::from_secs(2)).await;
     work.spent();
     sleep(args.time).await;
     let idle: Vec<ShareOfCore> =
         work.spent().iter().map(|spent| ShareOfCore::of(*spent, args.time)).collect();
     let shown_idle = shown(&idle, |load| format!("{load}"));
-    let line = format_args!("idle for {:?}: the seeds take {shown_idle} of a core", args.time);
+    let line = format_args!("idle for {:?}, share of a core per seed: {shown_idle}", args.time);
     results.add("idle", line, &shares(&idle));
     let clock = Clock::start();
     let mut told = Vec::new();
@@ -115,7 +117,11 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
     }
     let took: Duration = told.iter().sum();
     let told = Figures::new(told);
-    results.add("joins", format_args!("{} joins, each told to all: {told}", args.joins), &told.values());
+    results.add(
+        "joins",
+        format_args!("{} joins, time to notify every session: {told}", args.joins),
+        &told.values(),
+    );
     let busy = work.spent().into_iter().map(|spent| ShareOfCore::of(spent, took));
     let each = took.as_secs_f64() * 1e3 / f64::from(args.joins);
     let ms = |share: f64, idle: f64| (share - idle).max(0.0) * each;
@@ -124,7 +130,7 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
         .map(|(busy, idle)| (ms(busy.in_all, idle.in_all), ms(busy.in_kernel, idle.in_kernel)))
         .collect();
     let told = shown(&more, |(in_all, in_kernel)| format!("{in_all:.1} ms ({in_kernel:.1} in the kernel)"));
-    let line = format_args!("        each takes the seeds {told} beyond what they take when idle");
+    let line = format_args!("        extra CPU time per join, per seed: {told}");
     let (in_all, in_kernel): (Vec<f64>, Vec<f64>) = more.into_iter().unzip();
     results.add("for each join", line, &[("seeds_busy_ms", in_all), ("seeds_kernel_ms", in_kernel)]);
     results.end();

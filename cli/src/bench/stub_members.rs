@@ -91,7 +91,9 @@ impl StubMembers {
             let done = served.wait_for(|served| served.count == count || served.problem.is_some());
             let Ok(seen) = timeout(TIME_MAX, done).await else {
                 let count = served.borrow().count;
-                return Err(Failure::running(format!("waited {TIME_MAX:?} for {what}: {count} sessions")));
+                return Err(Failure::running(format!(
+                    "timed out after {TIME_MAX:?} waiting for {what}: {count} sessions are served"
+                )));
             };
             match seen.map_err(Failure::running)?.problem.clone() {
                 Some(problem) => Err(Failure::running(problem)),
@@ -148,14 +150,14 @@ impl StubMember {
                     incarnation,
                     roster,
                 })) => {
-                    let cluster = cluster.ok_or("a seed of no cluster admits somebody")?;
+                    let cluster = cluster.ok_or("a seed admitted a member without sending its cluster ID")?;
                     let member = MemberId { address, incarnation };
                     let epoch = Arc::new(AtomicU64::new(roster.epoch.0));
                     return Ok(Admitted { member, life, cluster, epoch });
                 }
                 Message::Session(SessionMessage::Registered(Registration::Refused(refusal))) => {
                     if !refusal.why.may_retry() {
-                        return Err(format!("{address} is refused: {refusal}"));
+                        return Err(format!("{address} was rejected: {refusal}"));
                     }
                     sleep(PING_EVERY / 4).await;
                     session.say(SessionMessage::Register(candidate.clone()));
@@ -188,7 +190,9 @@ impl StubMember {
     /// Until the session ends. An error where the seed says that it is over with this member.
     async fn hold(&self, admitted: &Admitted, seed: Address, began: Option<Instant>) -> Result<(), String> {
         let (member, life, epoch) = (admitted.member, admitted.life, &admitted.epoch);
-        let IpAddr::V4(ip) = member.address.ip() else { return Err("an address of IPv6".to_owned()) };
+        let IpAddr::V4(ip) = member.address.ip() else {
+            return Err("stub members need an IPv4 address".to_owned());
+        };
         let mut session = MemberSession::open(ip, seed).await?;
         session.say(SessionMessage::Cluster(Some(admitted.cluster)));
         let known = Epoch(epoch.load(Ordering::Relaxed));
@@ -253,7 +257,7 @@ impl MemberSession {
             stream.set_nodelay(true)?;
             Ok::<_, std::io::Error>(stream)
         };
-        let stream = open.await.map_err(|problem| format!("{from} does not reach {seed}: {problem}"))?;
+        let stream = open.await.map_err(|problem| format!("{from} cannot connect to {seed}: {problem}"))?;
         let (events, inbox) = mpsc::channel(16);
         Ok(MemberSession {
             outbox: connection::spawn((), &Guard::default(), stream, events),

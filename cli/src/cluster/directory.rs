@@ -86,7 +86,8 @@ impl Directory {
         let mut directory = Directory { path: path.clone(), nodes: Vec::new(), _lock: lock };
         directory.nodes = records_in(path).map_err(named)?;
         if directory.nodes.is_empty() && path.join(SEEDS).exists() {
-            let problem = format!("{SEEDS} there is of no cluster that was made here, and would be lost");
+            let problem =
+                format!("would overwrite a {SEEDS} that `coterie up` did not create; use another --dir");
             return Err(named(io::Error::new(io::ErrorKind::AlreadyExists, problem)));
         }
         if fresh && !directory.nodes.is_empty() {
@@ -246,7 +247,10 @@ fn lock(path: &Path) -> io::Result<File> {
     let mut file = File::options().create(true).truncate(false).read(true).write(true).open(path)?;
     if file.try_lock().is_err() {
         let pid = fs::read_to_string(path).unwrap_or_default();
-        return Err(io::Error::other(format!("a cluster is live here, pid {}", pid.trim())));
+        return Err(io::Error::other(format!(
+            "in use by a running cluster, pid {}; stop it or use another --dir",
+            pid.trim()
+        )));
     }
     file.set_len(0)?;
     writeln!(file, "{}", std::process::id())?;

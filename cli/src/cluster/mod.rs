@@ -289,7 +289,9 @@ fn consecutive(ip: IpAddr, base: u16, count: usize) -> io::Result<Vec<Address>> 
     let mut addresses = Vec::new();
     for offset in 0..count {
         let port = u16::try_from(offset).ok().and_then(|offset| base.checked_add(offset));
-        let port = port.ok_or_else(|| io::Error::other(format!("no {count} ports follow {base}")))?;
+        let port = port.ok_or_else(|| {
+            io::Error::other(format!("{count} consecutive ports from {base} would exceed 65535"))
+        })?;
         let address = Address::new(ip, port);
         tcp::bind(address.socket()).map_err(|e| io::Error::new(e.kind(), format!("{address}: {e}")))?;
         addresses.push(address);
@@ -302,9 +304,11 @@ pub fn free_base_port(ip: IpAddr, count: usize) -> io::Result<u16> {
     let last = u16::try_from(count).ok().and_then(|count| LISTENING.end.checked_sub(count));
     let range = LISTENING.start..last.unwrap_or_default();
     if range.is_empty() {
-        return Err(io::Error::other(format!("there are no {count} ports in {LISTENING:?}")));
+        return Err(io::Error::other(format!("the port range {LISTENING:?} is too small for {count} nodes")));
     }
     let mut tries = (0..100).map(|_| rand::rng().random_range(range.clone()));
     let free = tries.find(|base| consecutive(ip, *base, count).is_ok());
-    free.ok_or_else(|| io::Error::other(format!("no {count} consecutive ports of {LISTENING:?} are free")))
+    free.ok_or_else(|| {
+        io::Error::other(format!("cannot find {count} consecutive free ports in {LISTENING:?}"))
+    })
 }

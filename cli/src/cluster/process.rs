@@ -105,7 +105,7 @@ impl NodeProcess {
     pub fn say(&mut self, line: &str) -> io::Result<()> {
         match &mut self.console {
             Some(console) => writeln!(console, "{line}"),
-            None => Err(io::Error::other("has no console")),
+            None => Err(io::Error::other("the process has no stdin pipe")),
         }
     }
 

@@ -65,7 +65,7 @@ pub(super) fn die_with(parent: &str) -> Result<(), String> {
     // It may have ended before the line above.
     match getppid().map(|pid| pid.as_raw_nonzero().to_string()).as_deref() == Some(parent) {
         true => Ok(()),
-        false => Err("the process that started this one has ended".to_owned()),
+        false => Err("the parent process has exited".to_owned()),
     }
 }
 

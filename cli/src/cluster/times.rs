@@ -8,11 +8,11 @@ use clap::Args;
 use coterie_common::net::options::{as_typed, parse_lease};
 use coterie_common::network::NetworkKind;
 
-/// Network and lease, as typed. Shown, they end a title: `, --network lan`; nothing for the defaults.
+/// Timing options for all nodes of a cluster. They display as a title suffix, such as `, --network lan`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct TimesArgs {
-    /// The network for which its times are: see `coterie peer --help`
-    #[arg(long, value_name = "KIND", default_value = "default")]
+    /// Timing preset for failure detection on all nodes
+    #[arg(long, value_name = "KIND", default_value = "default", help_heading = "Failure detection")]
     network: NetworkKind,
     #[command(flatten)]
     lease: LeaseArgs,
@@ -49,11 +49,11 @@ impl fmt::Display for TimesArgs {
     }
 }
 
-/// The lease alone.
+/// The `--lease` option for all seeds of a cluster.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct LeaseArgs {
-    /// Members have leases: see `coterie seed --help`
-    #[arg(long, value_name = "TIME", value_parser = parse_lease)]
+    /// Grant members leases of this length, from 200ms to 60s [default: no leases]
+    #[arg(long, value_name = "TIME", value_parser = parse_lease, help_heading = "Failure detection")]
     lease: Option<Duration>,
 }
 

@@ -84,7 +84,10 @@ impl Scene {
         let height = usize::from(area.height);
         let most = if self.notes.is_empty() { height } else { 2 * height / 3 };
         lines.extend(self.rows(&picture.rows, most.saturating_sub(lines.len())));
-        lines.push(Line::styled(if self.back > 0 { "… newer: PageDown" } else { "" }, Modifier::DIM));
+        lines.push(Line::styled(
+            if self.back > 0 { "… PageDown for newer events" } else { "" },
+            Modifier::DIM,
+        ));
         let room = height.saturating_sub(lines.len());
         self.back = self.back.min(self.notes.len().saturating_sub(room));
         let first = self.notes.len().saturating_sub(room + self.back);
@@ -101,7 +104,7 @@ impl Scene {
         let mut lines: Vec<Line<'static>> = seen.map(|row| Line::styled(row.clone(), colour(row))).collect();
         let hidden = rows.len() - shown;
         if hidden > 0 {
-            let keys = if self.notes.is_empty() { "PageDown" } else { "Shift with an arrow" };
+            let keys = if self.notes.is_empty() { "PageDown" } else { "Shift+Up/Down" };
             lines.push(Line::styled(format!("… {hidden} more: {keys}"), Modifier::DIM));
         }
         lines
@@ -122,8 +125,8 @@ pub(super) fn put(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
 fn colour(line: &str) -> Color {
     let says = |words: &[&str]| words.iter().any(|word| line.contains(word));
     match () {
-        () if says(&["DEAD_", "QUORUM_LOST", " killed ", " ended "]) => Color::Red,
-        () if says(&["SUSPICION", " stopped ", "SEED_LOST"]) => Color::Yellow,
+        () if says(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) => Color::Red,
+        () if says(&["SUSPICION", " paused ", "SEED_LOST"]) => Color::Yellow,
         () if says(&[" JOINED "]) => Color::Green,
         () => Color::Reset,
     }
@@ -153,7 +156,7 @@ mod tests {
         (1..=9).for_each(|note| scene.note(format!("event {note}")));
         let seen = drawn(&mut scene, &picture(20));
         assert_eq!(seen[..4], ["all agree", "node", "p1", "p2"]);
-        assert_eq!(seen[7..], ["… 15 more: Shift with an arrow", "", "event 7", "event 8", "event 9"]);
+        assert_eq!(seen[7..], ["… 15 more: Shift+Up/Down", "", "event 7", "event 8", "event 9"]);
         scene.move_rows(100);
         assert_eq!(drawn(&mut scene, &picture(20))[2..7], ["p16", "p17", "p18", "p19", "p20"]);
     }
@@ -164,7 +167,7 @@ mod tests {
         (1..=20).for_each(|note| scene.note(format!("event {note}")));
         scene.move_events(10);
         let before = drawn(&mut scene, &picture(1));
-        assert_eq!(before[3..5], ["… newer: PageDown", "event 3"]);
+        assert_eq!(before[3..5], ["… PageDown for newer events", "event 3"]);
         scene.note("event 21".to_owned());
         assert_eq!(drawn(&mut scene, &picture(1)), before);
         scene.move_events(-100);

@@ -1,12 +1,23 @@
 //! What can be typed while the cluster runs.
 
 /// All of it, in a line.
-pub(super) const HELP: &str =
-    "kill|stop|resume|restart|leave NODE.., why [NODE], say TEXT, quit; NODE: s1, p3";
+pub(super) const HELP: &str = "kill|stop|resume|restart|leave NODE.., why [NODE], send TEXT, help, quit";
+
+/// The output of the `help` command.
+pub(super) const LONG_HELP: &str = "\
+kill NODE..     kill the process (SIGKILL)
+stop NODE..     pause the process (SIGSTOP); its connections stay open
+resume NODE..   resume a paused process (SIGCONT)
+restart NODE..  kill the process if it is running, then start it again
+leave NODE..    shut the node down gracefully (SIGTERM)
+why [NODE]      show the full timeline of the last kill or pause of a peer
+send TEXT       broadcast TEXT from one of the peers
+quit            stop all nodes and exit
+NODE is a name from the table, such as s1 or p3, or an address";
 
 /// The words that a line can begin with.
 pub(super) const WORDS: [&str; 9] =
-    ["kill", "stop", "resume", "restart", "leave", "why", "say", "help", "quit"];
+    ["kill", "stop", "resume", "restart", "leave", "why", "send", "help", "quit"];
 
 /// What was typed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +43,7 @@ pub(super) fn parse(line: &str) -> Vec<Action> {
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let rest = rest.trim().to_owned();
     let wants_node = |action: fn(String) -> Action| match rest.is_empty() {
-        true => vec![Action::Wrong(format!("{word} whom? {HELP}"))],
+        true => vec![Action::Wrong(format!("{word} needs a node name, such as s1 or p3"))],
         false => rest.split_whitespace().map(|node| action(node.to_owned())).collect(),
     };
     let action = match word.to_lowercase().as_str() {
@@ -43,11 +54,14 @@ pub(super) fn parse(line: &str) -> Vec<Action> {
         "restart" | "r" => return wants_node(Action::Restart),
         "leave" | "l" => return wants_node(Action::Leave),
         "why" | "w" => Action::Why((!rest.is_empty()).then_some(rest)),
-        "say" if rest.is_empty() => Action::Wrong("say what?".to_owned()),
-        "say" => Action::Say(rest),
+        // `say` is the released name of `send`.
+        "send" | "say" if rest.is_empty() => {
+            Action::Wrong("send needs a message, such as: send hello".to_owned())
+        }
+        "send" | "say" => Action::Say(rest),
         "help" | "?" | "h" => Action::Help,
         "quit" | "q" | "exit" => Action::Quit,
-        _ => Action::Wrong(format!("{word:?} is no command: {HELP}")),
+        _ => Action::Wrong(format!("unknown command {word:?}; type help for the list")),
     };
     vec![action]
 }
@@ -60,14 +74,17 @@ mod tests {
     fn commands_are_read_and_nonsense_is_named() {
         let [p1, p4] = ["p1", "p4"].map(|name| Action::Kill(name.to_owned()));
         assert_eq!(parse("KILL p1  p4"), [p1, p4]);
-        assert_eq!(parse(" say  hello there "), [Action::Say("hello there".to_owned())]);
+        for line in [" send  hello there ", " say  hello there "] {
+            assert_eq!(parse(line), [Action::Say("hello there".to_owned())]);
+        }
         assert_eq!(parse("why"), [Action::Why(None)]);
         assert_eq!(parse(""), [Action::Nothing]);
-        assert!(matches!(&parse("kill")[..], [Action::Wrong(text)] if text.starts_with("kill whom?")));
+        assert!(matches!(&parse("kill")[..], [Action::Wrong(text)] if text.starts_with("kill needs a node")));
         assert!(
-            matches!(&parse("dance")[..], [Action::Wrong(text)] if text.starts_with("\"dance\" is no command"))
+            matches!(&parse("dance")[..], [Action::Wrong(text)] if text.starts_with("unknown command \"dance\""))
         );
-        // Beside a refusal it goes on the next line; by itself it fits a terminal.
-        assert!(HELP.len() <= 80, "{}", HELP.len());
+        for line in LONG_HELP.lines().chain([HELP]) {
+            assert!(line.len() <= 80, "too wide for an 80-column terminal: {line}");
+        }
     }
 }

@@ -33,9 +33,9 @@ impl Up {
             self.say(format!("formed in {took:.2} s: {} members, leader {leader}", peers.len()))?;
             let serving = running.iter().find_map(|seed| self.cluster.nodes[*seed].record.http.clone());
             let Some(address) = serving else { return Ok(()) };
-            self.say(format!("to be seen at http://{address}/"))?;
+            self.say(format!("web page: http://{address}/"))?;
             let Some(token) = self.cluster.http_token()? else { return Ok(()) };
-            return self.say(format!("the page's buttons need the token: http://{address}/#token={token}"));
+            return self.say(format!("to use the page's controls, open http://{address}/#token={token}"));
         }
         // A cluster begins with all its seeds; one that has begun goes on with a majority of them, and one that is
         // resumed has mostly begun.
@@ -51,7 +51,8 @@ impl Up {
             let dead = all.into_iter().find(|&index| !self.cluster.is_alive(index));
             let dead = dead.map(|index| format!("; {}", self.died_early(index))).unwrap_or_default();
             return Err(Failure::running(format!(
-                "{line} after {FORMING_TIME_MAX:?}{dead}; the logs are beside cluster.json"
+                "timed out after {FORMING_TIME_MAX:?} while {line}{dead}; see the logs in {}",
+                self.cluster.directory.path().display()
             )));
         }
         if line != self.said_forming {
@@ -65,7 +66,7 @@ impl Up {
     fn died_early(&self, index: usize) -> Failure {
         let record = &self.cluster.nodes[index].record;
         let said = std::fs::read_to_string(crate::cluster::directory::stderr_of(record)).unwrap_or_default();
-        let last = said.lines().last().unwrap_or("it said nothing");
-        Failure::running(format!("{} {} ended: {last}", record.role, record.address))
+        let last = said.lines().last().unwrap_or("no output on stderr");
+        Failure::running(format!("{} {} exited: {last}", record.role, record.address))
     }
 }

@@ -77,7 +77,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     up.screen.close();
     up.cluster.stop_all();
     if is_watched {
-        print(&format!("{} keeps the cluster: `coterie up` goes on with it", up.args.dir.display()))?;
+        print(&format!("cluster stopped; to resume it, run `coterie up --dir {}`", up.args.dir.display()))?;
     }
     result
 }
@@ -162,8 +162,12 @@ impl Up {
     /// The time is over: an error, if what was to be seen was not there by then.
     fn end_in_time(&self, limit: Duration) -> Result<(), Failure> {
         match (self.formed, self.args.kill_after, self.killed) {
-            (None, ..) => Err(Failure::running(format!("not formed within {limit:?}"))),
-            (Some(_), Some(_), false) => Err(Failure::running(format!("nobody was killed within {limit:?}"))),
+            (None, ..) => {
+                Err(Failure::running(format!("the cluster did not form within {limit:?}; increase --for")))
+            }
+            (Some(_), Some(_), false) => {
+                Err(Failure::running(format!("no peer was killed within {limit:?}; increase --for")))
+            }
             (Some(_), ..) => Ok(()),
         }
     }
@@ -199,7 +203,7 @@ impl Up {
             self.cluster.of(Role::Peer).into_iter().filter(|&index| self.board.is_member(index)).collect();
         match alive.choose(&mut rand::rng()).copied() {
             Some(victim) => self.kill(now, victim),
-            None => self.say("there is no peer to kill".to_owned()),
+            None => self.say("--kill-after: no peer is a member, so none was killed".to_owned()),
         }
     }
 
@@ -238,7 +242,7 @@ impl Up {
         let Some((_, mut timeline)) = self.death.take() else { return Ok(()) };
         let mut lines = timeline.lines(self.screen.is_terminal());
         if self.screen.is_terminal() {
-            lines.push("`why` tells every step".to_owned());
+            lines.push("type why for the full timeline".to_owned());
         }
         self.told.retain(|told| told.dead() != timeline.dead());
         self.told.push(timeline);
@@ -249,12 +253,12 @@ impl Up {
     fn explain(&mut self, name: Option<&str>) -> Result<String, String> {
         let address = match name.map(|name| self.cluster.find(name).ok_or(name)).transpose() {
             Ok(index) => index.map(|index| self.cluster.nodes[index].record.address.to_string()),
-            Err(name) => return Err(format!("there is no node {name:?}")),
+            Err(name) => return Err(format!("unknown node {name:?}; use a name such as s1 or p3")),
         };
         let is_it = |told: &&mut Timeline| address.as_deref().is_none_or(|address| told.dead() == address);
         let told = self.told.iter_mut().rfind(is_it);
         let lines = told.map(|told| told.lines(false).join("\n"));
-        lines.ok_or_else(|| "nobody was killed there: `coterie explain` tells of other deaths".to_owned())
+        lines.ok_or_else(|| "no timeline yet; kill or stop a peer first, or use `coterie explain`".to_owned())
     }
 
     /// Does what was typed, here or on the page, and says what came of it; nothing, if it is to end.
@@ -273,22 +277,23 @@ impl Up {
     /// What came of it, or why it is not done; nothing, if it is to end.
     fn act(&mut self, action: Action) -> Result<Option<Result<String, String>>, Failure> {
         let now = self.clock.now();
-        let place =
-            |up: &Up, name: &str| up.cluster.find(name).ok_or_else(|| format!("there is no node {name:?}"));
+        let place = |up: &Up, name: &str| {
+            up.cluster.find(name).ok_or_else(|| format!("unknown node {name:?}; use a name such as s1 or p3"))
+        };
         let running = |up: &mut Up, name: &str| {
             let index = place(up, name)?;
             match up.cluster.is_alive(index) {
                 true => Ok(index),
-                false => Err(format!("{name} does not run")),
+                false => Err(format!("{name} is not running")),
             }
         };
         let result: Result<String, String> = match action {
             Action::Quit => return Ok(None),
             Action::Nothing => Ok(String::new()),
             Action::Wrong(problem) => Err(problem),
-            Action::Help => Ok(command::HELP.to_owned()),
+            Action::Help => Ok(command::LONG_HELP.to_owned()),
             Action::Kill(name) => running(self, &name).and_then(|index| {
-                self.kill(now, index).map_err(|_| "cannot say it".to_owned())?;
+                self.kill(now, index).map_err(|failure| format!("cannot write to stdout: {failure}"))?;
                 Ok(String::new())
             }),
             Action::Stop(name) => running(self, &name).map(|index| self.pause(now, index)),
@@ -310,7 +315,7 @@ impl Up {
         }
         self.away.insert(index);
         self.board.paused(index, true);
-        format!("{} stands still", self.cluster.nodes[index].name)
+        format!("{} paused (SIGSTOP)", self.cluster.nodes[index].name)
     }
 
     fn resume(&mut self, index: usize) -> String {
@@ -322,7 +327,7 @@ impl Up {
         let address = self.cluster.nodes[index].record.address.to_string();
         self.death.take_if(|(_, timeline)| timeline.dead() == address && !timeline.is_confirmed());
         self.board.paused(index, false);
-        format!("{} goes on", self.cluster.nodes[index].name)
+        format!("{} resumed", self.cluster.nodes[index].name)
     }
 
     fn leave(&mut self, index: usize) -> String {
@@ -330,7 +335,7 @@ impl Up {
             process.terminate();
         }
         self.away.insert(index);
-        format!("{} is asked to stop", self.cluster.nodes[index].name)
+        format!("{} is shutting down gracefully", self.cluster.nodes[index].name)
     }
 
     fn restart(&mut self, index: usize) -> Result<String, String> {
@@ -341,14 +346,14 @@ impl Up {
         self.board.restarted(index);
         self.away.remove(&index);
         self.cluster.start(index).map_err(|e| e.to_string())?;
-        Ok(format!("{} is started again", self.cluster.nodes[index].name))
+        Ok(format!("{} restarted", self.cluster.nodes[index].name))
     }
 
     /// Has the first peer that can say it say it.
     fn send(&mut self, text: &str) -> Result<String, String> {
         // It is typed at that peer's console.
         if text.trim() == "exit" || text.starts_with('/') {
-            return Err(format!("{text:?} is a command there: coterie send says it"));
+            return Err(format!("the peer's console would take {text:?} as a command; use `coterie send`"));
         }
         for index in self.cluster.of(Role::Peer) {
             if !self.board.is_member(index) || !self.cluster.is_alive(index) {
@@ -356,9 +361,9 @@ impl Up {
             }
             let node = &mut self.cluster.nodes[index];
             if node.process.as_mut().is_some_and(|process| process.say(text).is_ok()) {
-                return Ok(format!("{} says {text:?}", node.name));
+                return Ok(format!("{} broadcasts {text:?}", node.name));
             }
         }
-        Err("there is no member that could say it".to_owned())
+        Err("cannot send: no running peer is a member".to_owned())
     }
 }

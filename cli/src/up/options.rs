@@ -14,34 +14,37 @@ use crate::cluster::{Directory, TimesArgs};
 const SEEDS: u16 = 3;
 const PEERS: u16 = 6;
 
-/// The options of `coterie up`, as typed.
+/// Command-line options of `coterie up`.
 #[derive(Args, Clone, Debug)]
 pub struct UpArgs {
-    /// How many seeds [default: 3, or those that are in the directory]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9))]
+    /// Number of seeds, 1 to 9 [default: 3, or as many as the resumed cluster has]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9), value_name = "N", help_heading = "Demo")]
     pub(super) seeds: Option<u16>,
-    /// How many peers [default: 6, or those that are in the directory]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=200))]
+    /// Number of peers, 0 to 200 [default: 6, or as many as the resumed cluster has]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=200), value_name = "N", help_heading = "Demo")]
     pub(super) peers: Option<u16>,
-    /// Where seed list, logs and data are kept
-    #[arg(long, default_value = "coterie-run", value_name = "DIR")]
+    /// Directory for the seed list, event logs and data
+    #[arg(long, default_value = "coterie-run", value_name = "DIR", help_heading = "Storage")]
     pub(super) dir: PathBuf,
-    /// The first of the ports; without it, free ones [example: 7000]
-    #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
+    /// Give the nodes consecutive ports from this one, seeds first [default: any free ports]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..), help_heading = "Network")]
     pub(super) base_port: Option<u16>,
-    /// End after this time [example: 30s]
-    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+    /// Stop the cluster and exit after this time, such as 30s [default: run until interrupted]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, help_heading = "Demo")]
     pub(super) limit: Option<Duration>,
-    /// Kill one peer after this time, and show how it was found out [example: 5s]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    /// Kill a random peer after this time, such as 5s, and print a timeline of the detection
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Demo")]
     pub(super) kill_after: Option<Duration>,
     #[command(flatten)]
     pub(super) times: TimesArgs,
-    /// Make keys for the seeds: none of them is believed to have voted that has not signed
-    #[arg(long)]
+    /// Create a secure cluster, with TLS, signed votes and a join token
+    ///
+    /// The keys and tokens are written to --dir. This option has no effect on a resumed cluster; add --fresh to
+    /// replace an insecure one.
+    #[arg(long = "secure", alias = "closed", help_heading = "Security")]
     pub(super) closed: bool,
-    /// Forget the cluster that is in the directory
-    #[arg(long)]
+    /// Delete the cluster in --dir, including its logs and data, and create a new one
+    #[arg(long, help_heading = "Storage")]
     pub(super) fresh: bool,
 }
 
@@ -55,14 +58,16 @@ impl UpArgs {
     pub(super) fn check(&self) -> Result<(), Failure> {
         let count = self.counts().0 + self.counts().1;
         if let Some(base) = self.base_port.filter(|base| base.checked_add(count - 1).is_none()) {
-            return Err(Failure::usage(format!("--base-port {base}: no {count} ports follow it")));
+            return Err(Failure::usage(format!(
+                "--base-port {base}: {count} consecutive ports would exceed 65535; use a lower port"
+            )));
         }
         if self.kill_after.is_some() && self.peers == Some(0) {
             return Err(nobody_to_kill());
         }
         match (self.limit, self.kill_after) {
             (Some(limit), Some(at)) if at >= limit => {
-                Err(Failure::usage(format!("--kill-after {at:?} is not before the end, --for {limit:?}")))
+                Err(Failure::usage(format!("--kill-after {at:?} must be shorter than --for {limit:?}")))
             }
             _ => Ok(()),
         }
@@ -81,7 +86,8 @@ impl UpArgs {
             if asked.is_some_and(|asked| usize::from(asked) != there) {
                 let (asked, path) = (asked.unwrap_or_default(), directory.path().display());
                 return Err(Failure::usage(format!(
-                    "{option} {asked}: the cluster in {path} has {there} (--fresh makes a new one)"
+                    "{option} {asked}: the cluster in {path} has {there} instead; omit the option, or add --fresh to \
+                     delete that cluster"
                 )));
             }
         }
@@ -91,5 +97,20 @@ impl UpArgs {
 }
 
 fn nobody_to_kill() -> Failure {
-    Failure::usage("--kill-after: there is no peer to be killed")
+    Failure::usage("--kill-after needs at least one peer")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::command::{Cli, Command};
+
+    #[test]
+    fn closed_is_an_alias_of_secure() {
+        for flag in ["--secure", "--closed"] {
+            let cli = Cli::try_parse_from(["coterie", "up", flag]).unwrap();
+            assert!(matches!(cli.command, Command::Up(args) if args.closed), "{flag}");
+        }
+    }
 }

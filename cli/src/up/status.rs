@@ -19,9 +19,9 @@ impl NodeState {
         match self {
             NodeState::Starting => "starting",
             NodeState::Up => "up",
-            NodeState::Paused => "stopped",
+            NodeState::Paused => "paused",
             NodeState::Killed => "killed",
-            NodeState::Ended => "ended",
+            NodeState::Ended => "exited",
         }
     }
 }

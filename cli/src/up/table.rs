@@ -9,15 +9,15 @@ use crate::screen::Picture;
 /// Narrow enough for a terminal of 80 columns, as long as addresses are those of loopback.
 pub(super) fn table(cluster: &mut Cluster, board: &Board) -> Picture {
     let columns = format!(
-        "{:<4} {:<4} {:<15} {:>7} {:<12} {:>6} {:<6} {:>6} {:>8}",
-        "node", "role", "address", "pid", "state", "epoch", "leader", "degree", "messages"
+        "{:<4} {:<4} {:<15} {:>7} {:<17} {:>5} {:<6} {:>6} {:>8}",
+        "node", "role", "address", "pid", "state", "epoch", "leader", "links", "messages"
     );
     let seeds = cluster.of(Role::Seed);
     let runs = |seed: &&usize| cluster.is_alive(**seed) && board.get(**seed).state != NodeState::Paused;
     let up = seeds.iter().filter(runs).count();
     let decides = up >= majority(seeds.len());
-    let alarm =
-        (!decides).then(|| format!("NO QUORUM: {up} of {} seeds run, nothing can be decided", seeds.len()));
+    let alarm = (!decides)
+        .then(|| format!("NO QUORUM: {up} of {} seeds are running; membership cannot change", seeds.len()));
     let head = vec![agreement(cluster, board, decides), columns];
     let mut rows = Vec::new();
     for index in 0..cluster.nodes.len() {
@@ -31,10 +31,10 @@ pub(super) fn table(cluster: &mut Cluster, board: &Board) -> Picture {
             _ => ("-", status.degree.to_string(), status.messages.to_string()),
         };
         let state = if alive { status.state.word() } else { ended(status.state) };
-        let out = if status.is_out && status.state != NodeState::Up { ", out" } else { "" };
+        let out = if status.is_out && status.state != NodeState::Up { ", removed" } else { "" };
         let state = format!("{state}{out}");
         rows.push(format!(
-            "{:<4} {:<4} {:<15} {pid:>7} {state:<12} {:>6} {leader:<6} {degree:>6} {messages:>8}",
+            "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {messages:>8}",
             node.name,
             node.record.role,
             node.record.address.to_string(),
@@ -52,13 +52,13 @@ fn agreement(cluster: &mut Cluster, board: &Board, decides: bool) -> String {
     let agreed = epochs.filter(|epoch| *epoch == newest).count();
     let leader = board.leader().filter(|_| decides).and_then(|leader| cluster.find(&leader));
     let leads =
-        leader.map_or("nobody leads".to_owned(), |leader| format!("{} leads", cluster.nodes[leader].name));
+        leader.map_or("no leader".to_owned(), |leader| format!("leader {}", cluster.nodes[leader].name));
     format!("{agreed} of {} nodes at epoch {newest}; {leads}", running.len())
 }
 
 fn ended(state: NodeState) -> &'static str {
     match state {
         NodeState::Killed => "killed",
-        _ => "ended",
+        _ => "exited",
     }
 }

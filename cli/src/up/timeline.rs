@@ -42,7 +42,7 @@ impl Timeline {
         let killed_at_micros = killed.as_micros() % DAY_MICROS;
         let done = match blow {
             Blow::Kill => "kill -9",
-            Blow::Stop => "stands still",
+            Blow::Stop => "SIGSTOP",
         };
         let rows = vec![(0, dead.to_string(), format!("{done} (pid {pid})"))];
         Timeline {
@@ -94,12 +94,12 @@ impl Timeline {
             "SUSPECT_RESPONSE" => {
                 let answer = if event.get("alive") == "true" { "alive" } else { "dead" };
                 let (votes, jury) = (event.get("dead_votes"), event.get("jury"));
-                format!("juror {} answers {answer} ({votes} of {jury})", event.get("from"))
+                format!("juror {} votes {answer} (dead votes: {votes} of {jury})", event.get("from"))
             }
             "DEAD_REPORT" if event.get("reporter") == event.node => {
-                format!("report with {} votes", event.get("votes"))
+                format!("reports the death with {} votes", event.get("votes"))
             }
-            "DEAD_PROPOSAL" if from_leader => format!("ballot {}", event.get("ballot")),
+            "DEAD_PROPOSAL" if from_leader => format!("opens ballot {}", event.get("ballot")),
             "DEAD_VOTE" if from_leader => {
                 let vote = if event.get("vote") == "yes" { "dead" } else { "not dead" };
                 // Who votes without a probe says why.
@@ -110,7 +110,7 @@ impl Timeline {
                 format!("committed and confirmed, epoch {}", event.get("epoch"))
             }
             "DEAD_CONFIRMED" => format!("confirmed, epoch {}", event.get("epoch")),
-            "VIEW" => format!("purged: {} members remain", event.get("members")),
+            "VIEW" => format!("view updated: {} members remain", event.get("members")),
             _ => return None,
         })
     }
@@ -128,14 +128,15 @@ impl Timeline {
     /// Whether every survivor has confirmed it and purged it.
     pub(super) fn is_complete(&self) -> bool {
         let confirmed = self.rows.iter().filter(|(_, _, step)| step.contains("confirmed")).count();
-        let purged = self.rows.iter().filter(|(_, _, step)| step.starts_with("purged")).count();
+        let purged = self.rows.iter().filter(|(_, _, step)| step.starts_with("view updated")).count();
         let seeds = self
             .rows
             .iter()
             .map(|(_, node, step)| (node, step))
             .filter(|(_, step)| step.contains("confirmed"));
-        let peers =
-            seeds.filter(|(node, _)| self.rows.iter().any(|(_, n, s)| n == *node && s.starts_with("purged")));
+        let peers = seeds.filter(|(node, _)| {
+            self.rows.iter().any(|(_, n, s)| n == *node && s.starts_with("view updated"))
+        });
         self.not_confirmed.is_empty() && confirmed > 0 && (purged == 0 || peers.count() == purged)
     }
 
@@ -143,7 +144,7 @@ impl Timeline {
     /// each seed's vote for the death is there: no seed decides alone.
     pub(super) fn lines(&mut self, is_short: bool) -> Vec<String> {
         self.rows.sort();
-        let mut kinds = BTreeSet::from(["juror", "purged:"].map(str::to_owned));
+        let mut kinds = BTreeSet::from(["juror", "view"].map(str::to_owned));
         let mut is_wanted = |step: &str| {
             let word = step.split([' ', ',']).next().unwrap_or_default();
             let kind = if step.contains(": dead (") { step } else { word };
@@ -151,7 +152,7 @@ impl Timeline {
         };
         let mut lines = vec![
             format!("timeline of the death of {}:", self.dead),
-            "      ms  node                   what".to_owned(),
+            "      ms  node                   event".to_owned(),
         ];
         for (after, node, step) in self.rows.iter().filter(|(.., step)| is_wanted(step)) {
             lines.push(format!("{:>8.3}  {node:<21}  {step}", *after as f64 / 1000.0));
@@ -164,11 +165,11 @@ impl Timeline {
             .max();
         lines.push(match (confirmed, self.not_confirmed.is_empty()) {
             (Some(last), true) => {
-                let blow = if self.blow == Blow::Kill { "the kill" } else { "it stood still" };
+                let blow = if self.blow == Blow::Kill { "the kill" } else { "the pause" };
                 format!("confirmed everywhere {:.3} ms after {blow}", last as f64 / 1000.0)
             }
             _ => format!(
-                "not confirmed at {}",
+                "not confirmed by {}",
                 self.not_confirmed.iter().cloned().collect::<Vec<_>>().join(", ")
             ),
         });

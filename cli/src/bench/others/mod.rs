@@ -15,10 +15,10 @@ use coterie_common::net::Failure;
 use super::{Figures, Results, in_directory};
 use crate::cluster::NodeProcess;
 
-/// Whether others are measured too, as typed.
+/// Command-line options for the comparison with another system.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct OthersArgs {
-    /// How often the same is done to the other system, where it is on the PATH; each time takes seconds
+    /// Rounds to run against the other system if it is on the PATH; each takes seconds, and 0 skips the comparison
     #[arg(long, value_name = "ROUNDS", default_value_t = 5)]
     compare: usize,
 }
@@ -37,7 +37,7 @@ impl OthersArgs {
         }
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
-            results.say(format_args!("{program} is not on the PATH, so nothing is compared"));
+            results.say(format_args!("{program} is not on the PATH; skipping the comparison"));
             return Ok(());
         }
         let theirs = Figures::new(in_directory(None, |directory| {
@@ -49,7 +49,7 @@ impl OthersArgs {
         results.add_series(program, &theirs);
         let ratio = theirs.quantile(0.5).div_duration_f64(ours.quantile(0.5));
         let line =
-            format_args!("{program} takes {ratio:.1} times as long, by the median of {}", self.compare);
+            format_args!("{program} takes {ratio:.1} times as long (median of {} rounds)", self.compare);
         results.add("compared", line, &[("times_as_long", ratio)]);
         Ok(())
     }
