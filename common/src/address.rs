@@ -1,4 +1,4 @@
-//! Where a node listens.
+//! The network address of a node.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -6,35 +6,38 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The address at which a node listens and by which everybody names it: `ip:port`, IPv6 in brackets.
+/// The IP address and port at which a node is reached, written `ip:port` with IPv6 in brackets.
 ///
-/// Ordered by the bytes of the IP, then by port: of two neighbours the lower one pings.
+/// Addresses are ordered by the bytes of the IP, then by port. On a link between two neighbours, the one with the lower
+/// address sends the pings.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address(SocketAddr);
 
 impl Address {
-    /// The address of `ip` and `port`. A mapped IPv4 address becomes the IPv4 address it maps, so that one
-    /// node has one name.
+    /// Creates an address from `ip` and `port`.
+    ///
+    /// An IPv4-mapped IPv6 address is converted to IPv4, so that each node has exactly one address.
     pub fn new(ip: IpAddr, port: u16) -> Self {
         Address(SocketAddr::new(ip.to_canonical(), port))
     }
 
-    /// Its IP.
+    /// Returns the IP address.
     pub fn ip(self) -> IpAddr {
         self.0.ip()
     }
 
-    /// Its port.
+    /// Returns the port.
     pub fn port(self) -> u16 {
         self.0.port()
     }
 
-    /// As the socket calls want it.
+    /// Returns the address as a [`SocketAddr`].
     pub fn socket(self) -> SocketAddr {
         self.0
     }
 
-    /// Whether a node could be reached there at all: neither the unspecified IP, nor multicast, nor port 0.
+    /// Returns whether this can be a node's address: the IP is neither unspecified nor multicast, and the port is not
+    /// 0.
     pub fn is_reachable_in_principle(self) -> bool {
         self.port() != 0 && !self.ip().is_unspecified() && !self.ip().is_multicast()
     }
@@ -65,7 +68,7 @@ impl fmt::Debug for Address {
     }
 }
 
-/// `text` with every character outside `[A-Za-z0-9.]` turned into `-`, fit for a file's name.
+/// Returns `text` with every character outside `[A-Za-z0-9.]` replaced by `-`, for use in a file name.
 pub fn file_name_part(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' }).collect()
 }

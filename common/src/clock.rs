@@ -1,7 +1,7 @@
-//! Time and chance, and the only place that asks the operating system for either.
+//! Time types, and the only code that reads the operating system's clocks and entropy.
 //!
-//! Cores never read a clock: they are told `now` with every input, as an [`Instant`] of ours, and they draw
-//! from a generator whose seed they were given. So a test owns time, and one number repeats a run.
+//! The cores never read a clock. They receive `now` as an [`Instant`] with every input, and take random numbers from a
+//! generator that the caller initializes. A test therefore controls time, and one RNG seed reproduces a run.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A moment of one process, in nanoseconds since that process started.
+/// A monotonic point in time, in nanoseconds since the process started.
 ///
-/// It never goes back and means nothing to another process.
+/// Instants of different processes are not comparable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
 
@@ -19,20 +19,20 @@ impl Instant {
     /// The start of the process.
     pub const START: Instant = Instant(0);
 
-    /// A moment that does not come: the deadline of what has none.
+    /// The latest possible instant, used to mean "no deadline".
     pub const NEVER: Instant = Instant(u64::MAX);
 
-    /// The moment `nanos` nanoseconds after the start.
+    /// Creates the instant `nanos` nanoseconds after the start.
     pub const fn from_nanos(nanos: u64) -> Self {
         Instant(nanos)
     }
 
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the start.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// How long ago `earlier` was; zero if it is still to come.
+    /// Returns the time from `earlier` to this instant, or zero if `earlier` is later.
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -52,39 +52,39 @@ impl Sub for Instant {
     }
 }
 
-/// A moment as people write it: microseconds since 1970-01-01, UTC.
+/// A wall-clock time, in microseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The moment `micros` microseconds after 1970-01-01, UTC.
+    /// Creates a timestamp from microseconds since the Unix epoch.
     pub const fn from_micros(micros: u64) -> Self {
         Timestamp(micros)
     }
 
-    /// For how long after `earlier`; not at all where that is not earlier.
+    /// Returns the time from `earlier` to this timestamp, or zero if `earlier` is later.
     pub fn since(self, earlier: Timestamp) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 
-    /// Microseconds since 1970-01-01, UTC.
+    /// Returns the microseconds since the Unix epoch.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
 
-    /// Seconds since 1970-01-01, UTC, with their fraction.
+    /// Returns the seconds since the Unix epoch, including the fraction.
     pub fn as_secs_f64(self) -> f64 {
         Duration::from_micros(self.0).as_secs_f64()
     }
 
-    /// The moment `elapsed` later.
+    /// Returns this timestamp plus `elapsed`, saturating on overflow.
     pub fn after(self, elapsed: Duration) -> Self {
         Timestamp(self.0.saturating_add(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)))
     }
 }
 
 impl fmt::Display for Timestamp {
-    /// RFC 3339 with six digits of a second, as in the log lines.
+    /// Formats the timestamp as RFC 3339 in UTC with microseconds, as the event log does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, rest) = (self.0 / 86_400_000_000, self.0 % 86_400_000_000);
         let (year, month, day) = civil_from_days(days);
@@ -94,10 +94,10 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Year, month and day of the `days`-th day after 1970-01-01 in the Gregorian calendar.
+/// Returns the Gregorian year, month and day that lie `days` days after 1970-01-01.
 ///
-/// The year is taken to begin in March, so that the leap day is its last and month lengths follow one line
-/// (153 days in five months); eras of 400 years make the rest integer division.
+/// The calculation starts each year in March. The leap day is then the last day of the year, and month lengths follow a
+/// linear formula (153 days per five months). Eras of 400 years reduce the rest to integer division.
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
@@ -114,7 +114,7 @@ pub use system::draw_entropy_from;
 #[cfg(feature = "net")]
 pub use system::{Clock, counting_sleep, entropy, wall};
 
-/// Whether the time of a [`Clock`] is the kernel's, and not that of a simulation.
+/// Whether a [`Clock`] follows the kernel's time and not a simulation's.
 #[cfg(feature = "net")]
 pub(crate) const IS_THE_KERNELS: bool = cfg!(not(coterie_simulated));
 
@@ -127,84 +127,85 @@ mod system {
     #[cfg(not(coterie_simulated))]
     use std::time::{SystemTime, UNIX_EPOCH};
 
-    /// Reads the monotonic clock for one process: the operating system's, unless the runtime's time is a test's.
+    /// A monotonic clock. It reads Tokio's time, which is the operating system's unless a test controls it.
     #[derive(Clone, Copy, Debug)]
     pub struct Clock {
         origin: tokio::time::Instant,
     }
 
     impl Clock {
-        /// A clock that starts now.
-        #[expect(clippy::disallowed_methods, reason = "this is the one reader of the clock")]
+        /// Creates a clock whose origin is the current time.
+        #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
         pub fn start() -> Self {
             Clock { origin: tokio::time::Instant::now() }
         }
 
-        /// The present moment.
+        /// Returns the current instant.
         pub fn now(&self) -> Instant {
             let elapsed = self.origin.elapsed();
             Instant(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
         }
 
-        /// The same moment for the timers of tokio.
+        /// Converts `at` to an instant for Tokio's timers.
         pub fn timer(&self, at: Instant) -> tokio::time::Instant {
             self.origin + Duration::from_nanos(at.0)
         }
     }
 
-    /// The present moment as people write it. It may jump when the machine's clock is set.
+    /// Returns the current wall-clock time. It can jump when the system clock is set.
     #[cfg(not(coterie_simulated))]
-    #[expect(clippy::disallowed_methods, reason = "this is the one reader of the clock")]
+    #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
     pub fn wall() -> Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Timestamp(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// The present moment of the simulation.
+    /// Returns the simulation's current wall-clock time.
     #[cfg(coterie_simulated)]
     pub fn wall() -> Timestamp {
         let since = turmoil::since_epoch().unwrap_or_default();
         Timestamp(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// The time since some moment in the past, by a clock that goes on while the machine sleeps.
+    /// Returns the time since an arbitrary origin, on a monotonic clock that includes system suspend.
     #[cfg(all(unix, not(coterie_simulated)))]
     pub fn counting_sleep() -> Duration {
         #[cfg(target_os = "linux")]
         const COUNTS: rustix::time::ClockId = rustix::time::ClockId::Boottime;
-        // On macOS and the BSDs this one does.
+        // On macOS and the BSDs, the monotonic clock includes suspend.
         #[cfg(not(target_os = "linux"))]
         const COUNTS: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
         let time = rustix::time::clock_gettime(COUNTS);
         Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
     }
 
-    /// The same: there the clock of any process does so.
+    /// Returns the time since an arbitrary origin. On these platforms the standard clock includes system suspend.
     #[cfg(all(not(unix), not(coterie_simulated)))]
-    #[expect(clippy::disallowed_methods, reason = "this is the one reader of the clock")]
+    #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
     pub fn counting_sleep() -> Duration {
         static FIRST: std::sync::LazyLock<std::time::Instant> =
             std::sync::LazyLock::new(std::time::Instant::now);
-        // Not 0, which would be over before it began.
+        // Start above zero, so that a deadline of zero is always in the past.
         Duration::from_secs(1) + FIRST.elapsed()
     }
 
-    /// The time of the simulation, in which no machine sleeps.
+    /// Returns the simulation's time. Simulated hosts are never suspended.
     #[cfg(coterie_simulated)]
     pub fn counting_sleep() -> Duration {
         turmoil::since_epoch().unwrap_or_default()
     }
 
-    /// A seed for a generator, from the operating system.
+    /// Returns 32 random bytes from the operating system, for a key or an RNG seed.
     ///
     /// # Panics
-    /// If the operating system has no entropy to give: nothing that follows would be sound.
+    ///
+    /// Panics if the operating system provides no entropy, because keys and IDs would be predictable.
     #[cfg(not(coterie_simulated))]
     pub fn entropy() -> [u8; 32] {
         let mut seed = [0; 32];
         assert!(
             rand::rngs::SysRng.try_fill_bytes(&mut seed).is_ok(),
-            "the operating system gave no entropy: lives and cluster ids would repeat"
+            "cannot read entropy from the operating system; keys, run IDs and cluster IDs require it"
         );
         seed
     }
@@ -215,13 +216,13 @@ mod system {
             std::cell::RefCell::new(rand::SeedableRng::seed_from_u64(0));
     }
 
-    /// A seed for a generator, from the number that the simulation was given.
+    /// Returns 32 deterministic bytes from the simulation's generator.
     #[cfg(coterie_simulated)]
     pub fn entropy() -> [u8; 32] {
         ENTROPY.with_borrow_mut(rand::RngExt::random)
     }
 
-    /// What [`entropy`] gives on this thread follows from `number` from now on.
+    /// Initializes the generator behind [`entropy`] on this thread with `number`.
     #[cfg(coterie_simulated)]
     pub fn draw_entropy_from(number: u64) {
         ENTROPY.set(rand::SeedableRng::seed_from_u64(number));

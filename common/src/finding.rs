@@ -1,4 +1,4 @@
-//! What a probe found.
+//! The results of probes.
 
 use std::fmt;
 
@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::Life;
 
-/// How a probe of one life ended.
+/// The result of probing one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Finding {
-    /// A PONG of that life came.
+    /// The member answered with its own run ID.
     Alive,
-    /// The connection was refused: nobody listens there.
+    /// The TCP connection was refused, so no process listens at the member's address.
     Refused,
-    /// Another life answered.
+    /// A process with a different run ID, given here, answered at the member's address.
     OtherLife(Life),
-    /// Nothing came before the patience ended.
+    /// No answer arrived before the probe timed out.
     Silent,
-    /// The prober had no descriptor, port or route: it knows nothing.
+    /// The probing node had no file descriptor, local port or route, so the probe shows nothing about the member.
     CannotProbe,
 }
 
 impl Finding {
-    /// Whether the life is dead as far as this probe tells; `None` where it tells nothing.
+    /// Returns whether this finding counts as a vote for death, or `None` if it is inconclusive.
     pub fn is_dead(self) -> Option<bool> {
         match self {
             Finding::Alive => Some(false),
@@ -44,21 +44,23 @@ impl fmt::Display for Finding {
     }
 }
 
-/// How sure the cluster is of a death: by the best that any of the seeds found whose votes confirmed it.
+/// The strength of the evidence for a death: the strongest finding among the seeds that voted for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Certainty {
-    /// Its host refused the connection: the process is gone.
+    /// The member's host refused the TCP connection.
+    ///
+    /// The process has exited, unless a firewall or a proxy refused the connection in its place.
     Refused,
-    /// Another life answered at its address.
+    /// A process with a different run ID answered at the member's address.
     OtherLife,
-    /// Nobody heard of it for as long as silence is borne. It may be cut off, or stand still, and live.
+    /// The member did not answer before the probes timed out. It may be paused or partitioned, and still running.
     Silent,
-    /// That is too long ago: the seeds remember that it ended, and not how.
+    /// The member is gone, but the seeds no longer have a record of how it departed.
     Forgotten,
 }
 
 impl Certainty {
-    /// What these findings come to.
+    /// Returns the strongest certainty that `findings` support, or [`Silent`](Self::Silent) if there are none.
     pub fn of(findings: impl IntoIterator<Item = Finding>) -> Self {
         let certainty = |finding| match finding {
             Finding::Refused => Certainty::Refused,
@@ -80,14 +82,16 @@ impl fmt::Display for Certainty {
     }
 }
 
-/// What ICMP says of the host behind an address, for the record: it answers for a paused process too.
+/// The result of an ICMP ping to a member's host.
+///
+/// It is informational and does not affect votes, because a host also answers while the process is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HostEvidence {
-    /// An echo reply came.
+    /// The host sent an echo reply.
     Answers,
-    /// The host, or a router for it, reported it unreachable, or nothing came in time.
+    /// The host was reported unreachable, or no reply arrived in time.
     Silent,
-    /// Not asked, not permitted, or the probe was over sooner.
+    /// There is no result: no ping was sent, ICMP is not permitted, or the probe finished first.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! Who a member is: its address, its life, and the incarnation that admitted it.
+//! The identity of a member: its address, run ID and incarnation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 use crate::Address;
 use crate::line::Value;
 
-/// A number of its own that a peer has from its start, and another one after every rejoin: the hash of a
-/// key that it draws ([`PublicKey::life`](crate::PublicKey::life)).
+/// A run ID: the random number that identifies one run of a member.
 ///
-/// Two programs at one address, one after the other, differ in it. A JSON program that names none
-/// counts as [`Life::NONE`].
+/// A peer generates a new run ID at every start and every rejoin, by hashing a new key and its address. Probes use it
+/// to distinguish successive processes at one address. A JSON client that sends no run ID has [`NONE`](Self::NONE).
+///
+/// The `coterie` crate exports this type as `RunId`, and also under its original name `Life`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Life(pub u64);
 
 impl Life {
-    /// The life of a program that knows of no lives.
+    /// The run ID of a JSON client that does not send one.
     pub const NONE: Life = Life(0);
 }
 
@@ -27,12 +28,15 @@ impl fmt::Display for Life {
     }
 }
 
-/// The index of the log entry that admitted a life: unique in the history of a cluster, rising.
+/// The number of one admission to the cluster: the index of the Raft log entry that admitted the member.
+///
+/// A member that joins later has a higher incarnation. Numbers repeat only if the seeds are restored from a backup or
+/// lose all their data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
 impl Incarnation {
-    /// Nobody: what a registration replaces when its address is free.
+    /// No incarnation. A registration at a free address replaces this value.
     pub const NONE: Incarnation = Incarnation(0);
 }
 
@@ -42,7 +46,10 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The number of a view: the index of the log entry that made it.
+/// The version number of a view: the index of the Raft log entry that produced it.
+///
+/// Epochs increase, with gaps, so they can serve as fencing tokens. They go back only if the seeds are restored from a
+/// backup or lose all their data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 
@@ -52,21 +59,23 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// How a member speaks, learnt when it registered.
+/// The wire protocol with which a member registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Wire {
-    /// The binary messages of this program.
+    /// The binary protocol of the Rust library and the Coterie binaries.
     Native,
-    /// The JSON conversation that programs in other languages speak.
+    /// The JSON protocol for clients in other languages.
     Json,
 }
 
-/// One incarnation at one address: what reports, votes and changes are about.
+/// The identity of a member: its address and incarnation, displayed as `10.0.0.7:6001#4`.
+///
+/// A process that restarts or rejoins at the same address gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId {
-    /// Where it listens.
+    /// The address at which the member is reached.
     pub address: Address,
-    /// Which of the lives there.
+    /// The number that distinguishes this member from earlier and later ones at the same address.
     pub incarnation: Incarnation,
 }
 
@@ -76,37 +85,39 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// Words that a member carries in the view, for its users.
+/// A member's key-value metadata, which every member sees in its view.
 pub type Tags = BTreeMap<String, String>;
 
-/// What tags take, with two bytes for the lengths of each pair.
+/// Returns the size of `tags` that counts against the limits: keys and values, plus two bytes per pair.
 pub fn tag_bytes(tags: &Tags) -> usize {
     tags.iter().map(|(key, value)| key.len() + value.len() + 2).sum()
 }
 
-/// ` role=cache zone=b`. In quotes where one would pass for something else: a member says of itself what it likes.
+/// Formats tags with a space before each pair, as in `role=cache zone=b`.
+///
+/// Tags are untrusted input, so a key or value with special characters is quoted and escaped.
 pub fn tags_in_words(tags: &Tags) -> String {
     let word = |text: &String| Value::from(text.as_str());
     tags.iter().map(|(key, value)| format!(" {}={}", word(key), word(value))).collect()
 }
 
-/// A registered peer.
+/// One member of the cluster, as it appears in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Where it listens and which life of that address it is.
+    /// The member's address and incarnation.
     pub id: MemberId,
-    /// The number it drew for this life.
+    /// The member's run ID.
     pub life: Life,
-    /// How it speaks.
+    /// The wire protocol that the member uses.
     pub wire: Wire,
-    /// What its user attached to it.
+    /// The member's tags.
     pub tags: Tags,
-    /// The epoch since which it carries them: that of its admission, or of a later change.
+    /// The epoch at which the tags last changed, or at which the member joined if they never changed.
     pub updated: Epoch,
 }
 
 impl fmt::Display for Member {
-    /// `10.0.0.7:6001#4 role=cache zone=b`.
+    /// Formats the member as `10.0.0.7:6001#4 role=cache zone=b`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.id, tags_in_words(&self.tags))
     }

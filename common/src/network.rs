@@ -1,43 +1,46 @@
-//! What kind of network a cluster lives on: one word for the times that follow from it.
+//! Presets of timeouts and ping intervals for different networks.
 
 use std::time::Duration;
 
 use crate::knob::Knob;
 use crate::patience::{self, Patience};
 
-/// Quiet on a link before it is pinged, usually. So an idle peer sends less than 700 bytes a second.
+/// The default idle time before a link is pinged. It keeps an idle peer's traffic below 700 bytes per second.
 const PING_INTERVAL: Knob<Duration> = Knob::new("ping_interval", Duration::from_millis(950));
 
-/// Pings in a row, usually. One may be lost, and its repetition.
+/// The default number of consecutive missed pings that start a suspicion. It tolerates a lost ping and a lost retry.
 const PING_MISSES: Knob<u32> = Knob::new("ping_misses", 3);
 
-/// The value of `--network`. All nodes of a cluster say the same.
+/// A preset of failure-detection timeouts for a kind of network, as `--network` selects it.
+///
+/// All nodes of a cluster should use the same preset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum NetworkKind {
-    /// Hosts within some thousand kilometres
+    /// Hosts in one region or continent: 800 ms failure timeout
     #[default]
     Default,
-    /// One building: who stands still for 300 ms is removed, for nine times as many pings
+    /// Hosts in one data centre: removes a paused member in about 300 ms, with about 9 times the ping traffic
     Lan,
-    /// Any two continents: each round trip may take 200 ms, and some packets are lost
+    /// Hosts on different continents: 4 s failure timeout, for 200 ms round trips and some packet loss
     Wan,
 }
 
 impl NetworkKind {
-    /// How long silence is borne there.
+    /// Returns the failure-detection timeouts of this preset.
     pub fn patience(self) -> Patience {
         match self {
             NetworkKind::Default => Patience::default(),
-            // Several times what a busy host needs for an answer (a guess). Peers that lose packets, or are late, wait
-            // the usual time. Seeds measure no loss: where one packet in fifty is lost, eight connections are enough.
+            // 150 ms is an estimate: several times the response time of a busy host. A peer that sees packet loss or
+            // runs late falls back to the default timeout. Seeds do not measure loss, but at 2% loss their eight
+            // connections per probe are enough.
             NetworkKind::Lan => Patience::default().while_well(Duration::from_millis(150)),
-            // Heartbeats follow it: one in half a second, and a majority has to answer each before the next.
+            // The Raft heartbeat interval scales too, to 500 ms. A quorum must answer each heartbeat before the next.
             NetworkKind::Wan => Patience::new(patience::DEFAULT * 5),
         }
     }
 
-    /// Quiet on a link before it is pinged.
+    /// Returns how long a link may be idle before it is pinged.
     pub fn ping_interval(self) -> Duration {
         match self {
             NetworkKind::Default | NetworkKind::Wan => PING_INTERVAL.get(),
@@ -45,7 +48,7 @@ impl NetworkKind {
         }
     }
 
-    /// Pings in a row that go unanswered before a suspicion.
+    /// Returns the number of consecutive missed pings that start a suspicion.
     pub fn ping_misses(self) -> u32 {
         match self {
             NetworkKind::Default | NetworkKind::Wan => PING_MISSES.get(),

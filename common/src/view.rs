@@ -1,8 +1,8 @@
-//! The members at an epoch, and the numbered changes that lead from one view to the next.
+//! Views of the membership, and the changes that lead from one view to the next.
 //!
-//! Every seed computes the same changes from the same log, so a view is wholly determined by its epoch. A
-//! node may skip epochs and never goes back: [`View::apply`] takes what is newer than the view and leaves the
-//! rest, however often and by whichever session it arrives.
+//! Every seed computes the same changes from the same log, so an epoch determines its view. A node may skip epochs.
+//! [`View::apply`] ignores changes that are not newer than the view, so a change may arrive repeatedly and from any
+//! seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,124 +16,127 @@ use crate::limits::SUCCESSOR_INDEX_GAP;
 use crate::line::hex;
 use crate::{Address, Certainty, Epoch, Line, Member, MemberId, Tags, Timestamp};
 
-/// What became of one life.
+/// A change to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// It was admitted at an address that nobody had.
+    /// A member joined at an address that no member had.
     Joined(Arc<Member>),
-    /// It was admitted, and ended the life that had the address before.
+    /// A member joined and replaced the previous member at its address.
     Replaced {
-        /// The life that had the address.
+        /// The member that was removed.
         old: MemberId,
-        /// The life that has it now.
+        /// The member that has the address now.
         new: Arc<Member>,
     },
-    /// It left of its own will.
+    /// A member left gracefully.
     Left(MemberId),
-    /// It was confirmed dead, so surely.
+    /// The seeds declared a member dead, with the given certainty.
     Died(MemberId, Certainty),
-    /// It carries other tags.
+    /// A member's tags changed.
     Updated(Arc<Member>),
 }
 
-/// One numbered change of the view.
+/// A membership event and its epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The epoch of the entry that made it.
+    /// The epoch at which the change was committed.
     pub epoch: Epoch,
-    /// What changed.
+    /// The event.
     pub event: Event,
 }
 
-/// How a life ended.
+/// The way in which a member departed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ending {
-    /// It left.
+    /// The member left gracefully.
     Left,
-    /// It was confirmed dead.
+    /// The seeds declared the member dead.
     Died(Certainty),
-    /// A new life at the same address took its place.
+    /// A new member at the same address replaced it.
     Replaced,
 }
 
-/// A life that is over, as told to those who missed its end.
+/// The record of a departure, which seeds send to nodes that missed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ended {
-    /// Who it was.
+    /// The member that departed.
     pub id: MemberId,
-    /// The epoch of the entry that ended it.
+    /// The epoch at which the member was removed.
     pub epoch: Epoch,
-    /// How.
+    /// The way in which the member departed.
     pub how: Ending,
 }
 
-/// What is remembered of an epoch before.
+/// The seeds' record of one past epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past {
-    /// Which one.
+    /// The epoch that this record describes.
     pub epoch: Epoch,
-    /// When its entry was made, by the clock of who led; none, if that is forgotten.
+    /// When the log entry was created, on the leader's clock. `None` if the seeds no longer have the time.
     pub at: Option<Timestamp>,
-    /// The lives that ended with it, and what each carried last. The tags of long ago are forgotten first.
+    /// The members removed at this epoch, each with its last tags. The seeds discard the oldest tags first.
     pub ended: Vec<(Ended, Tags)>,
 }
 
-/// How many members a step of the view gained and lost.
+/// The number of changes of each kind between two views.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Admitted at a free address.
+    /// Members that joined at a free address.
     pub joined: usize,
-    /// Left of their own will.
+    /// Members that left gracefully.
     pub left: usize,
-    /// Confirmed dead.
+    /// Members that were declared dead.
     pub died: usize,
-    /// Succeeded by a new life.
+    /// Members that a new member replaced at the same address.
     pub replaced: usize,
 }
 
-/// The members at an epoch.
+/// The list of a cluster's members at one epoch.
+///
+/// All nodes that have the same epoch have the same members and tags. Seeds are not members and do not appear.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The index of the log entry that made it.
+    /// The version number of this view: the index of the Raft log entry that produced it.
     pub epoch: Epoch,
     members: BTreeMap<Address, Arc<Member>>,
 }
 
 impl View {
-    /// The view of `members` at `epoch`.
+    /// Creates a view of `members` at `epoch`.
     pub fn new(epoch: Epoch, members: impl IntoIterator<Item = Arc<Member>>) -> Self {
         View { epoch, members: members.into_iter().map(|m| (m.id.address, m)).collect() }
     }
 
-    /// The member at `address`.
+    /// Returns the member at `address`, whatever its incarnation.
     pub fn at(&self, address: Address) -> Option<&Member> {
         self.members.get(&address).map(AsRef::as_ref)
     }
 
-    /// The member that `id` names, if that life is still in the view.
+    /// Returns the member with this address and incarnation, if it is in the view.
     pub fn get(&self, id: MemberId) -> Option<&Member> {
         self.at(id.address).filter(|m| m.id == id)
     }
 
-    /// All members, by address.
+    /// Returns an iterator over all members, ordered by address.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Arc<Member>> {
         self.members.values()
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether nobody is a member.
+    /// Returns whether the view has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Takes those of `changes` that are newer than the view, moves it to `epoch`, and returns them.
+    /// Applies the `changes` that are newer than the view, advances the view to `epoch`, and returns those changes.
     ///
-    /// They are returned as they came true here: a life that begins where this view has another one has replaced it,
-    /// whatever the change says. So no life is ever gone from a view without a change that ends it.
+    /// If a member joins at an address where this view has another member, the returned event is a replacement of that
+    /// member, whatever the original event was. Every member that disappears from the view therefore has an event that
+    /// removes it.
     pub fn apply(&mut self, epoch: Epoch, changes: Vec<Change>) -> Vec<Change> {
         let from = self.epoch;
         let mut news: Vec<Change> = changes.into_iter().filter(|c| c.epoch > from).collect();
@@ -159,7 +162,7 @@ impl View {
                 }
             }
             Event::Updated(member) => {
-                // Of a life that is not there nothing changes: it has ended, or comes with its tags.
+                // Ignore an unknown member. Either it has departed, or its join will include these tags.
                 if let Some(known) = self.members.get_mut(&member.id.address).filter(|m| m.id == member.id) {
                     *known = Arc::clone(member);
                 }
@@ -167,10 +170,11 @@ impl View {
         }
     }
 
-    /// Whether one history of the log can have produced both views. `ended` is what came with the newer one, if anything.
+    /// Returns whether one history of the Raft log can have produced both views.
     ///
-    /// Two views of one cluster only contradict each other if its seeds were restored from an older copy. Views on both
-    /// sides of `--force-new-cluster` are never compared, because the lost seeds may have committed more.
+    /// `ended` lists the departures that came with the newer view, if any. Two views of one cluster contradict each
+    /// other only if its seeds were restored from a backup. Views from before and after `--force-new-cluster` always
+    /// count as consistent, because the lost seeds may have committed more entries.
     pub fn is_consistent_with(&self, other: &View, ended: &[Ended]) -> bool {
         let (older, newer) = if self.epoch <= other.epoch { (self, other) } else { (other, self) };
         if newer.epoch.0 - older.epoch.0 >= SUCCESSOR_INDEX_GAP / 2 {
@@ -182,22 +186,22 @@ impl View {
         replayed == *newer
     }
 
-    /// A hash of the epoch and of every member with its run ID and tags, as 32 hexadecimal digits.
+    /// Returns a hash of the epoch and of every member with its run ID and tags, as 32 hexadecimal digits.
     pub fn digest(&self) -> String {
         hex(&Sha256::digest(to_bytes(self))[..16])
     }
 
-    /// The line that tells of this view, and of what has come and gone since the last one.
+    /// Returns the `VIEW` line for the event log. `since` counts the changes since the previous such line.
     pub fn line(&self, since: Tally) -> Line {
         let line = Line::new("VIEW").with("epoch", self.epoch).with("members", self.len());
         let line = line.with("joined", since.joined).with("left", since.left);
         line.with("died", since.died).with("replaced", since.replaced)
     }
 
-    /// The changes that lead from this view to `next`, the endings that `ended` tells of first.
+    /// Returns the changes that lead from this view to `next`: departures, then joins, then tag updates.
     ///
-    /// A life that is missing from `next` and not in `ended` ended too long ago for the seeds to remember how:
-    /// it counts as dead, so that nothing holds on to it.
+    /// `ended` gives the epoch and the kind of each departure. A member that is in neither `next` nor `ended` is
+    /// reported as dead with [`Certainty::Forgotten`], so that callers release its resources.
     pub fn difference(&self, next: &View, ended: &[Ended]) -> Vec<Change> {
         let mut changes = Vec::new();
         let mut gone = BTreeSet::new();
@@ -239,7 +243,7 @@ impl Tally {
         tally
     }
 
-    /// One more.
+    /// Adds `change` to the counts.
     pub fn count(&mut self, change: &Change) {
         match change.event {
             Event::Joined(_) => self.joined += 1,
@@ -252,7 +256,7 @@ impl Tally {
 }
 
 impl fmt::Display for View {
-    /// `epoch 9: 10.0.0.7:6001#4 role=cache, 10.0.0.8:6001#9`.
+    /// Formats the view as `epoch 9: 10.0.0.7:6001#4 role=cache, 10.0.0.8:6001#9`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}:", self.epoch)?;
         for (place, member) in self.members().enumerate() {

@@ -1,4 +1,4 @@
-//! A cache of files in memory. Whoever writes one tells the others, which forget what they had.
+//! An in-memory file cache. A member that writes a file broadcasts its name, and the others evict their copy.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,14 +9,14 @@ use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = PathBuf::from(std::env::args().nth(1).ok_or("usage: cache DIRECTORY")?);
     let member = coterie::join("127.0.0.1:0").await?;
-    println!("get NAME, or set NAME WORDS");
+    println!("commands: get NAME, set NAME VALUE");
     let mut messages = member.messages();
     let mut cache = BTreeMap::new();
     let mut id = member.id();
     let mut lines = BufReader::new(stdin()).lines();
     loop {
         tokio::select! {
-            // What others wrote comes before what is asked.
+            // Apply pending invalidations before serving the next command.
             biased;
             Some(heard) = messages.next() => {
                 cache.remove(&*String::from_utf8_lossy(&heard.content));
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
             line = lines.next_line() => {
                 let Some(line) = line? else { break };
-                // Who was cut off for so long that it is another member now, or none, may have missed any message.
+                // A member that was removed, or has rejoined with a new ID, may have missed invalidations.
                 if member.id() != id || id.is_none() {
                     cache.clear();
                     id = member.id();
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                         member.broadcast(name.to_owned()).await?;
                         println!("{words} (written)");
                     }
-                    _ => println!("get NAME, or set NAME WORDS"),
+                    _ => println!("commands: get NAME, set NAME VALUE"),
                 }
             }
         }

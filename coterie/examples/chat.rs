@@ -1,4 +1,4 @@
-//! A chat. Each line that is typed reaches everybody once, and all agree who is there.
+//! A terminal chat. It broadcasts each input line, and prints messages and membership changes.
 
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
@@ -7,7 +7,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let name = std::env::args().nth(1).ok_or("usage: chat NAME")?;
     let member = coterie::join("127.0.0.1:0").tag("name", &name).await?;
     let (mut messages, mut changes) = (member.messages(), member.changes());
-    println!("{} here", member.view().len());
+    println!("members online: {}", member.view().len());
     let mut lines = BufReader::new(stdin()).lines();
     loop {
         tokio::select! {

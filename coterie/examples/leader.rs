@@ -1,4 +1,5 @@
-//! The oldest member leads. It writes with its epoch, and `fenced_store.rs` refuses one that does not know it is over.
+//! Leader election: the oldest member leads. It sends its epoch with each write, so that `fenced_store.rs` can reject a
+//! stale leader.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use coterie::Epoch;
 
-/// Has it written, and returns what the store says.
+/// Sends one write to the store and returns the reply.
 fn write(store: &str, epoch: Epoch, words: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(store)?;
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
@@ -18,19 +19,19 @@ fn write(store: &str, epoch: Epoch, words: &str) -> std::io::Result<String> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let store = std::env::args().nth(1).ok_or("usage: leader ADDRESS-OF-THE-STORE")?;
+    let store = std::env::args().nth(1).ok_or("usage: leader STORE_ADDRESS")?;
     let member = coterie::join("127.0.0.1:0").await?;
-    println!("{} is here", member.address());
+    println!("{} joined the cluster", member.address());
     let mut interval = tokio::time::interval(Duration::from_millis(100));
     loop {
         interval.tick().await;
-        // One view for both: who leads, and under which epoch.
+        // Take the leader and the epoch from the same view.
         let view = member.view();
         let oldest = view.members().min_by_key(|member| member.id.incarnation);
         if oldest.is_some_and(|oldest| oldest.id.address == member.address()) {
             match write(&store, view.epoch, &format!("by {}", member.address())) {
                 Ok(answer) => println!("{answer}"),
-                Err(error) => eprintln!("{store}: {error}"),
+                Err(error) => eprintln!("cannot write to {store}: {error}"),
             }
         }
     }

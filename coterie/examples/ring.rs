@@ -1,11 +1,12 @@
-//! Who keeps which key: a ring of hashes. Under one epoch all agree, and a death moves the keys of the dead alone.
+//! Consistent hashing. Members with the same epoch compute the same ring, and a death moves only the dead member's
+//! keys.
 
 use std::collections::BTreeMap;
 
 use coterie::{Address, View};
 use sha2::{Digest, Sha256};
 
-/// Places of a member on the ring: the more, the more even are their shares.
+/// Virtual nodes per member. More of them spread the keys more evenly.
 const PLACES: usize = 64;
 
 struct Ring(BTreeMap<[u8; 32], Address>);
@@ -17,7 +18,7 @@ impl Ring {
         Ring(view.members().flat_map(|member| places(member.id.address)).collect())
     }
 
-    /// Whoever comes next on the ring, which has no end.
+    /// Returns the owner of `key`: the next member on the ring, wrapping around at the end.
     fn keeper(&self, key: &str) -> Option<Address> {
         self.0.range(hash(key)..).chain(&self.0).next().map(|(_, member)| *member)
     }

@@ -1,4 +1,4 @@
-//! A web service that answers only while it is a member: a load balancer sends nothing to one that the others gave up.
+//! An HTTP service that returns 503 while it knows that it is not a member, so that a load balancer can avoid it.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -9,7 +9,7 @@ use axum::{Router, serve};
 use coterie::LocalMember;
 use tokio::net::TcpListener;
 
-/// Before each request.
+/// Middleware that rejects requests while this process is not in its own view.
 async fn members_only(
     State(member): State<LocalMember>,
     request: Request,
@@ -23,7 +23,7 @@ async fn members_only(
 
 async fn hello(State(member): State<LocalMember>) -> String {
     let view = member.view();
-    format!("hello from one of {}, under epoch {}\n", view.len(), view.epoch)
+    format!("hello from a cluster of {} at epoch {}\n", view.len(), view.epoch)
 }
 
 #[tokio::main]
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
     let member = coterie::join("127.0.0.1:0").tag("http", &address).await?;
-    println!("serves at {address}");
+    println!("listening on {address}");
     let routes = Router::new().route("/", get(hello));
     let routes = routes.layer(from_fn_with_state(member.clone(), members_only)).with_state(member);
     serve(listener, routes).await?;

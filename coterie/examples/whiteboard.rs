@@ -1,4 +1,4 @@
-//! A whiteboard for everybody: start it several times, open a page of each, and draw.
+//! A shared whiteboard. Start several instances, open the page of each, and draw.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use futures_util::stream::{Stream, unfold};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// From where to where, each across and down.
+/// A line segment: x and y of its start, then x and y of its end.
 type Stroke = [f32; 4];
 
 struct Whiteboard {
@@ -26,7 +26,7 @@ async fn draw(State(board): State<Arc<Whiteboard>>, Json(stroke): Json<Stroke>) 
     board.member.broadcast(said).await.map_err(|e| e.to_string())
 }
 
-/// All strokes so far, then each as it comes.
+/// Streams the existing strokes, and then each new one, as server-sent events.
 async fn strokes(State(board): State<Arc<Whiteboard>>) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
     let strokes = board.strokes.subscribe();
     Sse::new(unfold((strokes, 0), |(mut strokes, shown)| async move {

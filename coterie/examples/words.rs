@@ -1,4 +1,4 @@
-//! A small server that keeps words under keys, and knows who else does. `words_alone.rs` is what it was before.
+//! A key-value server that joins a cluster and lists the other servers. It is `words_alone.rs` plus three lines.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let own = listener.local_addr()?.to_string();
-    println!("serves at {own}");
-    let member = coterie::join("127.0.0.1:0").tag("serves", &own).await?;
+    println!("listening on {own}");
+    let member = coterie::join("127.0.0.1:0").tag("endpoint", &own).await?;
     let words = Arc::new(Mutex::new(BTreeMap::new()));
     loop {
         let (mut stream, _) = listener.accept().await?;
@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     ["set", key, word] => words.insert(key.to_owned(), word.to_owned()).unwrap_or_default(),
                     ["servers"] => member.view().to_string(),
                     ["get", key] => words.get(key).cloned().unwrap_or_default(),
-                    _ => "set KEY WORD, or get KEY".to_owned(),
+                    _ => "commands: set KEY VALUE, get KEY".to_owned(),
                 };
                 drop(words);
                 if writer.write_all(format!("{answer}\n").as_bytes()).await.is_err() {

@@ -1,4 +1,4 @@
-//! A small server as it was before it knew of others: it keeps words under keys. `words.rs` is the same in a cluster.
+//! A standalone key-value server. `words.rs` is the same server as a cluster member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let own = listener.local_addr()?.to_string();
-    println!("serves at {own}");
+    println!("listening on {own}");
     let words = Arc::new(Mutex::new(BTreeMap::new()));
     loop {
         let (mut stream, _) = listener.accept().await?;
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 let answer = match line.split(' ').collect::<Vec<_>>()[..] {
                     ["set", key, word] => words.insert(key.to_owned(), word.to_owned()).unwrap_or_default(),
                     ["get", key] => words.get(key).cloned().unwrap_or_default(),
-                    _ => "set KEY WORD, or get KEY".to_owned(),
+                    _ => "commands: set KEY VALUE, get KEY".to_owned(),
                 };
                 drop(words);
                 if writer.write_all(format!("{answer}\n").as_bytes()).await.is_err() {

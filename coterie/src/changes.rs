@@ -1,4 +1,4 @@
-//! How the view changes, one change after the other.
+//! The stream of view changes.
 
 use std::fmt;
 use std::pin::Pin;
@@ -10,54 +10,61 @@ use futures_core::Stream;
 
 use crate::feed::{FeedReader, Item};
 
-/// Members in all the views that may wait for a slow reader: some 60 MB. Beyond that it misses the oldest.
+/// Total members in the views queued for one reader, about 60 MB. Beyond this the oldest changes are dropped.
 const MEMBERS_WAIT_MAX: usize = 1 << 20;
 
-/// Changes that may wait, however small their views are.
+/// Changes queued for one reader, however small their views are.
 const CHANGES_WAIT_MAX: usize = 4_096;
 
-/// One change of the view.
+/// One membership change, with the view that resulted from it.
 #[derive(Clone, Debug)]
 pub struct ViewChange {
-    /// The epoch that made it. Several members may die under one.
+    /// The epoch at which the change was committed. Several deaths can share one epoch.
     pub epoch: Epoch,
-    /// What happened.
+    /// The kind of change and the member that it affects.
     pub event: ViewEvent,
-    /// All members afterwards. Changes that arrive together, as after a lost connection, share one view, with the
-    /// epoch of the last one. To fence writes based on this view, use the view's own epoch.
+    /// The view after the change.
+    ///
+    /// Changes that arrive together, for example after a reconnect, share one view, which has the epoch of the last
+    /// one. To fence writes that are based on this view, use the view's own epoch.
     pub view: Arc<View>,
 }
 
-/// What happened to a member.
+/// The kind of a [`ViewChange`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ViewEvent {
-    /// It joined.
+    /// A member joined at an address that no member had.
     Joined(Arc<Member>),
-    /// It left, of its own will.
+    /// A member left gracefully.
     Left(MemberId),
-    /// It was confirmed dead by a majority of the seeds, which are so sure of it.
+    /// A quorum of the seeds declared a member dead. The [`Certainty`] shows whether its process may still be running.
     Died(MemberId, Certainty),
-    /// A new life took the place of an old one at the same address: the program was started again.
+    /// A new member replaced the one at the same address, usually because the process restarted.
     Replaced {
-        /// The life that ended.
+        /// The member that was removed.
         old: MemberId,
-        /// The one that is there now.
+        /// The member that has the address now.
         new: Arc<Member>,
     },
-    /// It carries other tags.
+    /// A member's tags changed.
     Updated(Arc<Member>),
-    /// Changes are missing here, and the view shows their result. Either this reader was too slow, or the member was
-    /// disconnected for too long, or the event before was [`EpochsReset`](Self::EpochsReset).
-    Missed,
-    /// Epochs went back: the seeds were restored from an older copy, or lost their data and formed a new cluster.
+    /// Some changes were skipped. Rebuild any derived state from [`ViewChange::view`].
     ///
-    /// This member has rejoined, and the view is the new one. Epochs and incarnations may repeat earlier ones, so they
-    /// no longer work as fencing tokens against those. [`Missed`](Self::Missed) follows.
+    /// Either the reader was too slow, or the member was disconnected for too long, or the previous event was
+    /// [`EpochsReset`](Self::EpochsReset).
+    Missed,
+    /// Epochs went back, because the seeds were restored from a backup or lost their data and bootstrapped again.
+    ///
+    /// This member has rejoined, and the view is the new one. Epochs and incarnations may repeat earlier values, so do
+    /// not compare them with fencing tokens from before the reset. The next event is [`Missed`](Self::Missed).
     EpochsReset,
 }
 
-/// The stream of changes, as the seeds decided them. Who begins to read it and then looks at the view misses nothing.
+/// A stream of membership changes, returned by [`LocalMember::changes`](crate::LocalMember::changes).
+///
+/// Each stream buffers up to 4,096 changes, and fewer if the views are large. Beyond that it drops the oldest changes
+/// and yields [`ViewEvent::Missed`]. A slow reader never delays the member.
 #[derive(Debug)]
 pub struct Changes {
     feed: FeedReader<ViewChange>,
@@ -70,9 +77,11 @@ impl Changes {
         Changes { feed, missed: None }
     }
 
-    /// Returns the next change, or `None` when this member has ended.
+    /// Waits for the next change, without a time limit. Returns `None` once the member has stopped.
     ///
-    /// Waits until there is a change. Cancelling the call loses nothing.
+    /// # Cancellation
+    ///
+    /// Dropping the future loses no change, so the method is safe to use in `select!`.
     pub async fn next(&mut self) -> Option<ViewChange> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
@@ -99,13 +108,13 @@ impl Stream for Changes {
 impl Item for ViewChange {
     const WAITS_MAX: usize = MEMBERS_WAIT_MAX;
 
-    /// Changes that arrived together share one view.
+    /// Counts a view only once if adjacent changes share it.
     fn size(&self, beside: Option<&Self>) -> usize {
         let is_shared = beside.is_some_and(|beside| Arc::ptr_eq(&beside.view, &self.view));
         MEMBERS_WAIT_MAX / CHANGES_WAIT_MAX + if is_shared { 0 } else { self.view.len() }
     }
 
-    /// Its view tells what they both came to.
+    /// Turns this change into `Missed`, or keeps a reset visible. Its view already includes the dropped change.
     fn follows_lost(&mut self, lost: &Self) {
         let is_reset = [&self.event, &lost.event].contains(&&ViewEvent::EpochsReset);
         self.event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
@@ -125,15 +134,17 @@ impl From<Event> for ViewEvent {
 }
 
 impl fmt::Display for ViewChange {
-    /// `epoch 14: 10.0.0.7:6001 died (refused); 8 members`.
+    /// Formats the change as `epoch 14: 10.0.0.7:6001 died (refused); 8 members`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}: ", self.epoch)?;
         match &self.event {
             ViewEvent::Joined(member) => write!(f, "{} joined", member.id.address),
             ViewEvent::Left(id) => write!(f, "{} left", id.address),
             ViewEvent::Died(id, certainty) => write!(f, "{} died ({certainty})", id.address),
-            ViewEvent::Replaced { new, .. } => write!(f, "{} came back as another life", new.id.address),
-            ViewEvent::Updated(member) => write!(f, "{} carries other tags", member.id.address),
+            ViewEvent::Replaced { new, .. } => {
+                write!(f, "{} rejoined as incarnation {}", new.id.address, new.id.incarnation)
+            }
+            ViewEvent::Updated(member) => write!(f, "{} changed its tags", member.id.address),
             ViewEvent::Missed => f.write_str("changes were missed"),
             ViewEvent::EpochsReset => f.write_str("epochs were reset"),
         }?;
@@ -155,7 +166,7 @@ mod tests {
         ViewChange { epoch: Epoch(epoch), event, view: Arc::new(View::new(Epoch(epoch), [])) }
     }
 
-    /// What is there to be read.
+    /// Drains the stream. Returns each view's epoch and whether the event was `Missed`.
     fn read(changes: &mut Changes) -> Vec<(Epoch, bool)> {
         let cx = Context::from_waker(std::task::Waker::noop());
         let next = || match changes.poll(&cx) {
@@ -189,7 +200,7 @@ mod tests {
         assert_eq!(events, [Poll::Ready(ViewEvent::EpochsReset), Poll::Ready(ViewEvent::Missed)]);
     }
 
-    /// Four thousand views of ten thousand members were 2 GB.
+    /// Without a limit on members, 4,096 queued views of 10,000 members would take 2 GB.
     #[test]
     fn of_large_views_fewer_wait_and_one_that_is_shared_counts_once() {
         let member = |port| {

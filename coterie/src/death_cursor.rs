@@ -8,7 +8,7 @@ use coterie_common::{Certainty, Ending, Epoch, MemberId, View};
 
 use crate::changes::{ViewChange, ViewEvent};
 
-/// An item that waits for the reader.
+/// An event that is queued for the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pending {
     Death(MemberId),
@@ -22,7 +22,7 @@ pub(crate) struct DeathCursor {
     through: Epoch,
     /// The deaths of the following epoch that have been queued. One epoch can have several.
     queued: BTreeSet<MemberId>,
-    /// The members that were in the view before the last gap, and whose end the seeds' record explained.
+    /// The members that were in the view before the last gap, and whose departure is in the seeds' record.
     recorded: BTreeSet<MemberId>,
     /// The view of the last change.
     view: Arc<View>,
@@ -30,7 +30,7 @@ pub(crate) struct DeathCursor {
 }
 
 impl DeathCursor {
-    /// Starts after `view`.
+    /// Creates a cursor that yields the deaths after the epoch of `view`.
     pub(crate) fn new(view: Arc<View>) -> Self {
         DeathCursor {
             through: view.epoch,
@@ -45,13 +45,13 @@ impl DeathCursor {
         self.pending.pop_front()
     }
 
-    /// Whether `change` stands for missing changes, so that it goes to [`catch_up`](Self::catch_up).
+    /// Returns whether `change` stands for skipped changes and must go to [`catch_up`](Self::catch_up).
     pub(crate) fn needs_record(&self, change: &ViewChange) -> bool {
         change.event == ViewEvent::EpochsReset
             || (change.event == ViewEvent::Missed && change.view.epoch > self.through)
     }
 
-    /// Takes an ordinary change.
+    /// Advances past an ordinary change, and queues it if it is a new death.
     pub(crate) fn take(&mut self, change: &ViewChange) {
         self.view = Arc::clone(&change.view);
         let previous = Epoch(change.epoch.0.saturating_sub(1));
@@ -59,7 +59,7 @@ impl DeathCursor {
             self.through = previous;
             self.queued.clear();
         }
-        // A member that vanished from a whole view counts as dead, unless the record said how it ended.
+        // A member that is missing from a full view counts as dead, unless the record has its departure.
         if let ViewEvent::Died(member, certainty) = change.event
             && (change.epoch > self.through
                 || (certainty == Certainty::Forgotten && !self.recorded.contains(&member)))
@@ -80,7 +80,7 @@ impl DeathCursor {
             if self.view.get(ended.id).is_some() && ended.epoch <= change.view.epoch {
                 self.recorded.insert(ended.id);
             }
-            // After a reset the old position means nothing. Members of the old view are known not to be delivered yet.
+            // After a reset the old position is invalid. No member of the old view has been delivered as dead yet.
             let is_new = if is_reset {
                 self.view.get(ended.id).is_some()
             } else {
@@ -113,7 +113,7 @@ mod tests {
         ViewChange { epoch: Epoch(epoch), event, view: Arc::new(View::new(Epoch(epoch), [])) }
     }
 
-    /// A record of departures, each as its epoch, its incarnation and its kind.
+    /// Builds a record of departures, each given as its epoch, its incarnation and its kind.
     fn record(departures: impl IntoIterator<Item = (u64, u64, Ending)>) -> Departures {
         let past = |(epoch, number, how)| {
             let epoch = Epoch(epoch);
@@ -162,7 +162,7 @@ mod tests {
         }
     }
 
-    /// A whole view that comes with an admission does not say how the missing members ended.
+    /// The full view that comes with an admission does not show how the missing members departed.
     #[test]
     fn record_overrides_ends_that_a_whole_view_left_open() {
         let member = |number: u16| {

@@ -17,26 +17,30 @@ use crate::member::LocalMember;
 /// The pause before the seeds are asked again after none could answer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// An item of [`Deaths`].
+/// An item of the [`Deaths`] stream: a death, or a gap in the sequence of deaths.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum DeathEvent {
-    /// A member died. A member that left or was replaced at its address has not died.
+    /// A member died. Members that leave or are replaced at their address do not produce this event.
     Died {
-        /// The member. Fence this incarnation and not its address, where another member may run by now.
+        /// The dead member. Fence this incarnation and not its address, where another member may run by now.
         member: MemberId,
-        /// How the death was detected, unless the seeds have forgotten it. They keep this for 1,000 deaths.
+        /// How the death was detected, or `None` if the seeds no longer have it. They keep the last 1,000 deaths.
         evidence: Option<Box<Evidence>>,
     },
-    /// Deaths may be missing here. Either the seeds have forgotten them, because they keep the last 10,000 departures,
-    /// or [epochs were reset](crate::ViewEvent::EpochsReset). Compare your own state with the view.
+    /// Deaths may be missing at this point. Reconcile your own state with the view.
+    ///
+    /// Either the seeds no longer have them, because they keep only the last 10,000 departures, or [epochs were
+    /// reset](crate::ViewEvent::EpochsReset).
     Gap {
         /// Every death up to this epoch was delivered.
         after: Epoch,
     },
 }
 
-/// The stream of deaths that [`LocalMember::deaths`] returns. Like a clone of the member, it keeps the member running.
+/// A stream of deaths with their evidence, returned by [`LocalMember::deaths`].
+///
+/// The stream holds a clone of the member, so it keeps the member running.
 pub struct Deaths {
     /// Produces the next event. It is kept between polls, so that a cancelled call loses nothing.
     next: Pin<Box<dyn Future<Output = (Option<DeathEvent>, Reader)> + Send>>,
@@ -49,10 +53,14 @@ impl std::fmt::Debug for Deaths {
 }
 
 impl Deaths {
-    /// Returns the next death or gap, or `None` when this member has ended.
+    /// Waits for the next death or gap. Returns `None` once the member has stopped.
     ///
-    /// Waits until there is one, and then until a quorum of the seeds can supply the evidence. Cancelling the call loses
-    /// nothing.
+    /// After a death, the call also waits until a quorum of the seeds can supply the evidence, and retries every
+    /// second. Neither wait has a time limit.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future loses no event, so the method is safe to use in `select!`.
     pub async fn next(&mut self) -> Option<DeathEvent> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -115,9 +123,9 @@ impl Reader {
 impl LocalMember {
     /// Returns a stream of every death from now on, oldest first and each once.
     ///
-    /// If the reader is slow or the member was disconnected, the stream gets the missed deaths from the seeds. It
-    /// reports a [gap](DeathEvent::Gap) if they no longer have all of them. Nothing is kept across a restart of this
-    /// program: `coterie peer --on-death-file` does that.
+    /// If the reader is slow or the member was disconnected, the stream fetches the missed deaths from the seeds. It
+    /// reports a [gap](DeathEvent::Gap) if they no longer have all of them. The position in the stream does not survive
+    /// a restart of this process. For a durable position, use `coterie peer --on-death-file`.
     ///
     /// ```no_run
     /// # async fn run(member: coterie::LocalMember) {
@@ -131,18 +139,16 @@ impl LocalMember {
     /// # }
     /// ```
     pub fn deaths(&self) -> Deaths {
-        // In this order no death falls between the two.
+        // Subscribe before reading the view, so that no death falls between the two.
         let changes = self.changes();
         let reader = Reader { member: self.clone(), changes, cursor: DeathCursor::new(self.view()) };
         Deaths { next: Box::pin(reader.advance()) }
     }
 
-    /// Calls `fence` for each death that [`deaths`](Self::deaths) yields, one at a time, with its evidence.
+    /// Calls `fence` for each death from now on, one at a time, with its evidence.
     ///
-    /// A gap is logged as a `tracing` warning. Use `deaths` to handle gaps in the program.
-    ///
-    /// The future completes when this member has ended. Dropping it ends the subscription and discards the deaths that
-    /// it has not handled. In a `select!` loop, create it once outside the loop or use `deaths`.
+    /// The deaths are those of [`deaths`](Self::deaths). A gap is only logged, as a `tracing` warning; use `deaths` to
+    /// handle gaps in the program. The future completes when the member has stopped.
     ///
     /// ```no_run
     /// # async fn take_locks_from(_: coterie::MemberId) {}
@@ -150,6 +156,11 @@ impl LocalMember {
     /// member.on_death(|dead, _evidence| take_locks_from(dead)).await;
     /// # }
     /// ```
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future ends the subscription, cancels a running `fence` call, and discards the deaths that were not
+    /// handled yet. In a `select!` loop, create the future once outside the loop, or use `deaths`.
     pub fn on_death<F: Future<Output = ()>>(
         &self,
         mut fence: impl FnMut(MemberId, Option<Evidence>) -> F,
@@ -163,7 +174,8 @@ impl LocalMember {
                     }
                     DeathEvent::Gap { after } => {
                         tracing::warn!(
-                            "on_death: deaths after epoch {after} may be missing, because the seeds lost them"
+                            "on_death: deaths after epoch {after} may be missing from the seeds' record; \
+                             use LocalMember::deaths to handle gaps"
                         );
                     }
                 }

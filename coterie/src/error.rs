@@ -1,43 +1,47 @@
-//! What can go wrong, by name.
+//! The library's error type.
 
 use coterie_common::MemberId;
 
-/// Why something was not done.
+/// An error from joining a cluster, starting a seed, or calling a member.
+///
+/// Match on the variant. The message text is for people and may change between versions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// An address, a list of seeds or a tag that cannot be meant.
+    /// An address, seed list, token, key file or lease duration is invalid. Correct it before you retry.
     #[error("{0}")]
     Usage(String),
-    /// The operating system does not give what is needed: a port that is taken, a file that cannot be written.
+    /// An operating system call failed, for example because the port is in use or a file cannot be written.
     #[error("{0}")]
     System(String),
-    /// The seeds will never let this member in, or did not within the time that it was given.
+    /// The seeds rejected the join permanently, or did not admit the member within
+    /// [`Join::timeout`](crate::Join::timeout).
     #[error("{0}")]
     NotAdmitted(String),
-    /// Something is longer than it may be.
-    #[error("{what} of {bytes} bytes, at most {most}")]
+    /// A message or a set of tags exceeds its size limit.
+    #[error("cannot send {what} of {bytes} bytes: the limit is {most} bytes")]
     TooLong {
-        /// What.
+        /// The oversized item: `"a message"` or `"tags"`.
         what: &'static str,
-        /// How long it is.
+        /// The size of the item in bytes.
         bytes: usize,
-        /// How long it may be.
+        /// The limit in bytes.
         most: usize,
     },
-    /// The seeds have no room for it.
-    #[error("refused by the seeds: {0}")]
+    /// The seeds rejected the request, for example because the tags of all members together would exceed 512 KiB.
+    #[error("rejected by the seeds: {0}")]
     Refused(String),
-    /// No seed answered in time, so the outcome is unknown. The call may be repeated.
-    #[error("no seed could tell: {0}")]
+    /// No seed answered in time, so the outcome is unknown. The call is safe to retry.
+    #[error("no answer from a quorum of the seeds: {0}")]
     Unsure(String),
-    /// This one is no member at the moment: it was taken for dead, and is coming back.
-    #[error("this one is no member at the moment")]
+    /// The local member was removed from the cluster and is rejoining. Retry when
+    /// [`LocalMember::id`](crate::LocalMember::id) returns `Some`.
+    #[error("this member was removed from the cluster and is rejoining; retry later")]
     Away,
-    /// That life is no member.
-    #[error("{0} is no member")]
+    /// The given ID is not another member of the current view.
+    #[error("{0} is not another member of the current view")]
     NotMember(MemberId),
-    /// This member has left, or its thread has ended.
-    #[error("this member has ended")]
+    /// The local member has left the cluster or stopped. Join again to get a new one.
+    #[error("this member has left the cluster or stopped; join again")]
     Ended,
 }

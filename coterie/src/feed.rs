@@ -1,18 +1,19 @@
-//! What is told to readers that may be slow: a queue for each, and whoever writes never waits.
+//! A broadcast channel with one bounded queue per reader. A full queue drops its oldest items, so the writer never
+//! waits.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// What may wait in a queue.
+/// An item that a [`Feed`] can queue.
 pub(crate) trait Item: Clone {
-    /// How much may wait for one reader.
+    /// The capacity of one reader's queue, in the unit of [`size`](Self::size).
     const WAITS_MAX: usize;
 
-    /// How much of that it takes. What it shares with its neighbour in the queue, `beside`, is counted there.
+    /// Returns this item's share of the capacity. Data shared with the adjacent item `beside` is not counted again.
     fn size(&self, beside: Option<&Self>) -> usize;
 
-    /// The one before it had to go: this one tells the reader so.
+    /// Records in this item that the preceding item `lost` was dropped.
     fn follows_lost(&mut self, lost: &Self);
 }
 
@@ -20,28 +21,28 @@ pub(crate) trait Item: Clone {
 #[derive(Debug)]
 struct Backlog<T> {
     waiting: VecDeque<T>,
-    /// Of all that waits.
+    /// The total size of the queued items.
     size: usize,
     reader: Option<Waker>,
     has_ended: bool,
 }
 
-/// The reader's end.
+/// The receiving end of a [`Feed`].
 #[derive(Debug)]
 pub(crate) struct FeedReader<T>(Arc<Mutex<Backlog<T>>>);
 
-/// The writer's end: all readers that there are.
+/// The sending end, which holds a weak reference to every reader's queue.
 #[derive(Debug)]
 pub(crate) struct Feed<T>(Mutex<Readers<T>>);
 
 #[derive(Debug)]
 struct Readers<T> {
     all: Vec<Weak<Mutex<Backlog<T>>>>,
-    /// Who comes now is told so at once.
+    /// Whether the feed is closed. A reader that subscribes afterwards gets `None` at once.
     have_ended: bool,
 }
 
-/// A reader that panicked held nothing half done.
+/// Locks `mutex` and ignores poisoning, because a reader that panics leaves its queue consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -51,24 +52,24 @@ impl<T: Item> Feed<T> {
         Feed(Mutex::new(Readers { all: Vec::new(), have_ended: false }))
     }
 
-    /// Is told everything from now on.
+    /// Returns a reader that receives every item from now on.
     pub(crate) fn subscribe(&self) -> FeedReader<T> {
         let mut readers = lock(&self.0);
         let has_ended = readers.have_ended;
         let queue = Backlog { waiting: VecDeque::new(), size: 0, reader: None, has_ended };
         let queue = Arc::new(Mutex::new(queue));
-        // Readers may come and go while nothing is told.
+        // Prune here too. Otherwise dropped readers would accumulate while nothing is sent.
         readers.all.retain(|reader| reader.strong_count() > 0);
         readers.all.push(Arc::downgrade(&queue));
         FeedReader(queue)
     }
 
-    /// Tells all readers.
+    /// Queues `item` for every reader.
     pub(crate) fn tell(&self, item: &T) {
         self.each(|queue| queue.push(item.clone()));
     }
 
-    /// Nothing more comes.
+    /// Closes the feed. Readers get their queued items and then `None`.
     pub(crate) fn end(&self) {
         lock(&self.0).have_ended = true;
         self.each(|queue| queue.has_ended = true);
@@ -88,7 +89,7 @@ impl<T: Item> Feed<T> {
 }
 
 impl<T: Item> Backlog<T> {
-    /// One more, for which the oldest make room.
+    /// Appends `item`, and evicts the oldest items while the queue is over capacity.
     fn push(&mut self, item: T) {
         self.size += item.size(self.waiting.back());
         self.waiting.push_back(item);
@@ -108,7 +109,7 @@ impl<T: Item> Backlog<T> {
 }
 
 impl<T: Item> FeedReader<T> {
-    /// The next item; none when nothing more comes.
+    /// Polls for the next item. Yields `None` when the feed is closed and the queue is empty.
     pub(crate) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<T>> {
         let mut queue = lock(&self.0);
         match queue.pop() {
@@ -131,6 +132,6 @@ mod tests {
     fn readers_that_have_gone_are_forgotten_though_nothing_is_told() {
         let feed = Feed::<Delivery>::new();
         (0..100).for_each(|_| drop(feed.subscribe()));
-        assert_eq!(lock(&feed.0).all.len(), 1, "the last one stays until the next reader comes");
+        assert_eq!(lock(&feed.0).all.len(), 1, "only the last dropped reader awaits pruning");
     }
 }

@@ -1,4 +1,4 @@
-//! Joining a cluster: what there is to say before, and the waiting.
+//! The builder for joining a cluster.
 
 use std::future::{Future, IntoFuture};
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ use crate::member::LocalMember;
 use crate::site::{Found, Site};
 use crate::thread;
 
-/// Joins the cluster of some seeds, to be reached by the other members at `address`: an IP or a name, and a port. Port
-/// 0 takes one that is free.
+/// Returns a builder that joins a cluster when it is awaited.
 ///
-/// Nothing happens until it is awaited.
+/// `address` is the `host:port` on which this member listens and at which the other nodes reach it. The host is an IP
+/// address or a name. Port 0 selects a free port. See [`Join`] for errors, waiting and cancellation.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), coterie::Error> {
@@ -33,12 +33,25 @@ pub fn join(address: impl Into<String>) -> Join {
     Join { site: Site::new(address.into()), core: Config::default(), token: None }
 }
 
-/// The options of a member that has not joined yet. Awaiting it joins the cluster.
+/// A builder for a member, created by [`join`](fn@join). Await it to join the cluster and get a [`LocalMember`].
 ///
-/// It waits until the seeds admit the member, without a limit unless [`timeout`](Self::timeout) sets one. Cancelling it
-/// stops the member. If the seeds had already admitted it, they record a death.
+/// Joining waits until a quorum of the seeds has admitted the member and its first view has arrived. There is no time
+/// limit unless [`timeout`](Self::timeout) sets one.
+///
+/// # Errors
+///
+/// - [`Error::Usage`] if the address is invalid or does not resolve, the seed list is missing or invalid, the token is
+///   malformed, or the seed list has keys and the `tls` feature is off.
+/// - [`Error::TooLong`] if the tags exceed 16 KiB.
+/// - [`Error::System`] if the port cannot be bound, or the member's thread or log file cannot be created.
+/// - [`Error::NotAdmitted`] if the seeds reject the member permanently or the timeout expires.
+/// - [`Error::Ended`] if the member's thread stops unexpectedly.
+///
+/// # Cancellation
+///
+/// Dropping the future stops the member. If the seeds had already admitted it, they record a death.
 #[derive(Clone, Debug)]
-#[must_use = "nothing joins before it is awaited"]
+#[must_use = "a `Join` does nothing until it is awaited"]
 pub struct Join {
     site: Site,
     core: Config,
@@ -46,71 +59,94 @@ pub struct Join {
 }
 
 impl Join {
-    /// The seeds, each as `host:port`. Those that are up suffice; the others are told by them.
+    /// Adds seeds to contact, each as `host:port`.
+    ///
+    /// They do not all have to be running. If any seeds are given here, no seed list file is read.
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
         self.site.seeds.extend(seeds.into_iter().map(Into::into));
         self
     }
 
-    /// A file that lists the seeds, as the programs take it. Without one, and without [`seeds`](Self::seeds), it is the
-    /// file that `COTERIE_CONFIG` names.
+    /// Reads the seeds from a seed list file, in any format that `--config` accepts.
+    ///
+    /// If neither this method nor [`seeds`](Self::seeds) is called, the environment variable `COTERIE_CONFIG` must name
+    /// the file.
     pub fn seed_list(mut self, file: impl Into<PathBuf>) -> Self {
         self.site.seed_list = Some(file.into());
         self
     }
 
-    /// Something that every member sees of this one.
+    /// Adds a tag, a key and value that every member sees in its view.
+    ///
+    /// A member's tags may total 16 KiB. Use [`LocalMember::set_tags`] to change them after joining.
     pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.core.tags.insert(key.into(), value.into());
         self
     }
 
-    /// What lets it into a closed cluster, as `coterie token` prints it. The seed list of such a cluster has keys, and
-    /// this library needs the feature `tls` for it.
+    /// Sets the join token for a secure cluster, as `coterie token` prints it.
+    ///
+    /// A secure cluster also requires the `tls` feature and a seed list with the seeds' public keys.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
         self
     }
 
-    /// The address to bind, where it differs from the one to be reached at: behind a translation of addresses, or in a
-    /// container.
+    /// Sets the socket address to bind, if it differs from the address that other nodes connect to.
+    ///
+    /// Use this behind NAT or in a container.
     pub fn listen(mut self, address: SocketAddr) -> Self {
         self.site.listen = Some(address);
         self
     }
 
-    /// Gives up joining after so long. Without it, it waits for its seeds for ever.
+    /// Limits how long the first join waits for the seeds. By default there is no limit.
+    ///
+    /// When the limit expires, the join fails with [`Error::NotAdmitted`]. The limit does not apply to later rejoins.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.core.join_timeout = Some(limit);
         self
     }
 
-    /// How long silence is borne before somebody is suspected; 800 ms by default, from 50 ms to a minute. The same for
-    /// all members of a cluster.
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.core.patience = Patience::new(patience.clamp(*patience::RANGE.start(), *patience::RANGE.end()));
+    /// Sets the failure timeout, the base value from which probe and ping timeouts scale.
+    ///
+    /// The default is 800 ms. The value is clamped to between 50 ms and 60 s. Use the same value on all nodes of a
+    /// cluster. Call this method after [`network`](Self::network), which overwrites the timeout.
+    pub fn failure_timeout(mut self, timeout: Duration) -> Self {
+        self.core.patience = Patience::new(timeout.clamp(*patience::RANGE.start(), *patience::RANGE.end()));
         self
     }
 
-    /// The network between the nodes of the cluster. The same for all of them, and before [`patience`](Self::patience).
+    /// Sets the failure timeout. This is the former name of [`failure_timeout`](Self::failure_timeout).
+    #[deprecated(note = "renamed to `failure_timeout`")]
+    pub fn patience(self, patience: Duration) -> Self {
+        self.failure_timeout(patience)
+    }
+
+    /// Selects the preset of timeouts and ping intervals for the cluster's network.
+    ///
+    /// Use the same preset on all nodes. This method overwrites an earlier [`failure_timeout`](Self::failure_timeout).
     pub fn network(mut self, kind: NetworkKind) -> Self {
         self.core.patience = kind.patience();
         (self.core.ping_interval, self.core.ping_misses) = (kind.ping_interval(), kind.ping_misses());
         self
     }
 
-    /// Writes what happens to a file, a line each. In its name `{ip}` and `{port}` stand for those of this member.
+    /// Writes the member's event log to a file, one line per event. By default there is no event log.
+    ///
+    /// `{ip}` and `{port}` in `pattern` expand to the member's address. Each call adds a file.
     pub fn log_file(mut self, pattern: impl Into<String>) -> Self {
         self.site.log_files.push(pattern.into());
         self
     }
 
-    /// What a peer needs, and the socket on which it listens.
+    /// Validates the options, binds the listener, and returns it with the options for the peer.
     pub(crate) async fn prepare(mut self) -> Result<(Bound, Options), Error> {
         check_tags(&self.core.tags)?;
         if let Some(token) = self.token {
             let token = token.trim().parse();
-            self.core.token = Some(token.map_err(|()| Error::Usage("that is no token".to_owned()))?);
+            let problem = "the join token is malformed; pass the text that `coterie token` prints";
+            self.core.token = Some(token.map_err(|()| Error::Usage(problem.to_owned()))?);
         }
         let Found { address, listener, seeds, config, journal, guard, .. } = self.site.find().await?;
         Ok((
@@ -120,7 +156,7 @@ impl Join {
     }
 }
 
-/// Every member holds everybody's tags.
+/// Checks the size limit for one member's tags. The limit exists because every member stores all tags.
 pub(crate) fn check_tags(tags: &Tags) -> Result<(), Error> {
     match tag_bytes(tags) {
         0..=TAG_BYTES_MAX => Ok(()),

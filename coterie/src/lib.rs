@@ -19,6 +19,7 @@ pub mod testing;
 mod thread;
 
 pub use changes::{Changes, ViewChange, ViewEvent};
+pub use coterie_common::Life as RunId;
 pub use coterie_common::network::NetworkKind;
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Life, Member, MemberId, Tags, View, Wire};
 pub use deaths::{DeathEvent, Deaths};

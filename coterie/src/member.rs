@@ -1,4 +1,4 @@
-//! This program, as a member of its cluster.
+//! The handle to a member that runs in this process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +26,14 @@ const ASK_SEED_TIME_MAX: Duration = Duration::from_secs(15);
 /// How long [`LocalMember::set_tags`] waits for the seeds. It matches their own limit for a request.
 const SET_TAGS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// This program, as a member of its cluster. Clones are the same member; when the last one is dropped, it stops without
-/// a word, as if its process had been killed. [`leave`](Self::leave) says goodbye.
+/// A handle to a cluster member that runs in this process, returned by awaiting [`Join`](crate::Join).
 ///
-/// Methods that are not `async` never wait. Each `async` method states how long it can wait, and is safe to cancel.
+/// The member runs on its own thread, so it keeps answering pings while the application blocks. Clones refer to the
+/// same member. Dropping the last clone stops the member abruptly, and the cluster records a death. Call
+/// [`leave`](Self::leave) to leave gracefully.
+///
+/// Methods that are not `async` return without waiting. Each `async` method documents how long it waits and what
+/// happens if its future is dropped.
 #[derive(Clone, Debug)]
 pub struct LocalMember {
     address: Address,
@@ -38,18 +42,18 @@ pub struct LocalMember {
     runtime: runtime::Handle,
     view: watch::Receiver<Arc<View>>,
     told: Arc<Feeds>,
-    /// Dropped with the last clone.
+    /// Closes when the last clone is dropped, which stops the member's thread.
     _alive: Arc<oneshot::Sender<()>>,
 }
 
-/// What readers are told.
+/// State that the member's thread shares with the handles.
 #[derive(Debug)]
 pub(crate) struct Feeds {
     pub(crate) changes: Feed<ViewChange>,
     pub(crate) messages: Feed<Delivery>,
-    /// Tags that the seeds did not take, and why.
+    /// Tag updates that the seeds rejected, each with the reason.
     pub(crate) refusals: Feed<(Tags, String)>,
-    /// One wish for tags at a time: a second would take the place of the first, whose caller waited for ever.
+    /// Serializes tag updates. A second request would replace the first, whose caller would never see its tags.
     pub(crate) wishes: Mutex<()>,
 }
 
@@ -82,80 +86,125 @@ impl LocalMember {
         LocalMember { address, guard, handle, runtime, view, told, _alive: Arc::new(alive) }
     }
 
-    /// Where it is reached.
+    /// Returns the address at which other nodes reach this member, with the actual port if port 0 was requested.
     pub fn address(&self) -> Address {
         self.address
     }
 
-    /// Who it is in the view: its address, and which of the lives there. None while it is no member: the others may
-    /// take it for dead, when it was cut off or stood still; then it comes back by itself, as another life.
+    /// Returns this member's ID in its current view, or `None` if it is rejoining or has stopped.
+    ///
+    /// The cluster may remove a member that is paused or partitioned. When the member learns this, it rejoins
+    /// automatically with a new incarnation. Until it learns this, the method still returns the old ID.
     pub fn id(&self) -> Option<MemberId> {
         self.check_alive().ok()?;
         self.view.borrow().at(self.address).map(|own| own.id)
     }
 
-    /// Whether this member holds a lease, so that the seeds cannot have removed it.
+    /// Returns whether this member holds a lease, during which the seeds do not remove it.
     ///
-    /// Always false unless the seeds run with `--lease`, and false for a moment after joining. The call only reads a
-    /// clock. It is not a fence: the process may pause right after the check. Make the resource reject stale epochs.
+    /// The result is always `false` unless the seeds run with `--lease`, and is `false` for a moment after joining. The
+    /// call only reads a clock. It is not a fence: the process may pause right after the check. Make the resource
+    /// reject stale epochs.
     pub fn is_active(&self) -> bool {
         self.active_until().is_some()
     }
 
-    /// As which member that is certain, and until when, by the clock that goes on while the machine sleeps (on Linux
-    /// `CLOCK_BOOTTIME`); none, if it is not. The seeds do not declare it dead, replace it or revoke it sooner, so work
-    /// that starts now has to end by then. Who looks seldom sees by the incarnation that it was removed, and is back.
+    /// Returns the ID that holds the current lease and the time at which the lease expires, or `None` without a lease.
+    ///
+    /// The time is not the remaining duration. It is a reading of a monotonic clock that includes system suspend
+    /// (`CLOCK_BOOTTIME` on Linux). Before that time the seeds do not declare the member dead, replace it or revoke it,
+    /// so work that relies on the lease must finish by then. If the incarnation differs from that of an earlier call,
+    /// the member was removed and has rejoined in between.
     pub fn active_until(&self) -> Option<(MemberId, Duration)> {
         let (incarnation, until) = self.handle.active_until().get()?;
         Some((MemberId { address: self.address, incarnation }, until))
     }
 
-    /// All members, as this one was told last. Costs nothing, and is a value: it does not change under its reader.
+    /// Returns the latest view that this member has received.
+    ///
+    /// The view is an immutable snapshot, and the call only clones an `Arc`. The view may lag behind the seeds. Use
+    /// [`confirm`](Self::confirm) for a linearizable check.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
     }
 
-    /// Every change of the view from now on.
+    /// Returns a stream of the view's changes from now on.
+    ///
+    /// To miss no change, call this method before [`view`](Self::view). The first changes may then already be part of
+    /// that view.
     pub fn changes(&self) -> Changes {
         Changes::new(self.told.changes.subscribe())
     }
 
-    /// Everything that other members say from now on.
+    /// Returns a stream of the messages that other members broadcast from now on.
     pub fn messages(&self) -> Messages {
         Messages(self.told.messages.subscribe())
     }
 
-    /// Sends a message to every member. Each receives it once.
+    /// Sends a message of up to 1 MiB to all other members by gossip.
     ///
-    /// Waits while a link to a neighbour is congested, for at most 5 s after a link last became congested, and behind
-    /// earlier broadcasts. It never waits for the seeds. If the call is cancelled, the message is not sent.
+    /// `Ok` means that the message is queued for sending. Receivers do not acknowledge it, so a member that is
+    /// disconnected may miss it. Messages may arrive out of order. Receivers drop duplicates, except that recent
+    /// messages may repeat after [epochs were reset](crate::ViewEvent::EpochsReset).
+    ///
+    /// The call waits behind earlier broadcasts, and while a link to a neighbour is congested: for at most 5 s after a
+    /// link last became congested. It never waits for the seeds.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::TooLong`] if `content` exceeds 1 MiB.
+    /// - [`Error::Away`] if this member is rejoining.
+    /// - [`Error::Ended`] if this member has stopped.
+    ///
+    /// # Cancellation
+    ///
+    /// If the future is dropped before it completes, the message is not sent.
     pub async fn broadcast(&self, content: impl Into<Bytes>) -> Result<(), Error> {
         let content = content.into();
         if content.len() > CONTENT_BYTES_MAX {
             return Err(Error::TooLong { what: "a message", bytes: content.len(), most: CONTENT_BYTES_MAX });
         }
         self.check_alive()?;
-        // What it says meanwhile nobody would hear.
+        // The peer discards broadcasts while it is not a member.
         self.id().ok_or(Error::Away)?;
         self.handle.broadcast(content).await;
         self.check_alive()
     }
 
-    /// Whether that life is still a member. Not by what this one was told last: a majority of the seeds is asked, so
-    /// the answer is as new as anything that anybody was told before.
+    /// Asks the seeds whether `member` is still in the cluster.
     ///
-    /// Tries each seed for at most 15 s, and then fails with [`Error::Unsure`]. Cancelling the call has no effect.
+    /// This is a linearizable read through a quorum. Unlike [`view`](Self::view), it reflects every change that was
+    /// committed before the call. It tries the seeds in turn and waits at most 15 s for each.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Unsure`] if no seed answers, for example because there is no quorum.
+    /// - [`Error::Ended`] if this member has stopped.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe. The read finishes in the background and changes nothing.
     pub async fn confirm(&self, member: MemberId) -> Result<bool, Error> {
         self.ask_seeds(move |mut seed| async move { is_member(&mut seed, member).await }).await
     }
 
-    /// How the death of that life was found: who doubted it, what the jurors and the seeds found, and when. For whoever
-    /// makes sure that the dead do nothing any more. None, if it did not die, or so long ago that it is forgotten.
+    /// Asks the seeds how the death of `dead` was detected.
     ///
-    /// Tries each seed for at most 15 s, and then fails with [`Error::Unsure`]. Cancelling the call has no effect.
+    /// Returns `None` if that member has not died, or if its death is not among the last 1,000. Use the evidence to
+    /// decide how to fence the member. The read is linearizable. It tries the seeds in turn and waits at most 15 s for
+    /// each.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Unsure`] if no seed answers, for example because there is no quorum.
+    /// - [`Error::Ended`] if this member has stopped.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe. The read finishes in the background and changes nothing.
     pub async fn evidence(&self, dead: MemberId) -> Result<Option<Evidence>, Error> {
         self.ask_seeds(move |mut seed| async move {
-            // Afterwards this seed knows all that was decided before, such as a death that another one told of.
+            // The linearizable read makes this seed catch up, so it has any death that another seed announced.
             is_member(&mut seed, dead).await?;
             let is_answer = |message| match message {
                 SessionMessage::Evidence(evidence) => Some(evidence.map(|evidence| *evidence)),
@@ -166,7 +215,7 @@ impl LocalMember {
         .await
     }
 
-    /// Asks one seed after the other until one can answer.
+    /// Runs `ask` against each seed in turn, on the member's runtime, and returns the first answer.
     pub(crate) async fn ask_seeds<T: Send + 'static, F>(
         &self,
         ask: impl Fn(Observer) -> F + Send + Sync + 'static,
@@ -176,13 +225,13 @@ impl LocalMember {
     {
         let (handle, guard) = (self.handle.clone(), self.guard.clone());
         let asked = self.runtime.spawn(async move {
-            let mut problem = "there is none".to_owned();
+            let mut problem = "no seeds are known".to_owned();
             for seed in handle.seeds().await.ok_or(Error::Ended)? {
                 let answer = async { ask(Observer::open(&guard, &seed).await?).await };
                 match tokio::time::timeout(ASK_SEED_TIME_MAX, answer).await {
                     Ok(Ok(answer)) => return Ok(answer),
                     Ok(Err(failure)) => problem = failure.to_string(),
-                    Err(_) => problem = format!("{seed}: no answer"),
+                    Err(_) => problem = format!("{seed}: timed out after {ASK_SEED_TIME_MAX:?}"),
                 }
             }
             Err(Error::Unsure(problem))
@@ -190,10 +239,21 @@ impl LocalMember {
         asked.await.unwrap_or(Err(Error::Ended))
     }
 
-    /// Complains of a member that does not do its work, and says why. Others are asked to look after it. If it answers
-    /// them it stays a member, whatever is said of it.
+    /// Reports that `member` appears to have failed, which starts a suspicion.
     ///
-    /// Returns as soon as the member's own thread has taken the report. If the call is cancelled, nothing is reported.
+    /// Other nodes then probe the member. If it answers, it stays in the cluster, so a report alone cannot remove a
+    /// member. `evidence` is free text for this member's event log.
+    ///
+    /// The call returns when the report is queued for the member's thread. It does not wait for the outcome.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotMember`] if `member` is not in the view, or is this member itself.
+    /// - [`Error::Ended`] if this member has stopped.
+    ///
+    /// # Cancellation
+    ///
+    /// If the future is dropped before it completes, nothing is reported.
     pub async fn report(&self, member: MemberId, evidence: impl Into<String>) -> Result<(), Error> {
         if self.id() == Some(member) || self.view().get(member).is_none() {
             return Err(Error::NotMember(member));
@@ -202,12 +262,25 @@ impl LocalMember {
         self.check_alive()
     }
 
-    /// Replaces this member's tags. Returns the epoch since which the view has them.
+    /// Replaces all of this member's tags, and returns the epoch at which the new tags took effect.
     ///
-    /// Waits for at most 10 s, and then fails with [`Error::Unsure`], as it does while the seeds have no quorum. It fails
-    /// with [`Error::Refused`] if the cluster has no room for the tags. After either error the member keeps asking for
-    /// these tags in the background, until they are committed or a later call replaces them. If the call is cancelled,
-    /// the tags are either never asked for or asked for in the same way.
+    /// The call waits until the tags appear in this member's view, for at most 10 s. Concurrent calls run one at a
+    /// time.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::TooLong`] if the tags exceed 16 KiB.
+    /// - [`Error::Refused`] if the seeds reject the tags, for example because the tags of all members together would
+    ///   exceed 512 KiB.
+    /// - [`Error::Unsure`] if the tags are not committed within 10 s, for example because there is no quorum.
+    /// - [`Error::Ended`] if this member has stopped.
+    ///
+    /// After `Refused` or `Unsure` the member keeps retrying in the background, until the tags are committed or a later
+    /// call replaces them.
+    ///
+    /// # Cancellation
+    ///
+    /// If the future is dropped, the update either was never submitted or continues in the background.
     pub async fn set_tags<K: Into<String>, V: Into<String>>(
         &self,
         tags: impl IntoIterator<Item = (K, V)>,
@@ -219,25 +292,25 @@ impl LocalMember {
             result = self.commit_tags(tags) => result,
             slept = self.sleep(SET_TAGS_TIME_MAX) => {
                 slept?;
-                let why = format!("the tags were not committed within {SET_TAGS_TIME_MAX:?}; the member keeps asking");
+                let why = format!("the tags were not committed within {SET_TAGS_TIME_MAX:?}; the member keeps retrying");
                 Err(Error::Unsure(why))
             }
         }
     }
 
-    /// Asks for `tags`, and waits without a limit until the view has them or the seeds refuse them.
+    /// Requests `tags`, and waits without a time limit until the view has them or the seeds reject them.
     async fn commit_tags(&self, tags: Tags) -> Result<Epoch, Error> {
         let _turn = self.told.wishes.lock().await;
         let refusals = self.told.refusals.subscribe();
         self.handle.carry(tags.clone()).await;
         let mut view = self.view.clone();
         let refused = async {
-            // A refusal may be about tags that were wished for before.
+            // Skip rejections of earlier requests.
             loop {
                 match std::future::poll_fn(|cx| refusals.poll_next(cx)).await {
                     Some((refused, why)) if refused == tags => return why,
                     Some(_) => {}
-                    // Then the view ends, too.
+                    // The member has stopped. The other branch reports that when the view's channel closes.
                     None => std::future::pending().await,
                 }
             }
@@ -252,11 +325,15 @@ impl LocalMember {
         }
     }
 
-    /// Leaves the cluster, so that the departure is not recorded as a death.
+    /// Leaves the cluster gracefully and stops the member, including all clones of this handle.
     ///
-    /// Always returns, also without a quorum and while other calls wait: the member gives up on the seeds after 2 s.
-    /// Closing its connections takes at most 0.3 s more, and a log file on a stalled disk 5 s.
-    /// Once polled, it goes on leaving even if the call is cancelled.
+    /// The other members see [`ViewEvent::Left`](crate::ViewEvent::Left). If the seeds do not commit the leave within 2
+    /// s, the member stops anyway, and the cluster may record a death instead. Closing the connections takes at most
+    /// 0.3 s more, and flushing a log file to a stalled disk at most 5 s. Other pending calls do not delay the leave.
+    ///
+    /// # Cancellation
+    ///
+    /// After its first poll, the leave continues even if the future is dropped.
     pub async fn leave(self) {
         let runtime = self.runtime.clone();
         // The task owns `self`. Dropping the last clone earlier would stop the member without a leave.
@@ -264,14 +341,14 @@ impl LocalMember {
             let member = self;
             member.handle.stop().await;
             let mut view = member.view.clone();
-            // Until there is nobody left who could change it.
+            // The channel closes when the member's thread ends.
             while view.changed().await.is_ok() {}
         });
         // An error means that the member's runtime has shut down, so the member has ended.
         let _ = left.await;
     }
 
-    /// Waits on the member's own runtime: the caller may have none.
+    /// Sleeps on the member's runtime, because the caller may not run on Tokio.
     pub(crate) async fn sleep(&self, time: Duration) -> Result<(), Error> {
         self.runtime.spawn(async move { tokio::time::sleep(time).await }).await.map_err(|_| Error::Ended)
     }
@@ -281,7 +358,7 @@ impl LocalMember {
     }
 }
 
-/// Whether that life is a member, by all that was decided before this question.
+/// Asks `seed` whether `about` is a member, with a linearizable read.
 async fn is_member(seed: &mut Observer, about: MemberId) -> Result<bool, Failure> {
     let is_answer = |message| match message {
         SessionMessage::Confirmed { member, is_member, .. } if member == about => Some(is_member),

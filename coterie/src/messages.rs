@@ -1,4 +1,4 @@
-//! What other members say.
+//! The stream of broadcast messages.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,34 +10,42 @@ use futures_core::Stream;
 
 use crate::feed::{FeedReader, Item};
 
-/// Bytes that wait for a slow reader, before it misses the oldest: sixteen of the longest messages.
+/// Bytes queued for one reader before the oldest messages are dropped: about 16 messages of the maximum size.
 const MESSAGE_BYTES_WAIT_MAX: usize = 16 << 20;
 
-/// What a message takes beside its content, about: a million empty ones are no small thing either.
+/// Approximate overhead of a queued message in bytes. Counting it also bounds a queue of empty messages.
 const ENVELOPE_BYTES: usize = 128;
 
-/// A message of another member.
+/// A message that another member broadcast.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// Who said it: the address, and which of the lives there.
+    /// The member that sent the message.
     pub origin: MemberId,
-    /// Its number among what that life said, from 1. Messages may come in another order, and each comes once. A program
-    /// that does not number what it says has 0 here.
+    /// The sender's sequence number, which rises by one with each message of an incarnation.
+    ///
+    /// Numbering starts at 1, or at a large value after [epochs were reset](crate::ViewEvent::EpochsReset). Messages
+    /// may arrive out of order. The number is 0 if the sender is a JSON client that does not number its messages.
     pub sequence: u64,
-    /// What was said.
+    /// The payload.
     pub content: Bytes,
-    /// Messages missed before this one because this reader was slow; an upper limit if the whole program was.
+    /// The number of messages dropped before this one because the reader was too slow.
+    ///
+    /// If the member's own thread fell behind, the number is an upper bound.
     pub missed: u64,
 }
 
-/// The stream of messages.
+/// A stream of broadcast messages, returned by [`LocalMember::messages`](crate::LocalMember::messages).
+///
+/// Each stream buffers up to 16 MiB. Beyond that it drops the oldest messages and counts them in [`Delivery::missed`].
 #[derive(Debug)]
 pub struct Messages(pub(crate) FeedReader<Delivery>);
 
 impl Messages {
-    /// Returns the next message, or `None` when this member has ended.
+    /// Waits for the next message, without a time limit. Returns `None` once the member has stopped.
     ///
-    /// Waits until there is a message. Cancelling the call loses nothing.
+    /// # Cancellation
+    ///
+    /// Dropping the future loses no message, so the method is safe to use in `select!`.
     pub async fn next(&mut self) -> Option<Delivery> {
         std::future::poll_fn(|cx| self.0.poll_next(cx)).await
     }

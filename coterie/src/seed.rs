@@ -1,4 +1,4 @@
-//! A seed in this process.
+//! The builder and the handle for a seed that runs in this process.
 
 use std::future::{Future, IntoFuture};
 use std::path::PathBuf;
@@ -18,10 +18,12 @@ use crate::error::Error;
 use crate::site::{Found, Site};
 use crate::thread::{Started, spawn};
 
-/// Starts a seed in this process, at an address that stands in the list of seeds: one of the few that keep the
-/// registry. A majority of them must run for anything to be decided.
+/// Returns a builder that starts a seed in this process when it is awaited. Requires the `seed` feature.
 ///
-/// Nothing happens until it is awaited.
+/// Seeds replicate the member list with Raft. Membership can change only while a quorum (a majority) of them runs.
+/// `address` is this seed's `host:port` as it appears in the seed list. A seed is not a member; call
+/// [`join`](fn@crate::join) as well if this process should appear in the view. See [`StartSeed`] for errors, waiting
+/// and cancellation.
 pub fn seed(address: impl Into<String>) -> StartSeed {
     StartSeed {
         site: Site::new(address.into()),
@@ -32,9 +34,24 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
     }
 }
 
-/// A seed to be. Awaited, it starts.
+/// A builder for a seed, created by [`seed`](fn@seed). Await it to start the seed and get a [`LocalSeed`].
+///
+/// Starting waits until the port is bound and the data directory is open. It does not wait for other seeds or for a
+/// quorum.
+///
+/// # Errors
+///
+/// - [`Error::Usage`] if the address, the seed list, the lease duration or the key file is invalid, or if the seed list
+///   has keys and the `tls` feature is off.
+/// - [`Error::System`] if the port cannot be bound, the data directory cannot be used, the address is not in the seed
+///   list, or the seed's thread or log file cannot be created.
+/// - [`Error::Ended`] if the seed's thread stops unexpectedly.
+///
+/// # Cancellation
+///
+/// If the future is dropped, the seed stops as soon as it has started. It may already have created its data directory.
 #[derive(Clone, Debug)]
-#[must_use = "nothing starts before it is awaited"]
+#[must_use = "a `StartSeed` does nothing until it is awaited"]
 pub struct StartSeed {
     site: Site,
     data: Option<PathBuf>,
@@ -44,47 +61,61 @@ pub struct StartSeed {
 }
 
 impl StartSeed {
-    /// All seeds of the cluster, this one among them, each as `host:port`.
+    /// Adds seeds to the seed list, each as `host:port`.
+    ///
+    /// List all seeds of the cluster, including this one. If any seeds are given here, no seed list file is read.
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
         self.site.seeds.extend(seeds.into_iter().map(Into::into));
         self
     }
 
-    /// A file that lists them; otherwise the one that `COTERIE_CONFIG` names.
+    /// Reads the seeds from a seed list file, in any format that `--config` accepts.
+    ///
+    /// If neither this method nor [`seeds`](Self::seeds) is called, the environment variable `COTERIE_CONFIG` must name
+    /// the file.
     pub fn seed_list(mut self, file: impl Into<PathBuf>) -> Self {
         self.site.seed_list = Some(file.into());
         self
     }
 
-    /// The directory in which it keeps the log; otherwise one in the working directory, named after its address. What
-    /// is lost with it, the other seeds have; and never give two seeds a copy of one.
+    /// Sets the data directory, which holds this seed's Raft log and snapshots.
+    ///
+    /// The default is `coterie_data_{host}_{port}` in the working directory. Never start two seeds from copies of one
+    /// directory. If the directory is lost, the other seeds still have the data, and `coterie seed-replace` replaces
+    /// this seed.
     pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.data = Some(directory.into());
         self
     }
 
-    /// The file with its key, where the list has one for it; otherwise `seed_{ip}_{port}.key` in the working directory.
+    /// Sets the file with this seed's private key, for a secure cluster.
+    ///
+    /// The default is `seed_{host}_{port}.key` in the working directory. The file is read only if the seed list has a
+    /// public key for this seed.
     pub fn key_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.key_file = Some(file.into());
         self
     }
 
-    /// Promises members not to remove them for so long because they are silent: see [`LocalMember::is_active`]. Say the
-    /// same to every seed.
+    /// Grants members leases of this duration, during which the seeds do not remove them.
     ///
-    /// [`LocalMember::is_active`]: crate::LocalMember::is_active
+    /// The duration must be between 200 ms and 60 s, or zero for no leases, which is the default. Use the same value on
+    /// all seeds. Leases delay the recording of each death by up to this duration. See
+    /// [`LocalMember::is_active`](crate::LocalMember::is_active).
     pub fn lease(mut self, time: Duration) -> Self {
         self.lease = time;
         self
     }
 
-    /// The network between the nodes of the cluster, the same for all of them.
+    /// Selects the preset of timeouts for the cluster's network. Use the same preset on all nodes.
     pub fn network(mut self, kind: NetworkKind) -> Self {
         self.network = kind;
         self
     }
 
-    /// Writes what happens to a file, a line each. In its name `{ip}` and `{port}` stand for those of this seed.
+    /// Writes the seed's event log to a file, one line per event. By default there is no event log.
+    ///
+    /// `{ip}` and `{port}` in `pattern` expand to the seed's address. Each call adds a file.
     pub fn log_file(mut self, pattern: impl Into<String>) -> Self {
         self.site.log_files.push(pattern.into());
         self
@@ -97,7 +128,7 @@ impl StartSeed {
             if !self.lease.is_zero() && !LEASES.contains(&self.lease) {
                 let (least, most) = (LEASES.start(), LEASES.end());
                 return Err(Error::Usage(format!(
-                    "a lease of {:?}: it must be from {least:?} to {most:?}",
+                    "invalid lease duration {:?}: use {least:?} to {most:?}, or zero for no leases",
                     self.lease
                 )));
             }
@@ -156,27 +187,33 @@ impl IntoFuture for StartSeed {
     }
 }
 
-/// A seed in this process. Clones are the same seed; when the last one is dropped, it stops as if its process had been
-/// killed, which loses nothing.
+/// A handle to a seed that runs in this process, returned by awaiting [`StartSeed`].
+///
+/// The seed runs on its own thread. Clones refer to the same seed. Dropping the last clone stops the seed abruptly, as
+/// if its process were killed; no committed data is lost. Call [`stop`](Self::stop) to stop it gracefully.
 #[derive(Clone, Debug)]
 pub struct LocalSeed {
     address: Address,
     handle: Handle,
     ended: watch::Receiver<()>,
-    /// Dropped with the last clone.
+    /// Closes when the last clone is dropped, which stops the seed's thread.
     _alive: Arc<oneshot::Sender<()>>,
 }
 
 impl LocalSeed {
-    /// Where it is reached.
+    /// Returns the address at which other nodes reach this seed.
     pub fn address(&self) -> Address {
         self.address
     }
 
     /// Stops the seed gracefully, and returns when it has stopped.
     ///
-    /// Waits for at most 0.5 s to transfer leadership, and for writes to its disk to finish. It needs no quorum. If the
-    /// call is cancelled, the seed still stops.
+    /// The call waits at most 0.5 s for a leadership transfer, and then for pending disk writes. It needs no quorum.
+    ///
+    /// # Cancellation
+    ///
+    /// The first poll queues the stop request, unless the seed's input queue is full. Once the request is queued, the
+    /// seed stops even if the future is dropped.
     pub async fn stop(mut self) {
         self.handle.stop().await;
         while self.ended.changed().await.is_ok() {}

@@ -1,8 +1,4 @@
-//! A whole cluster on simulated time and network, for tests that cut, pause and kill.
-//!
-//! Minutes pass in a moment, nothing of it touches a socket, and a test that fails does so with the next run, too. Only
-//! under `--cfg coterie_simulated`, which makes the sockets of members and seeds those of [`turmoil`]; what your own
-//! program says over the network has to go over turmoil's as well.
+//! A cluster on simulated time and a simulated network, for tests that partition, pause and kill hosts.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,22 +16,30 @@ use tempfile::TempDir;
 use crate::join::{Join, join};
 use crate::seed::seed;
 
-/// The port of everybody: each has a host of its own.
+/// The port of every node. Each node has its own host.
 const PORT: u16 = 5_000;
 
-/// The day on which everything happens.
+/// The simulated wall-clock time at the start, as an offset from the Unix epoch.
 const DAY: Duration = Duration::from_secs(1_800_000_000);
 
-/// Hosts with seeds, `seed1` and so on, and those that a test adds.
+/// A cluster on simulated time and a simulated network, for deterministic fault tests.
+///
+/// The seeds run on hosts named `seed1`, `seed2` and so on. Use [`add`](Self::add) to add hosts that run your code.
+/// Time advances only in [`run_for`](Self::run_for) and [`run_until`](Self::run_until), and no real sockets are opened.
+///
+/// This type exists only under `--cfg coterie_simulated`, which makes members and seeds use the sockets of [`turmoil`].
+/// Your own code must use turmoil's sockets too.
+///
+/// Methods that take a host name panic if there is no such host.
 pub struct SimulatedCluster {
     sim: turmoil::Sim<'static>,
     seeds: Vec<String>,
     hosts: Vec<SimulatedHost>,
-    /// Between whom nothing passes, by their places.
+    /// The partitioned pairs of hosts, as indices into `hosts`.
     cuts: BTreeSet<(usize, usize)>,
-    /// Between whom turmoil holds messages back just now.
+    /// The pairs of hosts whose messages turmoil currently holds back.
     holding: BTreeSet<(usize, usize)>,
-    /// The seeds' data outlives them, and goes with the cluster.
+    /// The seeds' data directories. They survive a restart of a seed and are deleted with the cluster.
     logs: TempDir,
 }
 
@@ -46,7 +50,7 @@ struct SimulatedHost {
     pause: Rc<Pause>,
 }
 
-/// Whether a program stands still, and how it is woken.
+/// Whether a host's program is paused, and the waker that resumes it.
 #[derive(Default)]
 struct Pause {
     lasts: Cell<bool>,
@@ -54,10 +58,13 @@ struct Pause {
 }
 
 impl SimulatedCluster {
-    /// So many seeds, one or three mostly. The number draws what is left to chance: another one, another run.
+    /// Creates a simulated cluster with `seeds` seed hosts, usually 1 or 3.
+    ///
+    /// `number` initializes the random number generator. The same number repeats the same run.
     ///
     /// # Panics
-    /// Without a directory for the seeds' data.
+    ///
+    /// Panics if the temporary directory for the seeds' data cannot be created.
     pub fn new(number: u64, seeds: usize) -> Self {
         draw_entropy_from(number);
         let sim = turmoil::Builder::new()
@@ -70,7 +77,7 @@ impl SimulatedCluster {
             .tcp_capacity(4_096)
             .build();
         let logs = tempfile::tempdir();
-        let logs = logs.unwrap_or_else(|error| panic!("no directory for the seeds' data: {error}"));
+        let logs = logs.unwrap_or_else(|error| panic!("cannot create a temporary directory: {error}"));
         let (hosts, cuts, holding) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         let addresses = (0..seeds).map(|place| format!("{}:{PORT}", ip(place))).collect();
         let mut cluster = SimulatedCluster { sim, seeds: addresses, hosts, cuts, holding, logs };
@@ -88,13 +95,19 @@ impl SimulatedCluster {
         cluster
     }
 
-    /// A host that runs `program`: now, and anew each time that it is started again. It is given a member to be of this
-    /// cluster.
+    /// Adds a host named `name` that runs `program`.
+    ///
+    /// The program receives a [`Join`] that is configured for this cluster. It runs from the beginning after each
+    /// [`start`](Self::start).
+    ///
+    /// # Panics
+    ///
+    /// Panics if the name is taken. If the program returns an error, the call that is advancing time panics.
     pub fn add<F>(&mut self, name: &str, program: impl Fn(Join) -> F + 'static)
     where
         F: Future<Output = Result<(), Box<dyn Error>>> + 'static,
     {
-        assert!(self.hosts.iter().all(|host| host.name != name), "there is a host {name} already");
+        assert!(self.hosts.iter().all(|host| host.name != name), "a host named {name} already exists");
         let ip = ip(self.hosts.len());
         let (runs, pause) = (Rc::new(Cell::new(true)), Rc::new(Pause::default()));
         self.hosts.push(SimulatedHost {
@@ -112,7 +125,7 @@ impl SimulatedCluster {
                 if let Some(program) = program
                     && let Err(error) = (Paused { program, pause }).await
                 {
-                    panic!("{name}: {error}");
+                    panic!("the program on host {name} failed: {error}");
                 }
                 // Keeps the host running: only a running host refuses connections when no program listens.
                 pending().await
@@ -120,7 +133,11 @@ impl SimulatedCluster {
         });
     }
 
-    /// Lets that much time pass.
+    /// Advances simulated time by `time`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a host's program fails.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
@@ -128,15 +145,18 @@ impl SimulatedCluster {
         }
     }
 
-    /// Lets time pass until that is so; returns how long it took.
+    /// Advances simulated time until `is_so` returns `true`, and returns the simulated time that passed.
+    ///
+    /// The condition is checked once per simulated millisecond.
     ///
     /// # Panics
-    /// If that takes longer than `most`.
+    ///
+    /// Panics if the condition is still false after `most`, or if a host's program fails.
     pub fn run_until(&mut self, most: Duration, mut is_so: impl FnMut() -> bool) -> Duration {
         let begin = self.sim.elapsed();
         while !is_so() {
             let took = self.sim.elapsed() - begin;
-            assert!(took < most, "it is not so after {most:?}");
+            assert!(took < most, "the condition is still false after {most:?} of simulated time");
             self.step();
         }
         self.sim.elapsed() - begin
@@ -144,32 +164,50 @@ impl SimulatedCluster {
 
     fn step(&mut self) {
         if let Err(error) = self.sim.step() {
-            panic!("the simulation: {error}");
+            panic!("the simulation failed: {error}");
         }
     }
 
-    /// Nothing passes between these two from now on. What they send arrives after [`mend`](Self::mend), as TCP has it.
+    /// Partitions two hosts from each other, in both directions.
+    ///
+    /// Data that they send is held back and arrives after [`heal`](Self::heal), as with TCP retransmission.
+    ///
+    /// # Panics
+    ///
+    /// Panics if both names are the same.
     pub fn cut(&mut self, one: &str, other: &str) {
         let pair = self.pair(one, other);
         self.cuts.insert(pair);
         self.hold();
     }
 
-    /// They reach each other again.
-    pub fn mend(&mut self, one: &str, other: &str) {
+    /// Removes the partition between two hosts that [`cut`](Self::cut) created.
+    ///
+    /// # Panics
+    ///
+    /// Panics if both names are the same.
+    pub fn heal(&mut self, one: &str, other: &str) {
         let pair = self.pair(one, other);
         self.cuts.remove(&pair);
         self.hold();
     }
 
-    /// A host stands still: its program does nothing, and nobody hears of it. What the program has spawned goes on.
+    /// Removes the partition between two hosts. This is the former name of [`heal`](Self::heal).
+    #[deprecated(note = "renamed to `heal`")]
+    pub fn mend(&mut self, one: &str, other: &str) {
+        self.heal(one, other);
+    }
+
+    /// Pauses a host: its program is no longer polled, and all its traffic is held back.
+    ///
+    /// Tasks that the program has spawned keep running.
     pub fn pause(&mut self, name: &str) {
         let place = self.place(name);
         self.hosts[place].pause.lasts.set(true);
         self.hold();
     }
 
-    /// It goes on where it was, and knows of nothing that has happened meanwhile.
+    /// Resumes a paused host and delivers the traffic that was held back.
     pub fn resume(&mut self, name: &str) {
         let place = self.place(name);
         let pause = &self.hosts[place].pause;
@@ -180,14 +218,14 @@ impl SimulatedCluster {
         self.hold();
     }
 
-    /// Its processes end at once, and say nothing; the host answers that nobody is there.
+    /// Kills a host's program and its tasks abruptly. The host stays up and refuses connections.
     pub fn kill(&mut self, name: &str) {
         let place = self.place(name);
         self.hosts[place].runs.set(false);
         self.sim.bounce(self.hosts[place].ip);
     }
 
-    /// Its program runs again, from the beginning.
+    /// Restarts a host's program from the beginning. A seed keeps its data directory.
     pub fn start(&mut self, name: &str) {
         let place = self.place(name);
         self.hosts[place].runs.set(true);
@@ -196,16 +234,16 @@ impl SimulatedCluster {
 
     fn place(&self, name: &str) -> usize {
         let place = self.hosts.iter().position(|host| host.name == name);
-        place.unwrap_or_else(|| panic!("there is no host {name}"))
+        place.unwrap_or_else(|| panic!("there is no host named {name}"))
     }
 
     fn pair(&self, one: &str, other: &str) -> (usize, usize) {
         let (one, other) = (self.place(one), self.place(other));
-        assert_ne!(one, other, "a host is not cut from itself");
+        assert_ne!(one, other, "cannot partition a host from itself");
         (one.min(other), one.max(other))
     }
 
-    /// Has turmoil hold back what is to be held back, and no more.
+    /// Makes turmoil hold back exactly the traffic of partitioned pairs and paused hosts.
     fn hold(&mut self) {
         let stands = |place: usize| self.hosts[place].pause.lasts.get();
         let all = self.hosts.len();
@@ -228,7 +266,7 @@ fn ip(place: usize) -> IpAddr {
     Ipv4Addr::new(10, 0, high, low).into()
 }
 
-/// A program that does nothing while its host stands still.
+/// A future that does not poll `program` while its host is paused.
 struct Paused<F> {
     program: Pin<Box<F>>,
     pause: Rc<Pause>,

@@ -1,4 +1,4 @@
-//! What members and seeds are told alike before they start: where they are, who the seeds are, and where the log goes.
+//! Start-up options that members and seeds share: their address, the seed list and the event log.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use coterie_common::seed_list::{SeedEntry, SeedList, parse_host, parse_port, spl
 
 use crate::error::Error;
 
-/// As it was said.
+/// The options as the caller gave them, not yet validated.
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
     pub(crate) address: String,
@@ -24,18 +24,18 @@ pub(crate) struct Site {
     pub(crate) log_files: Vec<String>,
 }
 
-/// As it is.
+/// The validated options, with the address resolved and the listener bound.
 pub(crate) struct Found {
-    /// As it was named, but for a port that was left to the system.
+    /// This node's host as the caller named it, with the actual port if port 0 was requested.
     #[cfg(feature = "seed")]
     pub(crate) own: SeedEntry,
     pub(crate) address: Address,
     pub(crate) listener: Bound,
     pub(crate) seeds: Vec<SeedEntry>,
-    /// The name of the list, if there is one.
+    /// The path of the seed list file. Empty if the seeds were given directly.
     pub(crate) config: String,
     pub(crate) journal: JournalOptions,
-    /// Who may be at the other end of connections.
+    /// Authenticates the remote end of connections.
     pub(crate) guard: Guard,
 }
 
@@ -44,18 +44,19 @@ impl Site {
         Site { address, listen: None, seeds: Vec::new(), seed_list: None, log_files: Vec::new() }
     }
 
-    /// Listens, and reads the list.
+    /// Loads the seed list, resolves the address and binds the listener.
     pub(crate) async fn find(self) -> Result<Found, Error> {
         let (seeds, config) = self.find_seeds()?;
         let guard = Guard::of(&seeds).map_err(|error| Error::Usage(error.to_string()))?;
         let (host, port) = split_host_port(&self.address).map_err(Error::Usage)?;
-        let wrong = |problem: String| Error::Usage(format!("{:?}: {problem}", self.address));
-        // Port 0 is nobody's address, but may be asked for here.
+        let wrong = |problem: String| Error::Usage(format!("invalid address {:?}: {problem}", self.address));
+        // `parse_port` rejects 0, but here it requests a free port.
         let port = if port == "0" { 0 } else { parse_port(port).map_err(wrong)? };
         let host = parse_host(host).map_err(wrong)?;
         let wished = resolve::resolve(&host, port).await.map_err(Error::Usage)?;
         let listen = self.listen.unwrap_or_else(|| wished.socket());
-        let listener = tcp::bind(listen).map_err(|e| Error::System(format!("{listen}: {e}")))?;
+        let listener =
+            tcp::bind(listen).map_err(|e| Error::System(format!("cannot listen on {listen}: {e}")))?;
         let bound = listener.local_addr().map_err(|e| Error::System(e.to_string()))?;
         let port = if port == 0 { bound.port() } else { port };
         let journal = JournalOptions {
@@ -76,7 +77,7 @@ impl Site {
         })
     }
 
-    /// Those that are named, or else those of the list that is named here or by the environment.
+    /// Returns the seeds and the path of their file. Precedence: `seeds`, `seed_list`, then `COTERIE_CONFIG`.
     fn find_seeds(&self) -> Result<(Vec<SeedEntry>, String), Error> {
         let usage = |problem: String| Error::Usage(problem);
         if !self.seeds.is_empty() {
@@ -86,16 +87,18 @@ impl Site {
         }
         let named = self.seed_list.clone().or_else(|| std::env::var_os("COTERIE_CONFIG").map(PathBuf::from));
         let Some(file) = named else {
-            return Err(usage("no seeds are given, and COTERIE_CONFIG names no list of them".to_owned()));
+            let problem = "no seeds are configured; call `seeds` or `seed_list`, or set COTERIE_CONFIG";
+            return Err(usage(problem.to_owned()));
         };
         let name = file.display().to_string();
-        let text = std::fs::read_to_string(&file).map_err(|e| usage(format!("{name}: {e}")))?;
+        let text = std::fs::read_to_string(&file)
+            .map_err(|e| usage(format!("cannot read the seed list {name}: {e}")))?;
         let listed = SeedList::parse(file, &text).map_err(|e| usage(e.to_string()))?;
         Ok((listed.seeds, name))
     }
 }
 
-/// The key that the list has for that seed.
+/// Returns the public key that the seed list has for `host` and `port`.
 #[cfg(feature = "seed")]
 fn key_in(seeds: &[SeedEntry], host: &str, port: u16) -> Option<PublicKey> {
     seeds.iter().find(|seed| (seed.host.as_str(), seed.port) == (host, port))?.key

@@ -1,4 +1,4 @@
-//! A whole cluster in one process, for tests of programs that use this library.
+//! In-process clusters for testing programs that use this library. Requires the `testing` feature.
 //!
 //! ```
 //! # fn main() -> Result<(), coterie::Error> {
@@ -21,26 +21,45 @@ use crate::seed::{LocalSeed, seed};
 
 #[cfg(coterie_simulated)]
 pub use crate::simulated::SimulatedCluster;
-/// The network of [`SimulatedCluster`].
+/// The network simulator that [`SimulatedCluster`] runs on.
 #[cfg(coterie_simulated)]
 pub use turmoil;
 
-/// Seeds on loopback, at free ports, with their logs in a directory that goes with them.
+/// A cluster whose seeds run in this process, on free loopback ports.
+///
+/// Dropping it stops the seeds and deletes their temporary data directories.
 #[derive(Debug)]
 pub struct TestCluster {
-    /// The seeds. Taken out and dropped, one is as if killed.
+    /// The running seeds. Remove and drop one to simulate a crash.
     pub seeds: Vec<LocalSeed>,
     addresses: Vec<String>,
     _logs: TempDir,
 }
 
 impl TestCluster {
-    /// Starts so many seeds, one or three mostly.
+    /// Starts a cluster with `seeds` seeds, usually 1 or 3.
+    ///
+    /// The call returns when every seed is listening. It does not wait for a leader to be elected.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::System`] if the ports or the temporary directory are not available, or a seed cannot start.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future stops the seeds that have already started.
     pub async fn start(seeds: usize) -> Result<Self, Error> {
         TestCluster::start_with_leases(seeds, Duration::ZERO).await
     }
 
-    /// The same, whose members have leases of so long: see [`LocalMember::is_active`](crate::LocalMember::is_active).
+    /// Starts a cluster whose seeds grant leases of duration `time`.
+    ///
+    /// Waiting and cancellation are as for [`start`](Self::start). See
+    /// [`LocalMember::is_active`](crate::LocalMember::is_active) for leases.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `start`, and with [`Error::Usage`] if `time` is neither zero nor between 200 ms and 60 s.
     pub async fn start_with_leases(seeds: usize, time: Duration) -> Result<Self, Error> {
         let system = |error: std::io::Error| Error::System(error.to_string());
         let free = free([127, 0, 0, 1].into(), seeds).map_err(system)?;
@@ -54,7 +73,7 @@ impl TestCluster {
         Ok(TestCluster { seeds: started, addresses, _logs: logs })
     }
 
-    /// A member to be of this cluster, at a free port.
+    /// Returns a [`Join`] for a new member of this cluster, on a free loopback port.
     pub fn join(&self) -> Join {
         join("127.0.0.1:0").seeds(&self.addresses)
     }

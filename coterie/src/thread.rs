@@ -1,7 +1,7 @@
-//! The thread in which a member lives.
+//! The thread that runs a member.
 //!
-//! It has one of its own, so that nothing its program does makes it miss a ping: a handler that blocks or panics harms
-//! nobody. And so the program may have any runtime, or none.
+//! Each member has its own thread and runtime. An application handler that blocks or panics therefore cannot make it
+//! miss a ping, and the application can use any async runtime.
 
 use std::sync::Arc;
 
@@ -20,15 +20,15 @@ use crate::join::Join;
 use crate::member::{Feeds, LocalMember};
 use crate::messages::Delivery;
 
-/// Who waits for what is started; an error, where it cannot be.
+/// Sends the started node, or the start-up error, to the caller.
 pub(crate) type Started<T> = oneshot::Sender<Result<T, Error>>;
 
-/// Joins, in a thread of its own.
+/// Starts a member on its own thread, and waits until it has joined.
 pub(crate) async fn start(join: Join) -> Result<LocalMember, Error> {
     spawn(async |started| take_part(join, started).await).await
 }
 
-/// Does that in a thread with a runtime of its own, and returns what it has started.
+/// Runs `live` on a new thread with its own runtime, and returns the result that `live` sends.
 #[cfg(not(coterie_simulated))]
 pub(crate) async fn spawn<T: Send + 'static>(
     live: impl AsyncFnOnce(Started<T>) + Send + 'static,
@@ -38,17 +38,17 @@ pub(crate) async fn spawn<T: Send + 'static>(
     let spawned = thread.spawn(move || match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
             runtime.block_on(live(started));
-            // Not dropped, which would wait for look-ups of names.
+            // Dropping the runtime would block on pending DNS lookups.
             runtime.shutdown_background();
         }
-        // Who waits for it may have given up.
+        // The caller may have dropped the receiver.
         Err(error) => drop(started.send(Err(Error::System(error.to_string())))),
     });
-    spawned.map_err(|e| Error::System(format!("no thread: {e}")))?;
+    spawned.map_err(|e| Error::System(format!("cannot spawn a thread: {e}")))?;
     result.await.unwrap_or(Err(Error::Ended))
 }
 
-/// The same in the only thread of a simulation.
+/// Runs `live` as a local task, because a simulation has only one thread.
 #[cfg(coterie_simulated)]
 pub(crate) async fn spawn<T: Send + 'static>(
     live: impl AsyncFnOnce(Started<T>) + Send + 'static,
@@ -58,7 +58,7 @@ pub(crate) async fn spawn<T: Send + 'static>(
     result.await.unwrap_or(Err(Error::Ended))
 }
 
-/// Until it has left, or nobody holds the member any more.
+/// Joins the cluster, and runs the member until it leaves or its last handle is dropped.
 async fn take_part(join: Join, mut started: Started<LocalMember>) {
     let begun = async {
         let (listener, options) = join.prepare().await?;
@@ -70,7 +70,7 @@ async fn take_part(join: Join, mut started: Started<LocalMember>) {
         Ok(begun) => begun,
         Err(error) => return drop(started.send(Err(error))),
     };
-    // Before the peer has done anything: no event is missed.
+    // Subscribe before the peer's task first runs, so that no event is missed.
     let mut events = handle.subscribe();
     let told = Arc::new(Feeds {
         changes: Feed::new(),
@@ -92,7 +92,7 @@ async fn take_part(join: Join, mut started: Started<LocalMember>) {
             Ok(Err(failure)) => Some(Error::NotAdmitted(failure.to_string())),
             Ok(Ok(())) | Err(_) => Some(Error::Ended),
         },
-        // Who joined has given up.
+        // The caller cancelled the join.
         () = started.closed() => return,
     };
     if let Some(error) = not_admitted {
@@ -109,28 +109,28 @@ async fn take_part(join: Join, mut started: Started<LocalMember>) {
     tokio::select! {
         () = follower.follow(&mut events) => {}
         _ = &mut running => {}
-        // Dropped without a word: its connections break, and it is found dead.
+        // The last handle was dropped. The connections close without a leave, so the cluster records a death.
         _ = abandoned => {}
     }
     running.abort();
     follower.told.end();
 }
 
-/// Holds the newest view, and tells readers how it came about.
+/// Turns the peer's events into the current view and the readers' streams.
 struct Follower {
     view: watch::Sender<Arc<View>>,
     told: Arc<Feeds>,
     handle: peer::Handle,
-    /// Events that came while this thread had no time. Which of them were messages nobody knows.
+    /// Events dropped since the last message because this thread lagged. Any of them may have been a message.
     lost: u64,
-    /// The peer's count of resets when readers were last given a whole view.
+    /// The peer's count of epoch resets when readers last received a full view.
     epoch_resets: u64,
-    /// Whether the next change omits members that joined and ended in between.
+    /// Whether the next change omits members that joined and departed in between.
     has_skipped: bool,
 }
 
 impl Follower {
-    /// Waits until the seeds have told who is a member: this one is among them.
+    /// Waits for the first view, which contains this member.
     async fn first_view(&mut self, events: &mut Receiver<PeerEvent>) {
         while self.view.borrow().is_empty() {
             self.take(events.recv().await).await;
@@ -157,7 +157,7 @@ impl Follower {
                 self.lost += many;
                 self.catch_up().await;
             }
-            // The peer has ended, which its task tells.
+            // The peer has stopped. The caller sees that through the peer's task.
             Err(RecvError::Closed) => std::future::pending().await,
         }
     }
@@ -166,7 +166,7 @@ impl Follower {
         let mut view = View::clone(&self.view.borrow());
         let news = view.apply(epoch, changes.to_vec());
         let view = Arc::new(view);
-        // First the view: who subscribes and then looks at it has missed nothing.
+        // Publish the view first, so that a reader that subscribes and then reads the view misses nothing.
         self.view.send_replace(Arc::clone(&view));
         if std::mem::take(&mut self.has_skipped) {
             self.told.changes.tell(&ViewChange {
@@ -180,7 +180,7 @@ impl Follower {
         }
     }
 
-    /// Events were missed, or belong to another history than those before: it takes the view as it is.
+    /// Replaces the view with the peer's current one, after events were skipped or epochs were reset.
     async fn catch_up(&mut self) {
         let Some(look) = self.handle.look().await else { return };
         let view = Arc::new(look.view);

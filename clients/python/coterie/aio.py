@@ -85,7 +85,7 @@ class Member:
     def __init__(self, seeds: list[str], token: Optional[str]) -> None:
         keys = wire.seeds(seeds)
         if not keys:
-            raise ValueError("no seeds are given")
+            raise ValueError("the seed list is empty; pass at least one host:port in `seeds`")
         self._seeds = list(keys)
         self._guard = _guard({seed: key for seed, key in keys.items() if key is not None}, token)
         self._life_at: dict[str, int] = {}
@@ -140,7 +140,7 @@ class Member:
         it waits, because the message would be lost. It then waits at most 5 seconds for each slow neighbour."""
         size = len(content.encode())
         if size > wire.CONTENT_BYTES_MAX:
-            raise ValueError(f"a message of {size} bytes, at most {wire.CONTENT_BYTES_MAX}")
+            raise ValueError(f"cannot send a message of {size} bytes: the limit is {wire.CONTENT_BYTES_MAX} bytes")
         if not self._may_speak.is_set():
             try:
                 await asyncio.wait_for(self._may_speak.wait(), timeout)
@@ -313,7 +313,7 @@ class Member:
             self._problems.pop(session.seed, None)
         else:
             relation = "contradicts" if session.has_diverged else "is older than"
-            self._note_problem(session.seed, f"its list at epoch {roster.epoch} {relation} the view")
+            self._note_problem(session.seed, f"its member list at epoch {roster.epoch} {relation} the view")
 
     def _take_view(self, roster: Roster) -> None:
         before, lives_before = self._view, self._life_at
@@ -322,8 +322,8 @@ class Member:
         after = View.of(roster.epoch, [*members, MemberId(self.address, roster.incarnation)], self._history.resets)
         found, self._view = changes(before, after, self._dead), after
         if after.resets != before.resets:
-            _log.warning("%s: the seeds have lost their history and epochs went back; the view of epoch %d is replaced "
-                         "by that of epoch %d", self.address, before.epoch, after.epoch)
+            _log.warning("%s: the seeds were restored or re-created, so epochs went back; replacing the view of "
+                         "epoch %d with the view of epoch %d", self.address, before.epoch, after.epoch)
             # The new history may give a new life the incarnation of an old one. For the same reason the sequence
             # continues: a repeated incarnation and sequence would make a new message look like a duplicate.
             renewed = {self.address, *(a for a, life in self._life_at.items() if lives_before.get(a) != life)}
@@ -363,9 +363,9 @@ class Member:
         self._keepalive.check(self.address)
         was_stale, self._is_stale = self._is_stale, self.view_age() > STALE_AFTER
         if self._is_stale and not was_stale:
-            _log.warning("%s has had no current view for %.0f s: %s", self.address, self.view_age(), self._describe_seeds())
+            _log.warning("%s: no seed has confirmed the view for %.0f s: %s", self.address, self.view_age(), self._describe_seeds())
         elif was_stale and not self._is_stale:
-            _log.info("%s has a current view again", self.address)
+            _log.info("%s: a seed has confirmed the view again", self.address)
 
     # ---- neighbours ----
 
@@ -523,5 +523,5 @@ def _guard(keys: dict[str, str], token: Optional[str]) -> Optional[Guard]:
     try:
         from .closed import Guard
     except ImportError as error:
-        raise ValueError("the seeds have keys: their cluster is closed, and wants `pip install cryptography`") from error
+        raise ValueError("the seed list has keys, so the cluster is secure; run `pip install cryptography`") from error
     return Guard(keys, token)

@@ -66,7 +66,7 @@ class Guard:
                 return connection
         connection.close()
         await connection.end()
-        raise ConnectionError(f"somebody else answers at {address}, by the key")
+        raise ConnectionError(f"the node at {address} presented an unexpected key; for a seed, check the seed list")
 
     def sign(self, gossip: wire.Json) -> str:
         """That this program has said it."""

@@ -118,7 +118,7 @@ class History:
             self._rejoin_at = now + jitter(0, CATCH_UP_TIME)
         elif now >= self._rejoin_at:
             self._has_diverged = True
-            return f"the list of seed {diverged[0].seed} at epoch {diverged[0].epoch} contradicts the view"
+            return f"the member list of seed {diverged[0].seed} at epoch {diverged[0].epoch} contradicts the view"
 
         went_back = [s for s in sessions if s.epoch < self._highest_epochs.get(s.seed, 0)]
         if is_confirmed or not went_back or len(sessions) < self._majority:

@@ -28,7 +28,7 @@ def split(address: str) -> tuple[str, int]:
     """The IP or name, and the port."""
     host, colon, port = address.rpartition(":")
     if not colon or not port.isdecimal() or int(port) > 65535:
-        raise ValueError(f"{address!r} is not `ip:port`")
+        raise ValueError(f"invalid address {address!r}: expected host:port, such as 10.0.0.1:5011")
     return host.strip("[]"), int(port)
 
 
@@ -77,7 +77,7 @@ def named(gossip: Json) -> str:
     content, sequence = gossip["content"], gossip.get("seq") or 0
     name = identity(at(gossip, "origin_"), gossip["incarnation"], sequence, content) if sequence else digest(content)
     if gossip.get("id", name) != name:
-        raise ValueError(f"{gossip['id']!r} is not the identity of what is said")
+        raise ValueError(f"message ID {gossip['id']!r} does not match the message's content")
     return name
 
 

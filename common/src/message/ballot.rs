@@ -1,4 +1,4 @@
-//! What the seeds vote on, and their votes.
+//! Proposals and votes of ballots. A ballot is one round in which the seeds vote on an admission or a death.
 
 use std::fmt;
 
@@ -11,13 +11,14 @@ use crate::{
     Address, Finding, HostEvidence, Incarnation, Life, MemberId, PublicKey, Refusal, SecretKey, Signature,
 };
 
-/// The number of a ballot: the term of the leader that opened it, and a count within it. So no vote can be
-/// carried from one term to another.
+/// The ID of a ballot, one round in which the seeds vote on an admission or a death.
+///
+/// The ID includes the leader's term, so a vote cannot be reused in another term. It is displayed as `term.number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BallotId {
-    /// The leader's term.
+    /// The Raft term of the leader that opened the ballot.
     pub term: u64,
-    /// Counts from 1 in each term.
+    /// The ballot's number within the term, starting at 1.
     pub number: u64,
 }
 
@@ -27,97 +28,99 @@ impl fmt::Display for BallotId {
     }
 }
 
-/// A ballot about a candidate.
+/// The leader's request for votes on admitting a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterProposal {
-    /// Its number.
+    /// The ID of the ballot.
     pub ballot: BallotId,
-    /// Who wants to join.
+    /// The peer that requests admission.
     pub candidate: Candidate,
-    /// The incarnation now at the address, which would be ended.
+    /// The incarnation that has the candidate's address now, and that the admission would remove.
     pub replaces: Incarnation,
-    /// The leader's commit index: a voter judges by a registry at least so new.
+    /// The leader's commit index. A seed votes only on a registry that is at least this recent.
     pub commit: u64,
 }
 
-/// A ballot about a death.
+/// The leader's request for votes on declaring a member dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeathProposal {
-    /// Its number.
+    /// The ID of the ballot.
     pub ballot: BallotId,
-    /// Who is thought dead.
+    /// The suspected member.
     pub dead: MemberId,
     /// The leader's commit index.
     pub commit: u64,
-    /// What speaks against it. Where a connection broke, another must open soon, or its host is gone; where it is
-    /// silent, a frame that just came from it speaks for it.
+    /// The cause of the suspicion, which determines how a seed probes.
+    ///
+    /// After a broken connection, a new connection must open within a shorter timeout. After silence, any recent frame
+    /// from the member shows that it is alive.
     pub cause: Cause,
 }
 
-/// What a ballot is about, as each vote repeats it.
+/// The subject of a ballot, which every vote repeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
-    /// The admission of a life at an address, in place of an incarnation.
+    /// The admission of a candidate, which may replace the member at its address.
     Admission {
-        /// The address.
+        /// The candidate's address.
         address: Address,
-        /// The life.
+        /// The candidate's run ID.
         life: Life,
-        /// The incarnation that it ends, 0 for none.
+        /// The incarnation that the admission removes, or 0 if the address is free.
         replaces: Incarnation,
-        /// The hash of all that it said of itself: no leader can give it other tags than the seeds have seen.
+        /// The SHA-256 hash of the whole candidate. It keeps the leader from committing tags that the seeds did not
+        /// see.
         said: [u8; 32],
     },
-    /// The death of an incarnation.
+    /// The death of a member.
     Death(MemberId),
 }
 
 impl Subject {
-    /// The admission of a candidate, in place of an incarnation.
+    /// Returns the subject for admitting `candidate` in place of the incarnation `replaces`.
     pub fn admission(candidate: &Candidate, replaces: Incarnation) -> Self {
         let Candidate { address, life, .. } = *candidate;
         Subject::Admission { address, life, replaces, said: Sha256::digest(to_bytes(candidate)).into() }
     }
 }
 
-/// One seed's yes, as the log keeps it.
+/// One seed's vote. The Raft log stores the yes votes with the entry that they authorize.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// Who votes.
+    /// The seed that cast the vote.
     pub seed: SeedId,
-    /// In which ballot.
+    /// The ballot that the vote belongs to.
     pub ballot: BallotId,
-    /// About what.
+    /// The admission or death that the vote is about.
     pub subject: Subject,
-    /// What its own probe found.
+    /// The result of the seed's own probe.
     pub finding: Finding,
-    /// What ICMP said of the host meanwhile.
+    /// The result of an ICMP ping to the host during the probe.
     pub host: HostEvidence,
-    /// All of that, signed by who votes; none in an open cluster.
+    /// The seed's signature over the other fields and the cluster ID. `None` in an insecure cluster.
     pub signature: Option<Box<Signature>>,
 }
 
 impl Vote {
-    /// One that nobody has signed, of a seed that could not tell anything of the host.
+    /// Creates an unsigned vote without an ICMP result.
     pub fn new(seed: SeedId, ballot: BallotId, subject: Subject, finding: Finding) -> Self {
         Vote { seed, ballot, subject, finding, host: HostEvidence::Unknown, signature: None }
     }
 
-    /// What is signed: it names the cluster, the ballot, whom it is about and what was found, so that it means nothing
-    /// elsewhere, and nothing again.
+    /// Returns the bytes to sign. They include the cluster and the ballot, so a vote cannot be replayed elsewhere.
     fn text(&self, cluster: ClusterId) -> Vec<u8> {
         let Vote { seed, ballot, subject, finding, host, signature: _ } = self;
         to_bytes(&("coterie: the yes of a seed", cluster, seed, ballot, subject, finding, host))
     }
 
-    /// The same, signed.
+    /// Returns this vote signed with `key` for `cluster`.
     #[must_use]
     pub fn signed(self, cluster: ClusterId, key: &SecretKey) -> Self {
         let signature = Some(Box::new(key.sign(&self.text(cluster))));
         Vote { signature, ..self }
     }
 
-    /// Whether whoever has that key has signed it, in that cluster.
+    /// Returns whether the vote has a valid signature by `key` for `cluster`.
     pub fn is_signed_by(&self, cluster: ClusterId, key: PublicKey) -> bool {
         self.signature.as_ref().is_some_and(|signature| key.has_signed(&self.text(cluster), signature))
     }
@@ -126,10 +129,10 @@ impl Vote {
 /// A seed's answer to a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteReply {
-    /// The vote itself; it counts as a yes only without a refusal.
+    /// The vote. It counts as a yes only if `refusal` is `None`.
     pub vote: Vote,
-    /// Why no.
+    /// The reason for a no vote.
     pub refusal: Option<Refusal>,
-    /// How long ago the probe behind it ended, in milliseconds.
+    /// The time since the seed's probe finished, in milliseconds.
     pub age_ms: u64,
 }

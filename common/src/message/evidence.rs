@@ -1,55 +1,58 @@
-//! How a death was found, as the registry keeps it and as observers are told.
+//! The record of how a death was detected, which the seeds store and send to clients.
 
 use serde::{Deserialize, Serialize};
 
 use super::{BallotId, Cause, JurorVote};
 use crate::{Address, Epoch, Finding, HostEvidence, MemberId, Timestamp};
 
-/// The times of a death: the reporter's two by its own clock, the others by the leader's.
+/// The time of each stage in the detection of a death.
+///
+/// `suspected` and `reported` come from the reporter's clock, and the other times from the leader's. A difference
+/// between the two groups includes clock skew.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stages {
-    /// The reporter began to suspect it; none where nobody reported, or the reporter did not say.
+    /// When the reporter began to suspect the member. `None` if there was no report or it did not include this time.
     pub suspected: Option<Timestamp>,
-    /// Its jury was done, and it reported.
+    /// When the jury had voted and the reporter sent its report. `None` if that time is not known.
     pub reported: Option<Timestamp>,
-    /// The ballot was opened.
+    /// When the leader opened the ballot.
     pub opened: Timestamp,
-    /// Enough seeds had voted yes.
+    /// When the ballot passed, because a quorum of the seeds had voted yes.
     pub carried: Timestamp,
-    /// The entry was proposed.
+    /// When the leader proposed the removal to the Raft log.
     pub proposed: Timestamp,
 }
 
-/// What one seed found when it probed the dead itself.
+/// The result of one seed's own probe of a dead member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedFinding {
-    /// The seed, as the list names it.
+    /// The seed's `host:port`, as it appears in the seed list.
     pub seed: String,
-    /// What its probe found.
+    /// The result of the probe.
     pub finding: Finding,
-    /// What ICMP said of the host meanwhile.
+    /// The result of an ICMP ping to the member's host during the probe.
     pub host: HostEvidence,
-    /// When it was found, by the leader's clock.
+    /// The time of the finding, on the leader's clock.
     pub at: Timestamp,
 }
 
-/// All that is known of how a death was found.
+/// The record of how a death was detected: its cause, the votes of peers and seeds, and the time of each stage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Evidence {
-    /// Who died.
+    /// The member that died.
     pub dead: MemberId,
-    /// The epoch of the entry that says so.
+    /// The epoch at which the member was removed.
     pub epoch: Epoch,
-    /// What made somebody doubt it.
+    /// The event that started the suspicion.
     pub cause: Cause,
-    /// The peer that reported it first; none for an absence.
+    /// The first peer that reported the death. `None` if the seeds detected it without a report.
     pub reporter: Option<Address>,
-    /// The votes of its jury.
+    /// The votes of the jury, the peers that probed the member for the reporter.
     pub jurors: Vec<JurorVote>,
-    /// The ballot that carried it.
+    /// The ballot in which the seeds confirmed the death.
     pub ballot: BallotId,
-    /// The yes votes of the seeds.
+    /// The findings of the seeds that voted yes.
     pub seeds: Vec<SeedFinding>,
-    /// When what happened.
+    /// The time of each stage.
     pub stages: Stages,
 }
