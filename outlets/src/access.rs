@@ -59,11 +59,13 @@ fn has_token(request: &Request, token: &str) -> bool {
 /// Checks a write. The error says what the client must supply.
 fn check_write(request: &Request, token: Option<&str>, is_secure: bool) -> Result<(), &'static str> {
     if is_of_another_site(request.headers()) {
-        return Err("a page of another site may change nothing here");
+        return Err("cross-origin writes are not allowed; open this page by its IP address or as localhost");
     }
     match token {
         Some(token) if has_token(request, token) => Ok(()),
-        Some(_) => Err("a write needs the token of --http-token, as `Authorization: Bearer TOKEN`"),
+        Some(_) => {
+            Err("missing or wrong token; send the token from --http-token as `Authorization: Bearer TOKEN`")
+        }
         None if is_secure => {
             Err("in a secure cluster a write needs a token; start this node with --http-token")
         }
@@ -80,9 +82,8 @@ fn check_read(request: &Request, token: Option<&str>, is_secure: bool) -> Result
     if is_public || is_local(request) || token.is_some_and(|token| has_token(request, token)) {
         return Ok(());
     }
-    Err(
-        "in a secure cluster a request through a proxy needs the token of --http-token, as `Authorization: Bearer TOKEN`",
-    )
+    Err("in a secure cluster a proxied request needs a token; send the token from --http-token as \
+         `Authorization: Bearer TOKEN`")
 }
 
 /// Middleware for every request.

@@ -16,29 +16,32 @@ use crate::ask::ask_for_parts;
 use crate::problem::Problem;
 use crate::server::HttpState;
 
-/// How far the nodes of the cluster are.
+/// A comparison of the views that the nodes hold.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct AgreementJson {
-    /// The newest view that any of them has.
+    /// The highest epoch that any node has.
     epoch: u64,
-    /// How many there are, seeds and members.
+    /// The number of seeds and members.
     nodes: usize,
-    /// Those that do not have it.
+    /// The nodes whose epoch is lower or unknown.
     behind: Vec<BehindJson>,
     /// A hash of this node's view, including its epoch.
     digest: String,
     /// The seeds whose view contradicts this node's. Members report only their epoch, so they are not compared.
     diverged: Vec<String>,
-    /// The members that are not well by their own measure, each with its score: from 2 to 8.
+    /// The health score of each degraded member, by address. 1 is healthy and is not listed; 8 is the worst.
+    degraded: BTreeMap<String, u32>,
+    /// Deprecated alias of `degraded`.
+    #[schema(deprecated)]
     unwell: BTreeMap<String, u32>,
 }
 
-/// A node that has an older view, or of which none is known.
+/// A node whose view is out of date or unknown.
 #[derive(Debug, Serialize, ToSchema)]
 struct BehindJson {
-    /// Of a seed, as lists name it.
+    /// The address of a member, or of a seed as written in the seed list.
     address: String,
-    /// The view that it has; none, if nobody can tell.
+    /// The node's epoch. Null if the seed did not answer, or if no seed that answered has a session with the member.
     epoch: Option<u64>,
 }
 
@@ -66,8 +69,8 @@ async fn ask(guard: &Guard, seed: &str) -> Result<Report, Failure> {
     Ok(Report { epoch, members, view })
 }
 
-/// Whether all nodes have the newest view.
-#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that lag or have another view", body = AgreementJson), Problem))]
+/// Check whether all nodes have the latest view
+#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that are behind, diverged or degraded", body = AgreementJson), Problem))]
 pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<AgreementJson>, Problem> {
     let seeds = shared.seeds().any_status().await?.seeds;
     let told =
@@ -106,6 +109,7 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
         behind: behind.collect(),
         digest: view.digest(),
         diverged,
+        degraded: unwell.clone(),
         unwell,
     }))
 }

@@ -42,7 +42,7 @@ impl AskedSeeds<'_> {
         question: SessionMessage,
         mut wanted: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<T, Problem> {
-        let mut why = "this node knows no seed".to_owned();
+        let mut why = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
             let answer =
                 async { Observer::open(self.guard, &seed).await?.ask(question.clone(), &mut wanted).await };
@@ -79,7 +79,7 @@ impl AskedSeeds<'_> {
 
     /// The departures that the first seed to answer remembers.
     pub(crate) async fn departures(self, is_linearizable: bool) -> Result<Departures, Problem> {
-        let mut why = "this node knows no seed".to_owned();
+        let mut why = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
             let read = async {
                 let mut seed = Observer::open(self.guard, &seed).await?;

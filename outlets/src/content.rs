@@ -19,7 +19,10 @@ impl<S: Send + Sync> FromRequest<S> for Content {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        let late = |_| Problem(StatusCode::REQUEST_TIMEOUT, "the body did not come in time".to_owned());
+        let late = |_| {
+            let detail = format!("the request body did not arrive within {} s", CONTENT_TIME_MAX.as_secs());
+            Problem(StatusCode::REQUEST_TIMEOUT, detail)
+        };
         let body = timeout(CONTENT_TIME_MAX, Bytes::from_request(request, state)).await.map_err(late)?;
         body.map(Content).map_err(|error| Problem(error.status(), error.body_text()))
     }

@@ -48,7 +48,8 @@ impl Checkpoint {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| error.to_string())?,
         };
-        let (cluster, epoch) = parse(&text).ok_or("it does not say up to where deaths are dealt with")?;
+        let (cluster, epoch) = parse(&text)
+            .ok_or("not a checkpoint file; check the path, or delete the file to skip all earlier deaths")?;
         // The second file repeats the position. It is ignored if an earlier release or a crash left it out of date.
         let timed = std::fs::read_to_string(time_file(file)).unwrap_or_default();
         let timed =
@@ -59,8 +60,9 @@ impl Checkpoint {
 
     /// Replaces both files.
     pub(crate) fn write(&self, file: &Path) -> Result<(), String> {
-        let write =
-            |file: &Path, text| replace(file, text).map_err(|error| format!("{}: {error}", file.display()));
+        let write = |file: &Path, text| {
+            replace(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))
+        };
         let position = format!("{:032x} {}", u128::from_be_bytes(self.cluster.0), self.epoch);
         let timed = self.made_at.map_or_else(String::new, |at| format!("{position} {}\n", at.as_micros()));
         write(&time_file(file), &timed)?;

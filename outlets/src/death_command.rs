@@ -74,7 +74,7 @@ impl DeathCommand {
             } else {
                 self.deal_with(AskedSeeds { guard: &guard, node: &*node }, epoch).await
             };
-            let result = result.map_err(|why| format!("{why}; later deaths wait"));
+            let result = result.map_err(|why| format!("{why}; later deaths stay queued"));
             health.record(&hook, &result);
             if result.is_ok() {
                 told = Some(latest.newest());
@@ -98,18 +98,23 @@ impl DeathCommand {
             record = seeds.departures(true).await.map_err(|problem| problem.1)?;
         }
         if record.epoch() < epoch {
-            return Err(format!("the seed that answers has not heard of epoch {epoch} yet"));
+            return Err(format!("the queried seed has not reached epoch {epoch}"));
         }
         let before = self.resume_in(&record, epoch)?;
         if record.has_gap_after(before.max(self.quiet_through)) {
-            tracing::warn!("--on-death: the seeds have forgotten who died soon after epoch {before}");
+            tracing::warn!(
+                "--on-death: deaths after epoch {before} may be skipped, because the seeds' history no longer \
+                 reaches back that far"
+            );
         }
         for then in record.past.iter().filter(|then| then.epoch > before) {
             let deaths = then.ended.iter().filter(|(life, _)| matches!(life.how, Ending::Died(_)));
             let deaths: Vec<&(Ended, Tags)> = deaths.collect();
             for (life, tags) in &deaths {
                 let told = describe(record.cluster, *life, tags.clone(), evidence(seeds, life.id).await?)?;
-                start(&self.command, &told, TIME_MAX).map_err(|error| error.to_string())?.await?;
+                start(&self.command, &told, TIME_MAX)
+                    .map_err(|error| format!("cannot start sh: {error}"))?
+                    .await?;
             }
             // Only when all of them are: several may have died in one epoch.
             if !deaths.is_empty() {

@@ -12,19 +12,23 @@ use crate::confirmed::when_confirmed;
 use crate::problem::Problem;
 use crate::server::HttpState;
 
-/// A life that is over.
+/// A departure: a member that left, died or was replaced.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct EndedJson {
+    /// The member's address, as `IP:PORT`.
     address: String,
+    /// The member's incarnation.
     incarnation: u64,
-    /// The view in which it was gone.
+    /// The first epoch whose view does not contain the member.
     epoch: u64,
-    /// `left`, `died`, or `replaced` by another life at the same address.
+    /// `left`, `died`, or `replaced` (a new incarnation joined at the same address).
     how: &'static str,
-    /// How sure a death is: `refused` and `other_life` are proof, `silent` is what a majority of the seeds found.
+    /// Present only for a death. `refused` (the host refused a TCP connection) and `other_life` (a process with another
+    /// run ID answered) prove that the process is gone. `silent` means that it did not answer a majority of the seeds
+    /// in time, so it may still be running. `forgotten` means that the seeds no longer have the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     certainty: Option<String>,
-    /// What it carried last. Of lives of long ago that is forgotten.
+    /// The member's last tags. The seeds drop the tags of old departures.
     tags: Tags,
 }
 
@@ -40,66 +44,85 @@ impl EndedJson {
     }
 }
 
-/// A juror's vote.
+/// The vote of a juror: a peer that checked the suspect for the reporter.
 #[derive(Debug, Serialize, ToSchema)]
 struct JurorJson {
+    /// The juror's address.
     address: String,
+    /// The juror's incarnation.
     incarnation: u64,
+    /// Whether the juror voted that the suspect is dead.
     dead: bool,
-    /// When this vote came to the peer that reported the death, by that peer's clock.
+    /// When the reporter received the vote, by the reporter's clock.
     at: String,
 }
 
-/// What a seed found that voted for the death.
+/// The probe result of a seed that voted for the death.
 #[derive(Debug, Serialize, ToSchema)]
 struct SeedFindingJson {
+    /// The seed's address, as written in the seed list.
     seed: String,
-    /// `refused`, `other_life` or `silent`.
+    /// `refused` (the TCP connection was refused), `other_life` (a process with another run ID answered) or `silent`
+    /// (the probe timed out).
     finding: String,
-    /// What ICMP said of the host: `answers`, `silent` or `unknown`.
+    /// The result of an ICMP echo request to the member's host: `answers`, `silent` or `unknown`.
     host: String,
-    /// When it was found, by the leader's clock.
+    /// The time of the result, by the leader's clock.
     at: String,
 }
 
-/// When a node was told of the death.
+/// The time at which one node learned of the death.
 #[derive(Debug, Serialize, ToSchema)]
 struct ConfirmedJson {
-    /// A seed as lists name it, or a member's address.
+    /// The address of a member, or of a seed as written in the seed list.
     node: String,
-    /// By the clock of the seed that leads, as well as that can be told.
+    /// The time, converted to the leader's clock with an estimated offset.
     at: String,
 }
 
-/// When what happened. The first two by the clock of the peer that reported it, the others by the leader's.
+/// The time of each stage of the detection, in RFC 3339 format.
 #[derive(Debug, Serialize, ToSchema)]
 struct StagesJson {
+    /// When the reporter began to suspect the member, by the reporter's clock. Null if unknown or if no peer reported.
     suspected: Option<String>,
+    /// When the reporter sent its report, by the reporter's clock. Null if no peer reported.
     reported: Option<String>,
+    /// When the leader opened the ballot (the vote among the seeds), by the leader's clock.
     opened: String,
+    /// When the ballot had enough votes to pass, by the leader's clock.
+    passed: String,
+    /// Deprecated alias of `passed`.
+    #[schema(deprecated)]
     carried: String,
+    /// When the leader proposed the removal to the Raft log, by the leader's clock.
     proposed: String,
 }
 
-/// How a death was found.
+/// The record of how a death was detected and confirmed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EvidenceJson {
+    /// The dead member's address.
     address: String,
+    /// The dead member's incarnation.
     incarnation: u64,
+    /// The epoch at which the member was removed.
     epoch: u64,
-    /// What made somebody doubt it.
+    /// What started the suspicion, for example `connection_lost` or `pings_missed`.
     cause: String,
-    /// The peer that reported it; none where no session and no link was known of it any more.
+    /// The address of the peer that reported the death first. Null if the seeds detected it without a report.
     reporter: Option<String>,
+    /// The votes that the reporter collected from peers.
     jurors: Vec<JurorJson>,
+    /// The probe results of the seeds that voted for the death.
     seeds: Vec<SeedFindingJson>,
+    /// The time of each stage.
     stages: StagesJson,
-    /// Of the first hundred nodes those that remember it.
+    /// When each node learned of the death. At most 100 nodes are queried; nodes without a record are omitted.
     confirmed: Vec<ConfirmedJson>,
 }
 
 impl EvidenceJson {
-    /// The evidence, and when which node was told.
+    /// Combines the evidence with the time at which each node learned of the death.
     pub fn new(evidence: Evidence, confirmed: Vec<(String, Timestamp)>) -> Self {
         let Evidence { dead, epoch, cause, reporter, jurors, ballot: _, seeds, stages } = evidence;
         let juror = |JurorVote { juror, dead, at }| {
@@ -123,6 +146,7 @@ impl EvidenceJson {
                 suspected: suspected.as_ref().map(Timestamp::to_string),
                 reported: reported.as_ref().map(Timestamp::to_string),
                 opened: opened.to_string(),
+                passed: carried.to_string(),
                 carried: carried.to_string(),
                 proposed: proposed.to_string(),
             },
@@ -134,37 +158,44 @@ impl EvidenceJson {
     }
 }
 
-/// The lives that are over, the last first, as far as the seeds remember them. With the members, whose numbers are the
-/// epochs in which they joined, they tell who was in the cluster at each epoch since.
+/// List departures
+///
+/// Returns the members that left, died or were replaced. The seeds keep the last 10,000 departures. An incarnation is
+/// the epoch at which the member joined, so this list and the current view together give the members of past epochs.
 #[utoipa::path(get, path = "/v1/ended", responses((status = 200, description = "The departures, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn ended(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
     Ok(Json(shared.ended().await?.map(|(life, tags)| EndedJson::new(life, tags)).collect()))
 }
 
-/// Who died lately, the last first.
+/// List deaths
+///
+/// Returns the deaths among the last 10,000 departures.
 #[utoipa::path(get, path = "/v1/deaths", responses((status = 200, description = "The deaths, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn deaths(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
     let died = shared.ended().await?.filter(|(life, _)| matches!(life.how, Ending::Died(_)));
     Ok(Json(died.map(|(life, tags)| EndedJson::new(life, tags)).collect()))
 }
 
-/// How the death of one life was found, and when each node was told.
+/// Get the evidence for a death
+///
+/// Returns the cause, the votes, the time of each stage, and when each node learned of the death.
 #[utoipa::path(
     get,
     path = "/v1/deaths/{incarnation}",
-    params(("incarnation" = u64, Path, description = "the number of the life that died")),
-    responses((status = 200, description = "The evidence of the death", body = EvidenceJson), Problem)
+    params(("incarnation" = u64, Path, description = "The incarnation of the dead member")),
+    responses((status = 200, description = "The evidence for the death", body = EvidenceJson), Problem)
 )]
 pub(crate) async fn death(
     State(shared): State<HttpState>,
     incarnation: Result<Path<String>, PathRejection>,
 ) -> Result<Json<EvidenceJson>, Problem> {
     let Path(incarnation) = incarnation?;
-    let wrong = |_| Problem::wrong(format!("{incarnation:?} is not an incarnation, a whole number"));
+    let wrong = |_| Problem::wrong(format!("invalid incarnation {incarnation:?}: expected a whole number"));
     let number: u64 = incarnation.parse().map_err(wrong)?;
     let is_it =
         |(life, _): &(Ended, Tags)| life.id.incarnation.0 == number && matches!(life.how, Ending::Died(_));
-    let unknown = || Problem::not_found(format!("no death of incarnation {number} is remembered"));
+    let unknown =
+        || Problem::not_found(format!("no record of a death for incarnation {number}; see /v1/deaths"));
     let (life, _) = shared.ended().await?.find(is_it).ok_or_else(unknown)?;
     let evidence = *shared.seeds().evidence(life.id).await?.ok_or_else(unknown)?;
     let (status, view) = (shared.seeds().any_status().await?, shared.view()?);

@@ -8,15 +8,18 @@ use utoipa::ToSchema;
 use crate::problem::Problem;
 use crate::server::HttpState;
 
-/// When an epoch was made.
+/// An epoch and its creation time.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct EpochJson {
+    /// The epoch.
     epoch: u64,
-    /// By the clock of the seed that led then.
+    /// The creation time in RFC 3339 format, by the clock of the leader at that time.
     at: String,
 }
 
-/// When each epoch was made, the last first, as far as the seeds remember it.
+/// List epochs with their times
+///
+/// Returns the epochs for which the seeds still have a creation time.
 #[utoipa::path(get, path = "/v1/epochs", responses((status = 200, description = "The epochs, newest first", body = [EpochJson]), Problem))]
 pub(crate) async fn epochs(State(shared): State<HttpState>) -> Result<Json<Vec<EpochJson>>, Problem> {
     let past = shared.seeds().past().await?.into_iter();

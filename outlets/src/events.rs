@@ -24,11 +24,14 @@ use crate::server::HttpState;
 /// they share its cores, fifty readers would hold up the last of them.
 const TOLD_AFTER: Duration = Duration::from_millis(10);
 
-/// The members, then each change, as server-sent events.
+/// Stream membership changes
+///
+/// Sends a `view` event with all members, then a `changes` event for each update. If the node cannot resume from
+/// `Last-Event-ID`, it sends a new `view` event.
 #[utoipa::path(
     get,
     path = "/v1/events",
-    params(("Last-Event-ID" = Option<String>, Header, description = "the id of the event that was told last")),
+    params(("Last-Event-ID" = Option<String>, Header, description = "The ID of the last event received. The stream resumes after it")),
     responses((status = 200, description = "A stream of server-sent events", body = String, content_type = "text/event-stream"), Problem)
 )]
 pub(crate) async fn events(

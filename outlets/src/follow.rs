@@ -19,7 +19,7 @@ pub async fn follow_seed(guard: Guard, seed: String, known: std::sync::Arc<watch
     loop {
         if let Ok(mut session) = Observer::open(&guard, &seed).await {
             let Err(failure) = listen(&mut session, &known).await;
-            tracing::debug!("the members are asked for again: {failure}");
+            tracing::debug!("the session that follows the view ended; reconnecting: {failure}");
         }
         sleep(REOPEN_EVERY).await;
     }

@@ -40,7 +40,7 @@ pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Res
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => {
                 end_group(group);
-                Err(format!("took more than {} s, and was ended", time_max.as_secs()))
+                Err(format!("timed out after {} s and was killed", time_max.as_secs()))
             }
         }
     }))

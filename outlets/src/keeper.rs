@@ -130,7 +130,8 @@ async fn next_event(
 }
 
 async fn run(command: &str, event: &Value) -> Result<(), String> {
-    let running: Running = start(command, event, TIME_MAX).map_err(|error| error.to_string())?;
+    let running: Running =
+        start(command, event, TIME_MAX).map_err(|error| format!("cannot start sh: {error}"))?;
     running.await
 }
 

@@ -12,7 +12,7 @@ use coterie_common::{Member, View};
 
 use crate::template::Template;
 
-/// By its first line a file of hosts is known again.
+/// The first line of a hosts file. Every release recognises its own files by this exact text, so it must not change.
 const HOSTS_HEAD: &str = "# The members of this cluster. Written anew when they change.\n";
 
 /// A name of a host has no more.
@@ -41,8 +41,9 @@ impl KeptFile {
 
     /// One made from a template; both are named as `in:out`.
     pub(crate) fn of_template(names: &str) -> Result<Self, String> {
-        let (from, path) = names.split_once(':').ok_or("must be IN:OUT, two files")?;
-        let source = std::fs::read_to_string(from).map_err(|error| format!("{from}: {error}"))?;
+        let (from, path) =
+            names.split_once(':').ok_or("expected IN:OUT, the template file and the output file")?;
+        let source = std::fs::read_to_string(from).map_err(|error| format!("cannot read {from}: {error}"))?;
         let template = Template::new(source).map_err(|error| format!("{from}: {error}"))?;
         Ok(KeptFile { path: path.into(), form: Form::Template(Box::new(template)), text: None })
     }
@@ -62,10 +63,14 @@ impl KeptFile {
             Form::Template(template) => template.render(view)?,
         };
         if self.text.is_none() && matches!(self.form, Form::Hosts) && is_somebody_elses(&self.path) {
-            return Err(format!("{}: it has other hosts in it, which would be lost", self.path.display()));
+            return Err(format!(
+                "will not overwrite {}, because Coterie did not write it; use a separate file",
+                self.path.display()
+            ));
         }
         if self.text.as_ref() != Some(&text) {
-            replace(&self.path, &text).map_err(|error| format!("{}: {error}", self.path.display()))?;
+            replace(&self.path, &text)
+                .map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
             self.text = Some(text);
         }
         Ok(())
@@ -155,7 +160,7 @@ mod tests {
     fn a_file_that_cannot_be_written_is_told_in_the_same_words_each_time() {
         let mut file = KeptFile::of_hosts("/nowhere/hosts".into());
         let told = [(); 2].map(|()| file.update(&view(&[])).unwrap_err());
-        assert_eq!(told, ["/nowhere/hosts: entity not found"; 2]);
+        assert_eq!(told, ["cannot write /nowhere/hosts: entity not found"; 2]);
     }
 
     #[test]
@@ -164,7 +169,7 @@ mod tests {
         let path = place.path().join("hosts");
         std::fs::write(&path, "127.0.0.1 localhost\n").unwrap();
         let refused = KeptFile::of_hosts(path.clone()).update(&view(&[])).unwrap_err();
-        assert!(refused.ends_with("would be lost"), "{refused}");
+        assert!(refused.starts_with("will not overwrite"), "{refused}");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "127.0.0.1 localhost\n");
         std::fs::write(&path, "").unwrap();
         for members in [&[(7, "a")][..], &[]] {

@@ -23,12 +23,14 @@ use crate::server::HttpState;
 /// How long a request may wait for a newer view.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A member.
+/// A member of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct MemberJson<'a> {
+    /// The member's address, as `IP:PORT`.
     address: String,
-    /// The number of its life: greater than that of every life before.
+    /// The epoch at which the member joined. A peer that joins again gets a higher incarnation.
     incarnation: u64,
+    /// The member's tags.
     tags: &'a BTreeMap<String, String>,
 }
 
@@ -39,11 +41,12 @@ impl<'a> From<&'a Member> for MemberJson<'a> {
     }
 }
 
-/// All members at an epoch.
+/// A view: the member list at one epoch.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct ViewJson<'a> {
-    /// The number of the view. It rises with every change.
+    /// The version of the view. It increases with every change.
     epoch: u64,
+    /// The members at that epoch.
     members: Vec<MemberJson<'a>>,
 }
 
@@ -60,27 +63,32 @@ pub(crate) struct Wish {
     wait: Option<String>,
 }
 
-/// The lives at an address.
+/// The current and former members at one address.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct LivesJson {
+    /// The address, as `IP:PORT`.
     address: String,
-    /// The life that is a member now; none where nobody is.
+    /// The incarnation of the current member. Null if the address has no member.
     incarnation: Option<u64>,
+    /// The tags of the current member. Empty if the address has no member.
     tags: BTreeMap<String, String>,
-    /// The lives before it that are remembered, the last first; none where no seed answers.
+    /// The departures from this address, newest first. Null if no seed answers.
     ended: Option<Vec<EndedJson>>,
 }
 
-/// All members, as this node knows them.
+/// Get the view
+///
+/// Returns this node's view, which may lag behind the seeds. To long-poll, send `wait` together with `epoch` or
+/// `If-None-Match`. `If-None-Match` is safer, because epochs can repeat after the seeds are restored.
 #[utoipa::path(
     get,
     path = "/v1/view",
     params(
-        ("epoch" = Option<u64>, Query, description = "the epoch that is known already"),
+        ("epoch" = Option<u64>, Query, description = "The epoch that the client already has"),
         ("wait" = Option<String>, Query, pattern = "^[0-9]{1,3}(ms|s)$",
-            description = "how long to wait for a newer one, as `30s`; a minute at most")
+            description = "How long to wait for a newer view, for example `30s`. Capped at 60 s")
     ),
-    responses((status = 200, description = "The view", body = ViewJson), (status = 304, description = "Nothing has changed"), Problem)
+    responses((status = 200, description = "The view", body = ViewJson), (status = 304, description = "The view has not changed"), Problem)
 )]
 pub(crate) async fn view(
     State(shared): State<HttpState>,
@@ -96,8 +104,9 @@ pub(crate) async fn view(
     let current = Some(known.borrow().newest()).filter(|newest| wish.epoch == Some(newest.epoch.0));
     let has_changed = |known: &KnownMembers| current.is_some_and(|current| known.newest() != current);
     if let Some(wait) = wish.wait {
-        let wait = humantime::parse_duration(&wait)
-            .map_err(|error| Problem::wrong(format!("wait={wait}: {error} (write 30s)")))?;
+        let wait = humantime::parse_duration(&wait).map_err(|error| {
+            Problem::wrong(format!("invalid wait={wait}: {error}; use a duration such as 30s"))
+        })?;
         let _reader = shared.read_on()?;
         let is_newer = |known: &KnownMembers| match (wish.epoch, &tag) {
             // After the seeds have begun anew epochs count from one again.
@@ -125,13 +134,13 @@ pub(crate) async fn view(
 #[expect(dead_code, reason = "it describes a query parameter")]
 struct TagFilter(String);
 
-/// The members, without the epoch.
+/// List members
 #[utoipa::path(
     get,
     path = "/v1/members",
     params((
         "tag" = inline(Option<Vec<TagFilter>>), Query,
-        description = "Lists only members with this tag, as `role=cache`. If repeated, a member must have all of them"
+        description = "A required tag, for example `role=cache`. If repeated, a member must have all of the tags"
     )),
     responses((status = 200, description = "The members that have all the given tags", body = [MemberJson]), Problem)
 )]
@@ -142,7 +151,9 @@ pub(crate) async fn members(
     let Query(query) = query?;
     let filters = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
         let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
-        tag.ok_or_else(|| Problem::wrong(format!("tag={filter}: expected KEY=VALUE, as in tag=role=cache")))
+        tag.ok_or_else(|| {
+            Problem::wrong(format!("invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"))
+        })
     });
     let filters: Vec<(&str, &str)> = filters.collect::<Result<_, _>>()?;
     let view = shared.view()?;
@@ -153,11 +164,11 @@ pub(crate) async fn members(
     Ok(Json(members).into_response())
 }
 
-/// One member, and the lives that were at its address before.
+/// Get a member and the history of its address
 #[utoipa::path(
     get,
     path = "/v1/members/{address}",
-    params(("address" = String, Path, description = "as `10.0.0.7:6001`")),
+    params(("address" = String, Path, description = "The member's address, for example `10.0.0.7:6001`")),
     responses((status = 200, description = "The member at the address and its predecessors", body = LivesJson), Problem)
 )]
 pub(crate) async fn member(
@@ -165,8 +176,9 @@ pub(crate) async fn member(
     address: Result<Path<String>, PathRejection>,
 ) -> Result<Json<LivesJson>, Problem> {
     let Path(address) = address?;
-    let parsed: Address =
-        address.parse().map_err(|_| Problem::wrong(format!("{address:?} is not an address, `ip:port`")))?;
+    let parsed: Address = address
+        .parse()
+        .map_err(|_| Problem::wrong(format!("{address:?} is not an address; expected IP:PORT")))?;
     let view = shared.view()?;
     let member = view.at(parsed);
     let ended = match (shared.ended().await, member) {
@@ -179,7 +191,7 @@ pub(crate) async fn member(
         there.map(|(life, tags)| EndedJson::new(life, tags)).collect()
     });
     if member.is_none() && ended.as_ref().is_none_or(Vec::is_empty) {
-        return Err(Problem::not_found(format!("{address} is no member")));
+        return Err(Problem::not_found(format!("{address} is not a member and has no recorded departure")));
     }
     let incarnation = member.map(|member| member.id.incarnation.0);
     let tags = member.map(|member| member.tags.clone()).unwrap_or_default();

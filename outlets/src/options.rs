@@ -11,43 +11,66 @@ use crate::keeper::Keeper;
 use crate::kept_file::KeptFile;
 use crate::outlets::{BoundHttp, Outlets};
 
-/// The options about what other programs are told.
+/// Options for the HTTP server and the hooks.
 #[derive(Args, Clone, Debug)]
 pub struct OutletArgs {
-    /// Tell over HTTP how this node is, its numbers and the members: at a port of this host, or at an address
-    /// [example: 8080]
+    /// Serve health, metrics, membership and the web page over HTTP [default: off]
+    ///
+    /// A bare port, such as 8080, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
+    /// In a secure cluster the address must be a loopback address.
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP", value_parser = parse_http)]
+    #[arg(help_heading = "HTTP")]
     http: Option<SocketAddr>,
 
-    /// File with the bearer token that every HTTP write then needs. Without it only programs on this host may write, and
-    /// in a secure cluster nobody may
+    /// File with the bearer token that HTTP writes require
+    ///
+    /// Without this option, an insecure cluster accepts writes only from this host, and a secure cluster accepts none.
     #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "http")]
+    #[arg(help_heading = "HTTP")]
     http_token: Option<PathBuf>,
 
-    /// The file that says where `coterie up` takes orders
+    /// File with the address at which `coterie up` accepts commands
     #[arg(long, value_name = "FILE", requires = "http", hide = true)]
+    #[arg(help_heading = "HTTP")]
     orders: Option<PathBuf>,
 
-    /// Keep the members in this file, as /etc/hosts has them: by their tag `name`, or as peer-10-0-0-7
+    /// Keep the member list in this file, in /etc/hosts format
+    ///
+    /// A member's host name is its `name` tag. If the tag is missing or is not a valid host name, the name has the form
+    /// peer-10-0-0-7. The node does not overwrite a file that has other content, such as /etc/hosts itself.
     #[arg(long, value_name = "FILE", env = "COTERIE_HOSTS_FILE")]
+    #[arg(help_heading = "Hooks")]
     hosts_file: Option<PathBuf>,
 
-    /// Keep a file made from a template (Jinja) of the members; may be given more than once
-    /// [example: haproxy.j2:/etc/haproxy/haproxy.cfg]
+    /// Render the Jinja template IN to the file OUT when the view changes; repeatable
+    ///
+    /// The template receives `epoch` and `members`. Example: haproxy.j2:/etc/haproxy/haproxy.cfg
     #[arg(long, value_name = "IN:OUT", env = "COTERIE_TEMPLATE", value_delimiter = ',')]
+    #[arg(help_heading = "Hooks")]
     template: Vec<String>,
 
-    /// Run this command of the shell for each change of the members, and tell it of the change as JSON on its stdin
+    /// Run this shell command for each membership change, with the change as JSON on stdin
+    ///
+    /// The command runs after --hosts-file and --template are written, and is killed after 10 s. A failed command is
+    /// retried. After 4 failures, the node skips the change if a newer one is waiting.
     #[arg(long, value_name = "CMD", env = "COTERIE_ON_EVENT")]
+    #[arg(help_heading = "Hooks")]
     on_event: Option<String>,
 
-    /// Run this command of the shell for each death, until it succeeds, with the evidence as JSON on its stdin: to make
-    /// sure that the dead do nothing any more
-    #[arg(long, value_name = "CMD", env = "COTERIE_ON_DEATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// Run this shell command for each death, with the evidence as JSON on stdin
+    ///
+    /// Use it to fence a dead member. The command is killed after 60 s. A failed command is retried every second until
+    /// it succeeds, and later deaths stay queued. The command may run twice for one death.
+    #[arg(long, value_name = "CMD", env = "COTERIE_ON_DEATH")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new(), help_heading = "Hooks")]
     on_death: Option<String>,
 
-    /// Keep in this file up to where that is done: else deaths while this node was down are passed over
+    /// Checkpoint file for --on-death
+    ///
+    /// Without it, the command does not run for deaths that occur while this node is down. The node also writes
+    /// FILE.time.
     #[arg(long, value_name = "FILE", env = "COTERIE_ON_DEATH_FILE", requires = "on_death")]
+    #[arg(help_heading = "Hooks")]
     on_death_file: Option<PathBuf>,
 }
 
@@ -57,13 +80,14 @@ impl OutletArgs {
     pub fn prepare(&self, guard: &Guard) -> Result<Outlets, Failure> {
         if let Some(at) = self.http.filter(|at| guard.is_closed() && !at.ip().is_loopback()) {
             return Err(Failure::usage(format!(
-                "--http {at}: the cluster is closed, and HTTP is not encrypted: say --http {}, and put a proxy on this \
-                 host in front of it that adds TLS and authenticates its clients",
+                "--http {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; use --http {} \
+                 behind a proxy on this host that adds TLS and authenticates its clients",
                 at.port()
             )));
         }
         let token = self.http_token.as_deref().map(read_token).transpose()?;
-        let bind = |at| tcp::bind(at).map_err(|e| Failure::running(format!("--http {at}: {e}")));
+        let bind =
+            |at| tcp::bind(at).map_err(|e| Failure::running(format!("--http {at}: cannot listen: {e}")));
         let templates = self.template.iter().map(|names| {
             KeptFile::of_template(names).map_err(|why| Failure::usage(format!("--template {names}: {why}")))
         });
@@ -83,9 +107,12 @@ impl OutletArgs {
 
 fn read_token(file: &Path) -> Result<String, Failure> {
     let text = std::fs::read_to_string(file);
-    let text = text.map_err(|e| Failure::usage(format!("{}: {e}", file.display())))?;
+    let text = text.map_err(|e| Failure::usage(format!("--http-token {}: {e}", file.display())))?;
     match text.trim() {
-        "" => Err(Failure::usage(format!("{}: holds no token", file.display()))),
+        "" => Err(Failure::usage(format!(
+            "--http-token {}: the file is empty; write a secret token to it",
+            file.display()
+        ))),
         token => Ok(token.to_owned()),
     }
 }
@@ -94,6 +121,6 @@ fn read_token(file: &Path) -> Result<String, Failure> {
 fn parse_http(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),
-        Err(_) => text.parse().map_err(|_| format!("{text:?} is neither a port nor `ip:port`")),
+        Err(_) => text.parse().map_err(|_| format!("expected PORT or IP:PORT, got {text:?}")),
     }
 }

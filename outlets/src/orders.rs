@@ -24,16 +24,17 @@ const ORDER_BYTES_MAX: usize = 1_000;
 /// How long an order may take: a node that is started again ends first.
 const OBEYED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Whether somebody takes orders.
+/// The state of the command interface of `coterie up`.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct OrdersJson {
+    /// Whether `coterie up` runs this cluster and accepts commands.
     taken: bool,
-    /// What who takes them calls the nodes, by their addresses.
+    /// The name that `coterie up` gives to each node, by address.
     names: BTreeMap<String, String>,
 }
 
-/// Whether this node's cluster is run by `coterie up`, and what its nodes are called there.
-#[utoipa::path(get, path = "/v1/orders", responses((status = 200, description = "Whether orders are accepted, and the names of the nodes", body = OrdersJson), Problem))]
+/// Check whether `coterie up` accepts commands
+#[utoipa::path(get, path = "/v1/orders", responses((status = 200, description = "Whether commands are accepted, and the names of the nodes", body = OrdersJson), Problem))]
 pub(crate) async fn orders(State(shared): State<HttpState>) -> Json<OrdersJson> {
     let told = match &shared.options.orders {
         Some(file) => hand_on(file, "").await.ok(),
@@ -46,26 +47,30 @@ pub(crate) async fn orders(State(shared): State<HttpState>) -> Json<OrdersJson> 
     Json(OrdersJson { taken, names })
 }
 
-/// Hands a line to `coterie up`, as if it were typed there: `kill p3`. The answer is what came of it.
+/// Send a command to `coterie up`
+///
+/// The body is one line as typed in `coterie up`, for example `kill p3`. If the command fails, the status is 409.
 #[utoipa::path(
     post,
     path = "/v1/orders",
     request_body(content = String, content_type = "text/plain"),
-    responses((status = 200, body = String, description = "It is done"), Problem)
+    responses((status = 200, body = String, description = "The result of the command"), Problem)
 )]
 pub(crate) async fn order(
     State(shared): State<HttpState>,
     Content(order): Content,
 ) -> Result<String, Problem> {
-    let order =
-        str::from_utf8(&order).map_err(|error| Problem::wrong(format!("an order is text: {error}")))?;
-    let nobody = || Problem::not_found("nobody takes orders here: the cluster is not run by `coterie up`");
+    let order = str::from_utf8(&order)
+        .map_err(|error| Problem::wrong(format!("the command must be UTF-8 text: {error}")))?;
+    let nobody = || Problem::not_found("commands are available only on seeds that `coterie up` started");
     let file = shared.options.orders.as_deref().ok_or_else(nobody)?;
     if order.trim().is_empty() || order.len() > ORDER_BYTES_MAX || order.contains(char::is_control) {
-        return Err(Problem::wrong(format!("an order is one line of at most {ORDER_BYTES_MAX} bytes")));
+        return Err(Problem::wrong(format!(
+            "the command must be one non-empty line of at most {ORDER_BYTES_MAX} bytes"
+        )));
     }
     let failed = |why: io::Error| {
-        Problem(StatusCode::SERVICE_UNAVAILABLE, format!("`coterie up` does not answer: {why}"))
+        Problem(StatusCode::SERVICE_UNAVAILABLE, format!("cannot reach `coterie up`: {why}"))
     };
     hand_on(file, order).await.map_err(failed)?.map_err(|why| Problem(StatusCode::CONFLICT, why))
 }

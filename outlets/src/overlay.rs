@@ -14,19 +14,22 @@ use crate::ask::ask_for_parts;
 use crate::problem::Problem;
 use crate::server::HttpState;
 
-/// The links that members told the seeds of, by the address of who told. The leader hears of all, so it is asked.
+/// Get the gossip overlay
+///
+/// Returns the neighbours that each member last reported. Only the leader has all reports, so this requires a leader.
 #[utoipa::path(
     get,
     path = "/v1/overlay",
-    responses((status = 200, description = "Each member's links", body = BTreeMap<String, Vec<String>>), Problem)
+    responses((status = 200, description = "The addresses of each member's neighbours, by member address", body = BTreeMap<String, Vec<String>>), Problem)
 )]
 pub(crate) async fn overlay(
     State(shared): State<HttpState>,
 ) -> Result<Json<BTreeMap<String, Vec<String>>>, Problem> {
     let unavailable = |why: String| Problem(StatusCode::SERVICE_UNAVAILABLE, why);
     let leader = shared.seeds().any_status().await?.leader;
-    let leader =
-        leader.ok_or_else(|| unavailable("no seed leads, and only a leader hears of all links".into()))?;
+    let leader = leader.ok_or_else(|| {
+        unavailable("the seeds have no leader, and only the leader has the overlay; see /v1/seeds".into())
+    })?;
     let part = |message| match message {
         SessionMessage::Overlay(part) => Some(part),
         _ => None,

@@ -17,14 +17,16 @@ const MEDIA_TYPE: &str = "application/problem+json";
 #[derive(Debug)]
 pub(crate) struct Problem(pub(crate) StatusCode, pub(crate) String);
 
-/// The same as it is written.
+/// An error in RFC 9457 problem details format.
 #[derive(Debug, Serialize, ToSchema)]
 struct ProblemJson {
+    /// Always `about:blank`.
     r#type: &'static str,
-    /// The status in words.
+    /// The reason phrase of the HTTP status.
     title: &'static str,
+    /// The HTTP status code.
     status: u16,
-    /// What is wrong, by name and value.
+    /// A description of the error for people. Its wording may change between releases.
     detail: String,
 }
 
@@ -63,7 +65,7 @@ impl IntoResponses for Problem {
     /// Any other status is one of these.
     fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
         let told = Content::new(Some(ProblemJson::schema()));
-        let response = ResponseBuilder::new().description("Why not").content(MEDIA_TYPE, told);
+        let response = ResponseBuilder::new().description("The request failed").content(MEDIA_TYPE, told);
         [("default".to_owned(), response.build().into())].into()
     }
 }

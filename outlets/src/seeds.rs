@@ -15,65 +15,82 @@ use utoipa::ToSchema;
 use crate::problem::Problem;
 use crate::server::HttpState;
 
-/// The seeds of the cluster.
+/// The seeds of the cluster and their status.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct SeedsJson {
-    /// The cluster's name, drawn when it was founded.
+    /// The cluster ID, generated at bootstrap. Null if the queried seed is not in a cluster.
     cluster: Option<String>,
-    /// Who leads, as the seed knows that was asked.
+    /// The leader according to the queried seed. Null if that seed knows no leader or is not ready.
     leader: Option<String>,
-    /// The members that seem dead to somebody at the moment: seeds probe them, or vote on their death.
+    /// The addresses of the suspected members that the seeds are probing or voting on.
+    suspected: BTreeSet<String>,
+    /// Deprecated alias of `suspected`.
+    #[schema(deprecated)]
     doubted: BTreeSet<String>,
+    /// All seeds, including those without a vote.
     seeds: Vec<SeedJson>,
-    /// The seed that was asked, if it knows no seeds yet because it waits for the cluster to form or to be added
-    /// to one. `seeds` is empty then, and the warnings of this seed name what it waits for.
+    /// The queried seed, if it is waiting to bootstrap a cluster or to be added to one. `seeds` is then empty, and the
+    /// health warnings of this seed state what it is waiting for.
     waiting: Option<SeedJson>,
 }
 
-/// One of them.
+/// One seed.
 #[derive(Debug, Serialize, ToSchema)]
 struct SeedJson {
-    /// Its address, as lists name it.
+    /// The seed's address, as written in the seed list.
     seed: String,
-    /// Whether it has a vote.
+    /// Whether the seed is a Raft voter.
     votes: bool,
-    /// How it is, as it says itself.
+    /// The status that the seed reports. Null if the request for it failed.
     status: Option<SeedStatusJson>,
-    /// Why it does not say.
+    /// The error, if the request for the status failed.
     error: Option<String>,
 }
 
-/// How a seed is.
+/// The status that a seed reports about itself.
 #[derive(Debug, Serialize, ToSchema)]
 struct SeedStatusJson {
+    /// The leader according to this seed. Null if this seed knows no leader or is not ready.
     leader: Option<String>,
-    /// The term of its log.
+    /// The Raft term.
     term: u64,
-    /// The last entry that it applied.
+    /// The index of the last applied log entry.
     applied: u64,
-    /// The last entry that it has on disk.
+    /// The index of the last log entry on disk, committed or not.
     last: u64,
+    /// The epoch of this seed's view.
     epoch: u64,
+    /// The number of members in that view.
     members: u64,
+    /// The number of open sessions with members and observers.
     sessions: u64,
-    /// From 1, well, to 8.
+    /// The health score: 1 is healthy, 8 is the worst.
+    health_score: u32,
+    /// Deprecated alias of `health_score`.
+    #[schema(deprecated)]
     unwell: u32,
-    /// For how long it has not known what is decided; 0 where it takes part.
+    /// Seconds since the seed was last ready, or since it started if it never was. 0 while it is ready.
     behind_seconds: f64,
-    /// What is wrong, as it sees it.
+    /// The active health warnings.
+    health_warnings: Vec<TroubleJson>,
+    /// Deprecated alias of `health_warnings`.
+    #[schema(deprecated)]
     troubles: Vec<TroubleJson>,
 }
 
-/// Something that keeps a seed from its work.
-#[derive(Debug, Serialize, ToSchema)]
+/// A health warning of a seed.
+#[derive(Clone, Debug, Serialize, ToSchema)]
 struct TroubleJson {
+    /// The problem and its cause.
     what: String,
+    /// How long the problem has lasted, in seconds.
     seconds: f64,
 }
 
 impl From<SeedStatus> for SeedStatusJson {
     fn from(status: SeedStatus) -> Self {
         let trouble = |(what, lasts): (String, Duration)| TroubleJson { what, seconds: lasts.as_secs_f64() };
+        let warnings: Vec<TroubleJson> = status.troubles.into_iter().map(trouble).collect();
         SeedStatusJson {
             leader: status.leader,
             term: status.term,
@@ -82,14 +99,16 @@ impl From<SeedStatus> for SeedStatusJson {
             epoch: status.epoch.0,
             members: status.members,
             sessions: status.sessions,
+            health_score: status.numbers.health,
             unwell: status.numbers.health,
             behind_seconds: status.as_of.unwrap_or_default().as_secs_f64(),
-            troubles: status.troubles.into_iter().map(trouble).collect(),
+            health_warnings: warnings.clone(),
+            troubles: warnings,
         }
     }
 }
 
-/// Who the seeds are, and how each is.
+/// List the seeds and their status
 #[utoipa::path(get, path = "/v1/seeds", responses((status = 200, description = "The seeds and the status of each", body = SeedsJson), Problem))]
 pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJson>, Problem> {
     let first = shared.seeds().any_status().await?;
@@ -118,6 +137,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     Ok(Json(SeedsJson {
         cluster: cluster.map(|cluster| cluster.to_string()),
         leader,
+        suspected: doubted.clone(),
         doubted,
         seeds,
         waiting,

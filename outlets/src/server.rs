@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, State};
-use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, HeaderName};
+use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
@@ -17,13 +17,14 @@ use coterie_common::net::check::check;
 use coterie_common::net::listener::accept;
 use coterie_common::net::tcp::{TcpListener, TcpStream};
 use coterie_common::net::{Guard, Whom};
-use coterie_common::{Role, View, Wire};
+use coterie_common::{Role, View, Wire, majority};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
 use utoipa::ToSchema;
-use utoipa::openapi::Info;
+use utoipa::openapi::{Info, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -45,6 +46,9 @@ const READERS_MAX: usize = 192;
 
 /// How long the head of a request may take to arrive; also how long a connection may rest between two.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long `/ready` waits for a seed's status to explain a failure. Readiness probes often time out after 1 s.
+const CAUSE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Where the node is, and who may change something.
 #[derive(Debug)]
@@ -83,7 +87,7 @@ impl HttpState {
     pub(crate) fn view(&self) -> Result<Arc<View>, Problem> {
         let known = self.known.borrow();
         let unknown =
-            || Problem(StatusCode::SERVICE_UNAVAILABLE, "this node knows no members yet".to_owned());
+            || Problem(StatusCode::SERVICE_UNAVAILABLE, "this node has no view of the members".to_owned());
         known.is_loaded().then(|| Arc::clone(known.view())).ok_or_else(unknown)
     }
 
@@ -96,10 +100,35 @@ impl HttpState {
         self.view().map(drop)
     }
 
+    /// Returns the reason why the seeds cannot commit, if a seed's status shows one.
+    ///
+    /// `/ready` needs no token in a secure cluster, so the text has counts but no addresses or health warnings.
+    async fn seed_outage(&self) -> Option<String> {
+        let is_peer = self.options.role == Role::Peer;
+        let Ok(status) = timeout(CAUSE_TIME_MAX, self.seeds().any_status()).await.ok()? else {
+            let cause = "cannot query any seed; check that the seeds are running and reachable";
+            return is_peer.then(|| cause.to_owned());
+        };
+        let seed = if is_peer { "the queried seed" } else { "it" };
+        let voters = status.seeds.iter().filter(|(_, votes)| *votes).count();
+        let (available, required) = (status.available, majority(voters));
+        let cause = if status.seeds.is_empty() {
+            format!("{seed} is waiting to bootstrap a cluster or to be added to one")
+        } else if available < required as u64 {
+            format!("no quorum ({available} of {voters} voting seeds available, {required} required)")
+        } else if status.as_of.is_some() {
+            format!("{seed} has no leader that can commit, or is catching up with the Raft log")
+        } else {
+            return None;
+        };
+        Some(format!("{cause}; run `coterie status` for details"))
+    }
+
     /// A place for a reader that stays; it is free again when that is dropped.
     pub(crate) fn read_on(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let full = |_| {
-            Problem(StatusCode::SERVICE_UNAVAILABLE, format!("{READERS_MAX} readers wait for news already"))
+            let detail = format!("too many event streams and long polls (limit {READERS_MAX}); retry later");
+            Problem(StatusCode::SERVICE_UNAVAILABLE, detail)
         };
         Arc::clone(&self.readers).try_acquire_owned().map_err(full)
     }
@@ -144,7 +173,7 @@ async fn converse(stream: TcpStream, routes: Router, node: &dyn AskedNode) {
         .header_read_timeout(HEAD_TIME_MAX)
         .serve_connection(TokioIo::new(Impatient::new(stream)), TowerToHyperService::new(routes));
     if let Err(error) = conversation.await {
-        tracing::debug!("{remote}: {error}");
+        tracing::debug!("HTTP connection from {remote} failed: {error}");
     }
     if leaves.0.load(Ordering::Relaxed) {
         node.leave().await;
@@ -174,57 +203,84 @@ fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(leave))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
-    let document = Json(Arc::new(document));
+    let document = Arc::new(document);
+    let served = Json(Arc::clone(&document));
     router
         .route_layer(from_fn_with_state(shared.clone(), authorize))
-        .route("/openapi.json", get(async || document))
+        .route("/openapi.json", get(async || served))
         .merge(page::routes())
-        .fallback(async || Problem::not_found("there is nothing at this path"))
-        .method_not_allowed_fallback(async || {
-            Problem(StatusCode::METHOD_NOT_ALLOWED, "this path is asked in another way".to_owned())
+        .fallback(unknown_path)
+        .method_not_allowed_fallback(move |method: Method, uri: Uri| {
+            std::future::ready(wrong_method(&document, &method, uri.path()))
         })
         .layer(DefaultBodyLimit::max(CONTENT_BYTES_MAX))
         .with_state(shared)
 }
 
-/// Whether this process serves at all.
+async fn unknown_path(uri: Uri) -> Problem {
+    Problem::not_found(format!("unknown path {}; /openapi.json lists the paths", uri.path()))
+}
+
+/// Returns the 405 error for an existing `path`, with the methods that the path accepts.
+fn wrong_method(document: &OpenApi, method: &Method, path: &str) -> Problem {
+    let allowed = match document.paths.paths.get(path).map(|item| (item.get.is_some(), item.post.is_some())) {
+        Some((true, true)) => "GET or POST",
+        Some((false, true)) => "POST",
+        // The lookup misses paths with a parameter and the files of the web page. All of those are read-only.
+        Some((_, false)) | None => "GET",
+    };
+    Problem(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed; use {allowed}"))
+}
+
+/// Check liveness
+///
+/// Returns `ok` while the process serves HTTP, even if the node is not ready.
 #[utoipa::path(get, path = "/health", responses((status = 200, description = "The process is running", body = String)))]
 async fn health() -> &'static str {
     "ok\n"
 }
 
-/// Whether this node takes part, as `--check` tells.
+/// Check readiness
+///
+/// Returns `ready` if the node passes `--check` and has a view. Otherwise the status is 503, and `detail` gives the
+/// cause if the node can determine it.
 #[utoipa::path(get, path = "/ready", responses((status = 200, description = "The node is ready", body = String), Problem))]
 async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem> {
-    shared.check_ready().await.map(|()| "ready\n")
+    let Err(Problem(status, detail)) = shared.check_ready().await else { return Ok("ready\n") };
+    let cause = shared.seed_outage().await;
+    Err(Problem(status, cause.map_or(detail, |cause| format!("this node is not ready: {cause}"))))
 }
 
-/// What is to be said: anything but nothing.
+/// The message: any bytes, from 1 byte to 1 MiB.
 #[derive(ToSchema)]
 #[schema(min_length = 1)]
 #[expect(dead_code, reason = "it describes the bytes that are taken")]
 struct SpokenWords(String);
 
-/// Has the body said to every member.
+/// Broadcast a message
+///
+/// Sends the request body to all members by gossip. A seed forwards it to a peer, which broadcasts it.
 #[utoipa::path(
     post,
     path = "/v1/broadcast",
     request_body(content = inline(SpokenWords), content_type = "application/octet-stream"),
-    responses((status = 202, description = "It is on its way"), Problem)
+    responses((status = 202, description = "The message was accepted for broadcast"), Problem)
 )]
 async fn broadcast(
     State(shared): State<HttpState>,
     Content(content): Content,
 ) -> Result<StatusCode, Problem> {
     if content.is_empty() {
-        return Err(Problem::wrong("there is nothing to say: the body is empty"));
+        return Err(Problem::wrong("the request body is empty; send the message as the body"));
     }
     let said = shared.node.say(content).await;
     said.map(|()| StatusCode::ACCEPTED).map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why))
 }
 
-/// Has the node leave, or stop, in order.
-#[utoipa::path(post, path = "/v1/leave", responses((status = 202, description = "It goes"), Problem))]
+/// Shut down gracefully
+///
+/// A peer leaves the cluster and exits. A seed exits but stays in the set of seeds.
+#[utoipa::path(post, path = "/v1/leave", responses((status = 202, description = "The node shuts down after this response"), Problem))]
 async fn leave(
     Extension(leaves): Extension<LeavesAfterwards>,
 ) -> (StatusCode, [(HeaderName, &'static str); 1]) {

@@ -53,7 +53,7 @@ def main():
         try:
             next(line for line in up.stdout if line.startswith("starting "))
             step("it is compiled")
-            told = "to be seen at "
+            told = "web page: "
             address = next(line for line in up.stdout if line.startswith(told)).removeprefix(told).strip()
             step("the cluster has formed")
             with Browser() as browser:
@@ -67,7 +67,7 @@ def main():
                 browser.execute_script("document.getElementById('tab-events').click()")
                 wait("the death is told", lambda: browser.all("#panel li.died button"))
                 browser.execute_script("document.querySelector('#panel li.died button').click()")
-                wait("how it was found", lambda: "nodes knew after" in browser.text(".death"))
+                wait("how it was found", lambda: "nodes learned of it within" in browser.text(".death"))
                 step("a peer is killed, and the page tells how that was found")
         finally:
             up.terminate()

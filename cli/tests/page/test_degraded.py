@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import unittest
 
-from browser import d3, serve
+from browser import d3, serve, wait
 from page_checks import LAYOUT_FAULTS, PageCase
 
 # `answers` maps a path to its body. A missing path answers 503, and the body "hang" never arrives.
@@ -28,13 +28,21 @@ window.fetch = async (path) => {
 };
 """
 
+# Keeps the labels of the latest frame in `labels`.
+RECORD_LABELS = """
+const pen = document.querySelector('canvas').getContext('2d');
+window.labels = [];
+pen.clearRect = () => { labels.length = 0; };
+pen.fillText = (text) => labels.push(text);
+"""
+
 S1, S2, S3 = (f"10.1.0.{number}:5011" for number in (1, 2, 3))
 P1, P2 = (f"10.0.0.{number}:6001" for number in (1, 2))
 
 
 def ready(address, leader=S1, votes=True, **changes):
-    status = {"leader": leader, "term": 2, "epoch": 14, "members": 2, "sessions": 1, "unwell": 1}
-    status |= {"behind_seconds": 0, "troubles": [], **changes}
+    status = {"leader": leader, "term": 2, "epoch": 14, "members": 2, "sessions": 1, "health_score": 1}
+    status |= {"behind_seconds": 0, "health_warnings": [], **changes}
     return {"seed": address, "votes": votes, "status": status, "error": None}
 
 
@@ -47,11 +55,11 @@ def down(address, why="Connection refused (os error 111)"):
 
 
 def seed_list(*seeds, leader=S1):
-    return {"cluster": "c", "leader": leader, "doubted": [], "seeds": seeds}
+    return {"cluster": "c", "leader": leader, "suspected": [], "seeds": seeds}
 
 
 def agreement(**changes):
-    return {"epoch": 14, "nodes": 5, "behind": [], "unwell": {}, **changes}
+    return {"epoch": 14, "nodes": 5, "behind": [], "degraded": {}, **changes}
 
 
 def view(*tags):
@@ -91,7 +99,7 @@ class DegradedTest(PageCase):
         self.expect("#agreement", f"^views differ at the same epoch: this node disagrees with p2, {S3}$")
         self.assertEqual(self.headline_state(), "diverged")
         self.expect_tab("members", "name=p2 view differs .* name=p1$")
-        self.expect_tab("seeds", f"{S3} 14 1 follows view differs")
+        self.expect_tab("seeds", f"{S3} 14 1 follower view differs")
         self.assert_readable("diverged")
         self.answer("agreement", agreement(diverged=[]))
         self.expect_agreement()
@@ -110,18 +118,18 @@ class DegradedTest(PageCase):
         late = [{"address": address, "epoch": None} for address in (S1, S2)]
         self.visit(seeds=seed_list(down(S1), down(S2), ready(S3)), agreement=agreement(behind=late))
         self.expect("#agreement", f"^3 of 5 nodes at epoch 14; {S1} does not answer, {S2} does not answer$")
-        self.assertNotIn("leads", self.browser.text("#counters"))
+        self.assertNotIn("is leader", self.browser.text("#counters"))
 
     def test_isolated_serving_seed_does_not_hide_the_leader(self):
         self.visit(seeds=seed_list(ready(S1), ready(S2), not_ready(S3), leader=None))
         self.expect("#agreement", f"^5 of 5 nodes at epoch 14; {S3} is not ready$")
         self.assertEqual(self.headline_state(), "behind")
-        self.expect("#counters", f"3/3 seeds answer 2 ready {S1} leads, term 2$")
+        self.expect("#counters", f"3/3 seeds answer 2 ready {S1} is leader, term 2$")
 
     def test_seed_without_a_vote_is_not_counted(self):
         self.visit(seeds=seed_list(ready(S1), ready(S2), ready(S3, votes=False)))
         self.expect("#counters", "2/2 voting seeds answer")
-        self.expect_tab("seeds", "follows has no vote$")
+        self.expect_tab("seeds", "follower non-voting$")
 
     def test_overdue_poll_withdraws_agreement(self):
         self.visit()
@@ -143,8 +151,8 @@ class DegradedTest(PageCase):
 
     def test_long_errors_names_and_tags_stay_readable(self):
         hosts = [f"coterie-seed-{n}.coterie-seeds.{'production' * 6}.svc.cluster.local:5011" for n in range(3)]
-        warning = {"what": f"nothing can be decided here: {', '.join(hosts)} are not connected", "seconds": 9}
-        leader = ready(hosts[0], leader=hosts[0], troubles=[warning] * 2, sessions=12345, epoch=1234567)
+        warning = {"what": f"this seed cannot commit changes: {', '.join(hosts)} are not connected", "seconds": 9}
+        leader = ready(hosts[0], leader=hosts[0], health_warnings=[warning] * 2, sessions=12345, epoch=1234567)
         tags = {"name": "n" * 2000, **{f"key{number}": "v" * 100 for number in range(50)}}
         self.visit(
             view=view(tags, {"name": "p2", "zone": "eu-west-1a"}),
@@ -164,15 +172,28 @@ class DegradedTest(PageCase):
             "jurors": [{"address": P1, "dead": True, "at": at}],
             "seeds": [{"seed": S1, "finding": "other_life", "at": at}],
             "confirmed": [{"node": P1, "at": at}],
-            "stages": dict.fromkeys(("suspected", "reported", "opened", "carried", "proposed"), at),
+            "stages": dict.fromkeys(("suspected", "reported", "opened", "passed", "proposed"), at),
         }
         self.visit(view=view({"name": "n" * 300}), ended=[dead], **{"deaths/2": record})
         self.expect("#panel", " died ")
         self.assert_readable("death-listed", tabs=["events"])
         self.browser.execute_script("document.querySelector('#panel li.died button').click()")
         self.expect(".death", "died at epoch 14")
+        self.assertNotIn("NaN", self.browser.text(".death"))
         self.browser.picture("death-record")
         self.assertEqual(self.browser.execute_script(LAYOUT_FAULTS), [])
+
+    def test_map_names_seeds_and_the_explained_dead_member(self):
+        dead = {"address": P2, "incarnation": 2, "epoch": 14, "how": "died", "tags": {"name": "p2"}}
+        stages = dict.fromkeys(("opened", "passed", "proposed"), "2026-01-01T10:00:00.000000Z")
+        record = {**dead, "cause": "absent", "jurors": [], "seeds": [], "confirmed": [], "stages": stages}
+        orders = {"taken": True, "names": {S1: "s1", S2: "s2", S3: "s3"}}
+        self.visit(view=view({"name": "p1"}), ended=[dead], orders=orders, **{"deaths/2": record})
+        self.expect("#panel", "p2 died")
+        self.browser.execute_script(RECORD_LABELS)
+        self.browser.execute_script("document.querySelector('#panel li.died button').click()")
+        expected = ["p1", "p2", "s1", "s2", "s3"]
+        wait("the labels", lambda: self.browser.execute_script("return labels.toSorted()") == expected)
 
     def test_long_request_error_stays_readable(self):
         self.visit(agreement=None, ended=None, error="e" * 3000)
@@ -181,7 +202,7 @@ class DegradedTest(PageCase):
 
     def test_orders_do_not_cover_the_search_field(self):
         self.visit(orders={"taken": True, "names": {S1: "s1", S2: "s2", S3: "s3"}})
-        self.expect("#counters", "s1 leads")
+        self.expect("#counters", "s1 is leader")
         self.assert_readable("orders", tabs=["seeds"])
 
 

@@ -85,10 +85,56 @@ CAUSES = """
 const [causes, done] = arguments;
 import('/page/death.js').then(({ showDeath }) => {
   const at = '2026-12-21T10:15:39.482530Z';
-  const stages = { opened: at, carried: at, proposed: at };
+  const stages = { opened: at, passed: at, proposed: at };
   const death = { address: 'p3', epoch: 4, jurors: [], seeds: [], confirmed: [], stages };
   done(causes.map((cause) => showDeath({ ...death, cause }, String, () => {}).querySelector('p').textContent));
 });
+"""
+
+# Draws a cluster until it is at rest. Returns the labels, and each label that is cut off, struck through or overlapped.
+LABELS = """
+const [width, height, done] = arguments;
+import('/page/drawing.js').then(({ Drawing }) => {
+  const frames = [];
+  window.requestAnimationFrame = (draw) => frames.push(draw);
+  const canvas = document.body.appendChild(document.createElement('canvas'));
+  canvas.style.cssText = `width: ${width}px; height: ${height}px`;
+  const pen = canvas.getContext('2d');
+  let [labels, lines, path] = [[], [], []];
+  Object.assign(pen, {
+    clearRect: () => { [labels, lines] = [[], []]; },
+    beginPath: () => { path = []; },
+    moveTo: (x, y) => path.push([x, y]),
+    lineTo: (x, y) => path.at(-1).push(x, y),
+    // Only links are one pixel wide.
+    stroke: () => pen.lineWidth === 1 && lines.push(...path),
+    fillText: (text, x, y) => {
+      const half = pen.measureText(text).width / 2;
+      labels.push({ text, left: x - half, right: x + half, top: y - 10, bottom: y + 3 });
+    },
+  });
+  const node = (name) => ({ name, label: name, state: 'well' });
+  const peers = [1, 2, 3, 4, 5, 6].map((number) => node(`cache-${number}`));
+  const links = Object.fromEntries(peers.map(({ name }, index) =>
+    [name, [1, 2].map((step) => peers[(index + step) % peers.length].name)]));
+  const seeds = ['s1', 's2', 's3'].map(node);
+  new Drawing(canvas).show({ peers, seeds, dead: [node('dead-1')], links, lit: new Set() });
+  while (frames.length > 0) frames.shift()(performance.now());
+
+  const faults = lines.length > 0 ? [] : ['no link is drawn'];
+  for (const label of labels) {
+    const { text, left, right, top, bottom } = label;
+    if (left < 0 || top < 0 || right > width || bottom > height) faults.push(`${text} is cut off`);
+    const isInside = (x, y) => left < x && x < right && top < y && y < bottom;
+    const crosses = ([x, y, toX, toY]) =>
+      [...Array(1000).keys()].some((step) => isInside(x + ((toX - x) * step) / 1000, y + ((toY - y) * step) / 1000));
+    if (lines.some(crosses)) faults.push(`${text} is struck through`);
+    const overlaps = (other) =>
+      other !== label && other.left < right && left < other.right && other.top < bottom && top < other.bottom;
+    if (labels.some(overlaps)) faults.push(`${text} overlaps another label`);
+  }
+  done([labels.map(({ text }) => text).sort(), faults]);
+}).catch((error) => done([[], [`${error}`]]));
 """
 
 
@@ -118,11 +164,18 @@ class ModulesTest(unittest.TestCase):
         self.assertEqual(first, back)
         self.assertGreater(apart, 28)
 
+    def test_labels_avoid_links_borders_and_each_other(self):
+        self.browser.execute_script(d3())
+        for size in ((846, 500), (360, 333)):
+            labels, faults = self.browser.execute_async_script(LABELS, *size)
+            self.assertEqual(faults, [], size)
+            self.assertEqual(labels, [*(f"cache-{number}" for number in range(1, 7)), "dead-1", "s1", "s2", "s3"])
+
     def test_every_cause_of_a_death_is_told_in_words(self):
         causes = re.findall(r'Cause::\w+ => "(\w+)"', (COMMON / "message/link.rs").read_text())
         self.assertIn("connect_refused", causes)
         for cause, told in zip(causes, self.browser.execute_async_script(CAUSES, causes), strict=True):
-            self.assertNotIn(f": {cause};", told)
+            self.assertNotIn(f": {cause}.", told)
 
 
 if __name__ == "__main__":

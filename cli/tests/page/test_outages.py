@@ -15,8 +15,8 @@ from browser import wait
 from page_checks import PageCase
 from test_page import PROGRAM
 
-NO_QUORUM = "^2 of 3 seeds do not answer: this node reaches no quorum$"
-NO_SEED = "^unknown: this node reaches no seed$"
+NO_QUORUM = "^2 of 3 seeds do not answer: this node cannot reach a quorum$"
+NO_SEED = "^unknown: this node cannot reach any seed$"
 
 
 class Node:
@@ -76,7 +76,7 @@ class OutageTest(PageCase):
 
     def expect_healthy(self):
         self.expect("#agreement", r"^5 of 5 nodes at epoch \d+$")
-        self.expect("#counters", r"^2 members 0 suspected \d+ died 0 left 3/3 seeds.* leads")
+        self.expect("#counters", r"^2 members 0 suspected \d+ died 0 left 3/3 seeds.* is leader")
 
     def before_and_after_reload(self):
         """Yields once for the page that was open before the outage, and once for a page opened during it."""
@@ -89,7 +89,7 @@ class OutageTest(PageCase):
         self.seeds[0].kill()
         for page in self.before_and_after_reload():
             self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
-            self.expect("#counters", "2/3 seeds answer .* leads")
+            self.expect("#counters", "2/3 seeds answer .* is leader")
             self.assert_readable(f"one-down-{page}")
 
     def test_two_seeds_down(self):
@@ -99,8 +99,8 @@ class OutageTest(PageCase):
         for page in self.before_and_after_reload():
             self.expect("#agreement", NO_QUORUM)
             self.expect("#counters", "^2 members .* 1/3 seeds answer 0 ready$")
-            self.expect_tab("seeds", "has not been ready for .* nothing can be decided")
-            self.assertNotRegex(self.browser.text("#panel"), r"\b(follows|leads)\b")
+            self.expect_tab("seeds", "has not been ready for .* this seed cannot commit changes")
+            self.assertNotRegex(self.browser.text("#panel"), r"(?m)^(follower|leader)$")
             self.assert_readable(f"two-down-{page}")
         for seed in self.seeds[:2]:
             seed.start()
@@ -180,7 +180,7 @@ class OutageTest(PageCase):
         self.assert_readable("forming")
         for seed in self.seeds[1:]:
             seed.start()
-        self.expect("#agreement", "^waiting for a first member$")
+        self.expect("#agreement", "^waiting for the first member$")
         self.expect("#counters", "^0 members 0 suspected 0 died 0 left 3/3 seeds answer")
         self.assert_readable("empty")
 
@@ -192,9 +192,9 @@ class OutageTest(PageCase):
             shutil.rmtree(data)
         for seed in self.seeds:
             seed.start()
-        self.expect("#agreement", "^waiting for a first member$")
+        self.expect("#agreement", "^waiting for the first member$")
         self.expect("#counters", "^0 members")
-        self.expect_tab("members", "^Nobody is a member")
+        self.expect_tab("members", "^The cluster has no members")
 
     def test_peer_has_not_joined(self):
         self.peers[0].start()

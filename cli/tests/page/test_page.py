@@ -64,7 +64,7 @@ class PageTest(unittest.TestCase):
         self.addCleanup(self.up.stdout.close)
         self.addCleanup(self.up.wait)
         self.addCleanup(self.up.terminate)
-        begin = "to be seen at "
+        begin = "web page: "
         self.address = next(line for line in self.up.stdout if line.startswith(begin)).removeprefix(begin).strip()
         self.browser = self.enterContext(Browser())
         self.browser.get(self.address)
@@ -120,7 +120,7 @@ class PageTest(unittest.TestCase):
         for found in death["seeds"]:
             self.assertIn([names[found["seed"]], found["finding"]], [row[:2] for row in rows])
         self.assertEqual(len(death["confirmed"]), 8, "everybody else was told")
-        self.assertIn("8 nodes knew after", told)
+        self.assertIn("8 nodes learned of it within", told)
         for juror in death["jurors"]:
             self.assertIn("dead" if juror["dead"] else "alive", [row[1] for row in rows])
         browser.picture("death")

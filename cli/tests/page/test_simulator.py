@@ -96,7 +96,7 @@ class SimulatorTest(unittest.TestCase):
         self.at(4900)
         self.choose()
         name, told = self.browser.text("#deeds span").split(" ", 1)
-        self.assertRegex(told, r"^has view \d+, is linked with p\d.*, has sessions with 2 seeds")
+        self.assertRegex(told, r"^is at epoch \d+, has links to p\d.*, has 2 seed sessions")
         lines = [line.split()[1] for line in self.browser.text("#log").splitlines()]
         self.assertEqual({who for who in lines if who != "--"}, {name})
 
@@ -125,7 +125,7 @@ class SimulatorTest(unittest.TestCase):
 
     def test_what_cannot_be_filmed_is_said(self):
         self.open("#run+7;nodes+3+9;5000+praise+peer+4")
-        wait("the reason", lambda: "is nothing that can be filmed" in self.browser.text("#log"))
+        wait("the reason", lambda: "invalid script line" in self.browser.text("#log"))
         self.assertEqual(self.browser.find_element(By.ID, "cards").is_displayed(), False)
 
 

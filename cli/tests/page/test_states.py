@@ -27,7 +27,7 @@ window.EventSource = class extends EventTarget {
 };
 window.fetch = async (path) => {
   const said = told[path.replace('/v1/', '')];
-  return { ok: said !== undefined, json: async () => said ?? { detail: 'this node knows no members yet' } };
+  return { ok: said !== undefined, json: async () => said ?? { detail: 'this node has no view of the members' } };
 };
 """
 
@@ -39,14 +39,15 @@ def member(number):
 
 
 def seeds(*are_well):
-    status = {"epoch": 14, "members": 9, "sessions": 3, "term": 2, "unwell": 1, "behind_seconds": 0, "troubles": []}
+    status = {"epoch": 14, "members": 9, "sessions": 3, "term": 2, "health_score": 1, "behind_seconds": 0}
+    status["health_warnings"] = []
     has_quorum = sum(are_well) * 2 > len(are_well)
     status |= {"leader": "10.1.0.1:5011"} if has_quorum else {"leader": None, "behind_seconds": 7.5}
     told = [
         {"seed": f"10.1.0.{number}:5011", "votes": True, "status": status if is_well else None, "error": "refused"}
         for number, is_well in enumerate(are_well, 1)
     ]
-    return {"leader": status["leader"], "doubted": [], "seeds": told}
+    return {"leader": status["leader"], "suspected": [], "seeds": told}
 
 
 class StatesTest(unittest.TestCase):
@@ -63,35 +64,36 @@ class StatesTest(unittest.TestCase):
         told = seeds(True, True, True)
         told["seeds"][0]["status"].update(members=0, epoch=0)
         browser = self.open(seeds=told)
-        wait("it says so", lambda: browser.text("#agreement") == "waiting for a first member")
+        wait("it says so", lambda: browser.text("#agreement") == "waiting for the first member")
         self.assertIn("peer 10.0.0.7 6001", browser.text("#notice"))
 
     def test_a_node_that_knows_nobody_yet_does_not_say_that_nobody_is_there(self):
         browser = self.open()
-        wait("it says so", lambda: browser.text("#agreement") == "unknown: this node knows no members yet")
+        wait("it says so", lambda: browser.text("#agreement") == "unknown: this node has no view of the members")
         self.assertEqual(browser.text("#notice"), "This node has no view of the members yet.")
 
     def test_where_most_seeds_are_gone_the_first_line_says_what_that_means(self):
         view = {"epoch": 14, "members": [member(1)]}
         browser = self.open(view=view, seeds=seeds(True, False, False))
-        said = "2 of 3 seeds do not answer: this node reaches no quorum"
+        said = "2 of 3 seeds do not answer: this node cannot reach a quorum"
         wait("it says so", lambda: browser.text("#agreement") == said)
 
     def test_who_is_behind_is_named(self):
         late = [{"address": member(7)["address"], "epoch": 12}, {"address": member(8)["address"], "epoch": None}]
         view = {"epoch": 14, "members": [member(number) for number in range(1, 10)]}
-        browser = self.open(view=view, agreement={"epoch": 14, "nodes": 12, "behind": late, "unwell": {member(3)["address"]: 4}})
-        wait("it says so", lambda: browser.text("#agreement") == "10 of 12 nodes at epoch 14; p7 at 12, p8 is away")
+        browser = self.open(view=view, agreement={"epoch": 14, "nodes": 12, "behind": late, "degraded": {member(3)["address"]: 4}})
+        said = "10 of 12 nodes at epoch 14; p7 is at epoch 12, p8 is not connected"
+        wait("it says so", lambda: browser.text("#agreement") == said)
         browser.find_element(By.ID, "tab-members").click()
         states = [row.text.split()[-1] for row in browser.all("tbody tr")]
         self.assertEqual(states[6:8], ["12", "session"])
-        self.assertIn("late itself", browser.all("tbody tr")[2].text)
+        self.assertIn("degraded: ", browser.all("tbody tr")[2].text)
 
     def test_of_three_hundred_one_is_found(self):
         members = [member(number) for number in range(301)]
         links = {member(number)["address"]: [member(number // 2)["address"], member(number // 3)["address"]]
                  for number in range(1, 301)}
-        agreement = {"epoch": 301, "nodes": 304, "behind": [], "unwell": {}}
+        agreement = {"epoch": 301, "nodes": 304, "behind": [], "degraded": {}}
         browser = self.open(view={"epoch": 301, "members": members}, agreement=agreement, overlay=links)
         wait("all are there", lambda: "304 of 304" in browser.text("#agreement"))
         browser.find_element(By.ID, "tab-members").click()
@@ -104,7 +106,7 @@ class StatesTest(unittest.TestCase):
     def test_keys_are_told(self):
         browser = self.open()
         browser.find_element(By.TAG_NAME, "body").send_keys("?")
-        wait("the keys", lambda: "how the last death was found" in browser.text("#help[open]"))
+        wait("the keys", lambda: "explain the latest death" in browser.text("#help[open]"))
         browser.switch_to.active_element.send_keys(Keys.ESCAPE)
         wait("they are gone", lambda: not browser.all("#help[open]"))
 

@@ -41,7 +41,7 @@ const inTurn = (ask) => {
 
 /** Where no seed tells any more how the seeds are, it is still known who they are. */
 const unheard = ({ seeds }) =>
-  ({ doubted: null, seeds: seeds.map((seed) => ({ ...seed, status: null, error: null })) });
+  ({ suspected: null, seeds: seeds.map((seed) => ({ ...seed, status: null, error: null })) });
 
 /** Returns whether a seed answered and is in contact with a leader and a quorum. */
 export const isReady = ({ status }) => Boolean(status?.leader) && status.behind_seconds === 0;
@@ -60,7 +60,7 @@ export class Cluster extends EventTarget {
   names = {};
   /** Whom each member said that it is linked with. */
   links = {};
-  /** How far all nodes are: `epoch`, `nodes`, those `behind`, and who is `unwell` by its own measure. */
+  /** How far all nodes are: `epoch`, `nodes`, those `behind`, and who is `degraded` by its own measure. */
   agreement = null;
   /** What `/v1/seeds` tells. */
   seeds = null;

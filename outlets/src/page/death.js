@@ -4,15 +4,15 @@ import { make } from './dom.js';
 
 const WHY = {
   connection_lost: 'its connection broke',
-  connect_refused: 'it refused a connection',
-  pings_missed: 'it answered no ping',
-  deaf: 'it spoke, and answered no ping',
-  absent: 'no seed and no member had a connection to it',
-  asked: 'a member doubted it, and did not say why',
-  complaint: 'the program of another member complained of it',
-  lapsing: 'its pings stayed away from the leader, and its lease was about to end',
+  connect_refused: 'its host refused a connection',
+  pings_missed: 'it missed several pings in a row',
+  deaf: 'it kept sending but did not answer pings',
+  absent: 'no seed or member had a connection to it',
+  asked: 'a member suspected it without giving a cause',
+  complaint: 'the application on another member reported it',
+  lapsing: 'the leader stopped receiving its pings, and its lease was about to expire',
 };
-const FOUND = { refused: 'refused', silent: 'silent', other_life: 'another life answered' };
+const FOUND = { refused: 'refused', silent: 'silent', other_life: 'other run ID' };
 
 /** More rows than that tell less: of many nodes the last are shown. */
 const TOLD_MAX = 12;
@@ -50,18 +50,19 @@ const row = (name, kind, [from, to], whole, found) => {
 /** An element that tells it. `called` names who is at an address, and `light` is told who took part. */
 export const showDeath = (death, called, light) => {
   const { ofReporter, ofLeader } = clocks(death.stages);
-  const [opened, carried, proposed] = ['opened', 'carried', 'proposed'].map((stage) => ofLeader(death.stages[stage]));
+  const [opened, carried, proposed] = ['opened', 'passed', 'proposed'].map((stage) => ofLeader(death.stages[stage]));
   // Whoever was told knew that it was decided; clocks of several hosts may say otherwise.
   const told = death.confirmed.map(({ node, at }) => [node, Math.max(proposed, ofLeader(at))]).sort(([, a], [, b]) => a - b);
   const decided = told[0]?.[1] ?? proposed;
   const end = told.at(-1)?.[1] ?? proposed;
   const dead = death.jurors.filter((juror) => juror.dead).length;
-  const jury = `${dead} of ${death.jurors.length} members found it dead`;
+  const jury = `${dead} of ${death.jurors.length} peers on the jury voted dead`;
+  const count = ({ length }, noun) => `${length} ${noun}${length === 1 ? '' : 's'}`;
   const said = [
     `${called(death.address)} died at epoch ${death.epoch}: ${WHY[death.cause] ?? death.cause}`,
     death.jurors.length > 0 ? jury : null,
-    `${death.seeds.length} seeds looked for themselves, and it was decided after ${ms(decided)}`,
-    told.length > 0 ? `${told.length} nodes knew after ${ms(end)}` : null,
+    `${count(death.seeds, 'seed')} confirmed the death by probing, and the removal was committed after ${ms(decided)}`,
+    told.length > 0 ? `${count(told, 'node')} learned of it within ${ms(end)}` : null,
   ];
   const [members, voters] = [death.jurors.map(({ address }) => address), death.seeds.map(({ seed }) => seed)];
   const all = [death.address, death.reporter, ...members, ...voters].filter(Boolean);
@@ -79,20 +80,20 @@ export const showDeath = (death, called, light) => {
     lit(row(called(seed), 'seeds', [opened, ofLeader(at)], end, FOUND[finding] ?? finding), seed));
   const { reporter, stages } = death;
   const doubt = reporter && stages.suspected && stages.reported
-    ? [lit(row(called(reporter), 'doubt', [0, ofReporter(stages.reported)], end, 'reported it'), reporter)]
+    ? [lit(row(called(reporter), 'doubt', [0, ofReporter(stages.reported)], end, 'reported'), reporter)]
     : [];
   const part = (title, rows) => (rows.length > 0 ? [make('h2', {}, title), ...rows] : []);
   const element = make('div', { className: 'death' },
-    make('p', {}, `${said.filter(Boolean).join('; ')}.`),
+    make('p', {}, `${said.filter(Boolean).join('. ')}.`),
     make('div', { className: 'rows' },
-      ...part('Who doubted it', doubt),
-      ...part('What each member found', jurors),
-      ...part('What each seed found', seeds),
-      ...part('The seeds together', [
-        lit(row('voted', 'seeds', [opened, carried], end, 'dead'), ...voters),
-        lit(row('wrote it down', 'log', [carried, decided], end, `epoch ${death.epoch}`), ...voters),
+      ...part('Reporter (the peer that suspected it)', doubt),
+      ...part('Jury (peers that checked it)', jurors),
+      ...part('Seed probes', seeds),
+      ...part('Decision by the seeds', [
+        lit(row('vote', 'seeds', [opened, carried], end, 'dead'), ...voters),
+        lit(row('commit', 'log', [carried, decided], end, `epoch ${death.epoch}`), ...voters),
       ]),
-      ...part(told.length > TOLD_MAX ? `The last ${TOLD_MAX} of ${told.length} who were told` : 'Who was told',
+      ...part(told.length > TOLD_MAX ? `Notified nodes (last ${TOLD_MAX} of ${told.length})` : 'Notified nodes',
         told.slice(-TOLD_MAX).map(([node, at]) => lit(row(called(node), 'log', [decided, at], end, ''), node)))));
   light(all);
   return element;

@@ -1,6 +1,6 @@
 // A cluster on a canvas. Each kind and each state has a shape of its own; colours only help.
 
-import { INNER, Layout } from './layout.js';
+import { INNER, LABEL_HEIGHT, Layout, placeLabels } from './layout.js';
 
 /** How long a dead node is still to be seen. */
 const FADES = 10000;
@@ -10,6 +10,8 @@ const FLIES = 900;
 const EDGE = 40;
 /** With more peers than that, only the best linked are named. */
 const NAMED = 60;
+/** At most this many labels are drawn, so that a broad search or a mass failure stays fast. */
+const LABELS_MAX = 80;
 /** Of more links than that only those of the node in question are drawn. */
 const LINKS_MAX = 1000;
 
@@ -29,12 +31,13 @@ export class Drawing {
   #layout = new Layout();
   #scene = { peers: [], seeds: [], links: {}, lit: new Set() };
   #gone = new Map();
+  /** The dead members that the scene lists, by name. Unlike those in `#gone`, they do not fade. */
+  #dead = new Map();
   /** What is on its way of what was told at once. */
   #flying = [];
   /** Where each node is on the canvas, and how large. */
   #spots = new Map();
   #scale = 0;
-  #width = 0;
   #hovered = null;
   #asked = false;
 
@@ -54,6 +57,7 @@ export class Drawing {
    * `epoch` where that is to be seen; which seed `leads`; `links` by name; the names that are `lit`; and `flights`,
    * `from` whom `to` whom, which `part` of the way, and of what `kind`. Of the past no links are known: they only give
    * places. Whoever is missing since the last scene fades, unless `fades` is false; `left` has those who went in order.
+   * `dead` lists former members, each with `name` and `label`, that are drawn without fading.
    */
   show(scene) {
     const before = new Map(this.#scene.peers.map((peer) => [peer.name, peer.label]));
@@ -68,6 +72,8 @@ export class Drawing {
     if (scene.past) this.#gone.clear();
     this.#scene = scene;
     this.#layout.place([...now], scene.links);
+    this.#dead = new Map((scene.dead ?? []).map(({ name, label }) =>
+      [name, { ...(this.#dead.get(name) ?? this.#layout.formerPlace(name)), label }]));
     this.#ask();
   }
 
@@ -104,7 +110,6 @@ export class Drawing {
 
   #draw(now) {
     const { clientWidth: width, clientHeight: height } = this.#canvas;
-    this.#width = width;
     const dense = devicePixelRatio;
     if (this.#canvas.width !== Math.round(width * dense) || this.#canvas.height !== Math.round(height * dense)) {
       [this.#canvas.width, this.#canvas.height] = [Math.round(width * dense), Math.round(height * dense)];
@@ -116,7 +121,9 @@ export class Drawing {
     const nodes = [...this.#layout.nodes.values()];
     const [right, down] = [width, height].map((whole) => Math.max(whole / 2 - EDGE, 1));
     const reachOf = ({ x, y }) => Math.max(Math.abs(x) / right, Math.abs(y) / down);
-    const reach = nodes.reduce((most, node) => Math.max(most, reachOf(node)), INNER / down);
+    for (const [name, { since }] of this.#gone) if (now - since >= FADES) this.#gone.delete(name);
+    const departed = new Map([...this.#gone, ...this.#dead]);
+    const reach = [...nodes, ...departed.values()].reduce((most, node) => Math.max(most, reachOf(node)), INNER / down);
     // Nobody moves because another one came, as long as all have room and the room is used.
     const fitting = Math.min(1 / reach, 2.5);
     if (this.#scale > fitting || this.#scale < fitting * 0.7) this.#scale = fitting;
@@ -129,8 +136,8 @@ export class Drawing {
       const [angle, far] = [(place / all.length) * 2 * Math.PI - Math.PI / 2, all.length > 1 ? radius : 0];
       this.#spots.set(seed.name, spotOf({ x: Math.cos(angle) * far, y: Math.sin(angle) * far }, 7));
     });
-    for (const [name, node] of this.#gone) this.#spots.set(name, spotOf(node, 7));
-    if (!this.#scene.past) this.#drawLinks(colour);
+    for (const [name, node] of departed) this.#spots.set(name, spotOf(node, 7));
+    const links = this.#scene.past ? [] : this.#drawLinks(colour);
     for (const peer of this.#scene.peers) this.#drawRim(peer, this.#spots.get(peer.name));
     this.#drawWell(this.#scene.peers.filter(({ state }) => state === 'well'), colour('peer'));
     for (const peer of this.#scene.peers) this.#drawPeer(peer, colour);
@@ -138,25 +145,24 @@ export class Drawing {
     this.#flying = this.#flying.filter(({ since }) => now - since < FLIES);
     const flying = this.#flying.map((flight) => ({ ...flight, part: Math.max(now - flight.since, 0) / FLIES }));
     for (const flight of [...(this.#scene.flights ?? []), ...flying]) this.#drawFlight(flight, colour);
-    for (const [name, node] of this.#gone) {
-      const left = 1 - (now - node.since) / FADES;
+    const opacityOf = ({ since = now }) => Math.min(1 - (now - since) / FADES, 1);
+    for (const [name, node] of departed) {
       const spot = this.#spots.get(name);
-      if (left <= 0) {
-        this.#gone.delete(name);
-        continue;
-      }
-      this.#pen.globalAlpha = left;
+      this.#pen.globalAlpha = opacityOf(node);
       if (node.left) this.#drawRing(spot, 0, colour('quiet'), 2);
       else this.#drawCross(spot, colour('dead'));
-      this.#write(node.label, spot.x, spot.y + 24, colour, 'quiet');
       this.#pen.globalAlpha = 1;
       if (this.#scene.lit.has(name)) this.#drawRing(spot, 4, colour('text'), 2);
     }
-    this.#drawNames(nodes, colour);
+    const former = [...departed].map(([name, node]) =>
+      ({ name, label: node.label, ink: node.left ? 'quiet' : 'dead', opacity: opacityOf(node), margin: 6 }));
+    this.#drawLabels(this.#chooseLabels(former), links, { width, height }, colour);
   }
 
+  /** Returns the lines that it drew. */
   #drawLinks(colour) {
     const pen = this.#pen;
+    const lines = [];
     const isLit = ({ source, target }) => [source, target].some(({ name }) => name === this.#hovered);
     const isFew = this.#layout.links.length <= LINKS_MAX;
     for (const [links, stroke, alpha] of [
@@ -168,11 +174,13 @@ export class Drawing {
         const [from, to] = [this.#spots.get(source.name), this.#spots.get(target.name)];
         pen.moveTo(from.x, from.y);
         pen.lineTo(to.x, to.y);
+        lines.push({ from, to });
       }
       [pen.strokeStyle, pen.globalAlpha, pen.lineWidth] = [stroke, alpha, 1];
       pen.stroke();
     }
     pen.globalAlpha = 1;
+    return lines;
   }
 
   #drawSeed(seed, colour) {
@@ -189,11 +197,6 @@ export class Drawing {
       if (seed.leads) pen.strokeRect(x - 11, y - 11, 22, 22);
     }
     if (this.#scene.lit.has(seed.name)) this.#drawRing({ x, y, radius: 14 }, 2, colour('text'), 2);
-    // The label of a seed beside the center line stays on its side, clear of the label of the opposite seed.
-    const offset = x - this.#width / 2;
-    const half = pen.measureText(seed.label).width / 2 + 4;
-    const shift = Math.abs(offset) < 1 ? 0 : Math.sign(offset) * Math.max(half - Math.abs(offset), 0);
-    this.#write(seed.label, x + shift, y + 29, colour, 'quiet');
   }
 
   /** All at once: of a thousand, each for itself would take too long. */
@@ -263,34 +266,38 @@ export class Drawing {
     pen.stroke();
   }
 
-  /** The best linked first; a name that would cover another one is left out. */
-  #drawNames(nodes, colour) {
-    const labels = new Map(this.#scene.peers.map((peer) => [peer.name, peer.label]));
-    const isWanted = ({ name }) => name === this.#hovered || this.#scene.lit.has(name);
-    const byRank = [...nodes].sort((a, b) => isWanted(b) - isWanted(a) || b.degree - a.degree);
-    const named = byRank.filter((node, rank) => isWanted(node) || nodes.length <= NAMED || rank < 12);
-    const taken = [];
-    for (const node of named) {
-      const { x, y, radius } = this.#spots.get(node.name);
-      const hasRing = this.#scene.lit.has(node.name) || this.#scene.peers[0]?.epoch;
-      const top = y + radius + (hasRing ? 19 : 14);
-      const half = this.#pen.measureText(labels.get(node.name) ?? '').width / 2 + 4;
-      const covers = (other) => Math.abs(other.x - x) < other.half + half && Math.abs(other.top - top) < 14;
-      if (taken.some(covers) && !isWanted(node)) continue;
-      taken.push({ x, top, half });
-      this.#write(labels.get(node.name) ?? '', x, top, colour, 'text');
-    }
+  /** Returns the nodes to label, most important first. `margin` is the room that rings take around a node. */
+  #chooseLabels(former) {
+    const { peers, seeds, lit } = this.#scene;
+    const degreeOf = ({ name }) => this.#layout.nodes.get(name).degree;
+    const isWanted = ({ name, state }) => name === this.#hovered || lit.has(name) || state === 'dead';
+    const named = peers.toSorted((a, b) => isWanted(b) - isWanted(a) || degreeOf(b) - degreeOf(a))
+      .filter((peer, rank) => isWanted(peer) || peers.length <= NAMED || rank < 12)
+      .map(({ name, label, state, epoch }) =>
+        ({ name, label, ink: state === 'dead' ? 'dead' : 'text', margin: epoch || lit.has(name) ? 7 : 2 }));
+    const ofSeeds = seeds.map(({ name, label, state }) =>
+      ({ name, label, ink: state === 'dead' ? 'dead' : 'seed', margin: 10, isRequired: true }));
+    const rankOf = ({ name }) => (name === this.#hovered ? 2 : Number(lit.has(name)));
+    return [...ofSeeds, ...[...former, ...named].sort((a, b) => rankOf(b) - rankOf(a))].slice(0, LABELS_MAX);
   }
 
-  /** With some paper around it, for it may stand on lines and circles. */
-  #write(text, x, y, colour, name) {
+  /** Draws each label on a background, so that it stays readable where it cannot avoid a link. */
+  #drawLabels(chosen, links, canvas, colour) {
     const pen = this.#pen;
-    [pen.textAlign, pen.font, pen.lineJoin] = ['center', '12px system-ui, sans-serif', 'round'];
-    [pen.fillStyle, pen.strokeStyle, pen.lineWidth] = [colour(name), colour('paper'), 3];
-    // Keep a long label inside the canvas.
-    const half = pen.measureText(text).width / 2 + 2;
-    const middle = Math.max(half, Math.min(x, this.#width - half));
-    pen.strokeText(text, middle, y);
-    pen.fillText(text, middle, y);
+    const paper = colour('paper');
+    [pen.textAlign, pen.font] = ['center', '12px system-ui, sans-serif'];
+    const labels = chosen.map((each) => {
+      const spot = this.#spots.get(each.name);
+      return { ...each, spot, radius: spot.radius + each.margin, width: pen.measureText(each.label).width + 4 };
+    });
+    const radii = new Map(labels.map(({ spot, radius }) => [spot, radius]));
+    const spots = [...this.#spots.values()].map((spot) => ({ ...spot, radius: radii.get(spot) ?? spot.radius }));
+    for (const { label, ink, opacity = 1, width, box } of placeLabels(labels, spots, links, canvas)) {
+      [pen.fillStyle, pen.globalAlpha] = [paper, opacity];
+      pen.fillRect(box.left, box.top, width, LABEL_HEIGHT);
+      pen.fillStyle = colour(ink);
+      pen.fillText(label, box.left + width / 2, box.bottom - 4);
+    }
+    pen.globalAlpha = 1;
   }
 }

@@ -42,7 +42,7 @@ const countVoters = () => {
 };
 
 /** Returns whether the last poll of the seeds succeeded. */
-const hasSeedStatus = () => Boolean(cluster.seeds?.doubted);
+const hasSeedStatus = () => Boolean(cluster.seeds?.suspected);
 
 /** Returns whether the seed that this node asked is in no cluster yet. */
 const isForming = () => hasSeedStatus() && countVoters().all === 0;
@@ -58,7 +58,7 @@ const describeOutage = () => {
   const { all, answer, noun } = countVoters();
   if (answer * 2 > all) return `${answer} of ${all} ${noun} ${answer === 1 ? 'answers' : 'answer'}, but none is ready`;
   const silent = all - answer;
-  return `${silent} of ${all} ${noun} ${silent === 1 ? 'does' : 'do'} not answer: this node reaches no quorum`;
+  return `${silent} of ${all} ${noun} ${silent === 1 ? 'does' : 'do'} not answer: this node cannot reach a quorum`;
 };
 
 /** Returns a phrase for each seed that does not answer or is not ready, by address. */
@@ -73,18 +73,19 @@ const agreement = () => {
     const names = firstTwo(diverged.map((address) => cluster.nameAt(address)));
     return ['diverged', `views differ at the same epoch: this node disagrees with ${names}`];
   }
-  if (seedsError?.status === 503) return ['stuck', 'unknown: this node reaches no seed'];
-  if (isForming()) return ['unknown', 'waiting for a cluster: the seed that was asked is not in one yet'];
+  if (seedsError?.status === 503) return ['stuck', 'unknown: this node cannot reach any seed'];
+  if (isForming()) return ['unknown', 'waiting for a cluster: the queried seed has not bootstrapped or joined one'];
   if (lacksQuorum()) return ['stuck', describeOutage()];
   const faults = seedFaults();
   const withFaults = (state, text) =>
     (faults.size === 0 ? [state, text] : ['behind', `${text}; ${firstTwo([...faults.values()])}`]);
-  if (cluster.isEmpty) return withFaults('unknown', 'waiting for a first member');
+  if (cluster.isEmpty) return withFaults('unknown', 'waiting for the first member');
   if (trouble) return withFaults('unknown', `unknown: ${abbreviate(trouble, 120)}`);
-  if (!hasSeedStatus() || !agreement) return ['unknown', 'asking the seeds'];
+  if (!hasSeedStatus() || !agreement) return ['unknown', 'querying the seeds'];
   const { epoch, nodes, behind } = agreement;
   for (const late of behind.filter(({ address }) => !faults.has(address))) {
-    faults.set(late.address, `${cluster.nameAt(late.address)} ${late.epoch === null ? 'is away' : `at ${late.epoch}`}`);
+    const fault = late.epoch === null ? 'is not connected' : `is at epoch ${late.epoch}`;
+    faults.set(late.address, `${cluster.nameAt(late.address)} ${fault}`);
   }
   if (faults.size === 0 && cluster.isOverdue) return ['unknown', 'waiting for the seeds to answer'];
   return withFaults('agreed', `${nodes - behind.length} of ${nodes} nodes at epoch ${epoch}`);
@@ -96,19 +97,19 @@ const counters = (members, epoch) => {
   const counts = (life) => life.epoch <= epoch && (past !== null || cluster.isRecent(life.epoch));
   const isKnown = (hasView && hasHistory) || cluster.isEmpty;
   const count = (how) => (isKnown ? former.filter((life) => life.how === how && counts(life)).length : '?');
-  const when = past === null ? 'in the last hour' : 'until then';
+  const when = past === null ? 'in the last hour' : 'up to this epoch';
   const of = (number, what, title = '') => make('li', { title }, make('b', {}, `${number}`), ` ${what}`);
   const memberCount = cluster.isEmpty ? 0 : (past === null ? hasView : isKnown) ? members.length : '?';
   const { all, answer, ready, noun } = countVoters();
   const hasVoters = hasSeedStatus() && all > 0;
   return [
     of(memberCount, memberCount === 1 ? 'member' : 'members'),
-    past === null ? of(hasVoters ? seeds.doubted.length : '?', 'suspected') : null,
+    past === null ? of(hasVoters ? seeds.suspected.length : '?', 'suspected') : null,
     of(count('died'), 'died', when),
     of(count('left'), 'left', when),
     all > 0 ? of(`${hasVoters ? answer : '?'}/${all}`, `${noun} answer`) : null,
     hasVoters && ready < answer ? of(ready, 'ready', 'seeds in contact with a leader and a quorum') : null,
-    leader ? of(cluster.nameAt(leader.seed), `leads, term ${leader.status.term}`) : null,
+    leader ? of(cluster.nameAt(leader.seed), `is leader, term ${leader.status.term}`) : null,
   ].filter(Boolean);
 };
 
@@ -124,21 +125,21 @@ const ago = (time) => {
 
 const notice = (members) => {
   const lastView = cluster.epoch > 0 ? ` The last view received is shown, epoch ${cluster.epoch}.` : '';
-  if (cluster.lost) return `This node does not answer. The page goes on when it does.${lastView}`;
+  if (cluster.lost) return `This node does not answer. The page reconnects automatically.${lastView}`;
   if (cluster.diverged.length > 0) {
     const outage = lacksQuorum() ? ` Also, ${describeOutage()}.` : '';
-    return `Nodes hold different member lists under one epoch. The Members and Seeds tabs mark them.${outage}`;
+    return `Some nodes have different member lists at the same epoch. The Members and Seeds tabs mark them.${outage}`;
   }
   if (past !== null) {
     const time = cluster.times.get(past);
     if (!cluster.hasHistory) return `Epoch ${past}, incomplete: former members have not been loaded from a seed.`;
-    return `Epoch ${past}, as it was${time ? ` ${ago(time)}` : ''}.`;
+    return `Showing past epoch ${past}${time ? `, created ${ago(time)}` : ''}.`;
   }
-  if (cluster.isEmpty) return 'Nobody is a member yet: start one with  peer 10.0.0.7 6001';
-  if (isForming()) return `The Seeds tab shows what the seed waits for.${lastView}`;
+  if (cluster.isEmpty) return 'No member has joined yet. To start one, run: peer 10.0.0.7 6001';
+  if (isForming()) return `The Seeds tab shows what the seed is waiting for.${lastView}`;
   if (!cluster.hasView) return cluster.trouble ? `This node has no view of the members yet.${lastView}` : null;
-  if (lacksQuorum() || cluster.seedsError) return `Joins and deaths need a quorum of seeds.${lastView}`;
-  if (members.length === 0) return 'The cluster has no members: start one with  peer 10.0.0.7 6001';
+  if (lacksQuorum() || cluster.seedsError) return `The member list cannot change without a quorum of seeds.${lastView}`;
+  if (members.length === 0) return 'The cluster has no members. To start one, run: peer 10.0.0.7 6001';
   return null;
 };
 
@@ -153,7 +154,7 @@ const show = () => {
   const short = (name) => abbreviate(hosts.size === 1 ? name.replace(/^[^ ]*(?=:\d+$)/, '') : name, LABEL_LENGTH_MAX);
   // The first label of a long DNS name is the part that differs between seeds.
   const withoutDomain = (name) => (name.length > LABEL_LENGTH_MAX ? name.replace(/^([a-z][\w-]*)\..*/i, '$1') : name);
-  const doubted = new Set(past === null ? cluster.seeds?.doubted : []);
+  const doubted = new Set(past === null ? cluster.seeds?.suspected : []);
   const peers = members.map((life) => ({
     name: life.address,
     label: short(nameOf(life)),
@@ -164,7 +165,8 @@ const show = () => {
   const { leader } = cluster;
   const seeds = (cluster.seeds?.seeds ?? []).map((seed) => ({
     name: seed.seed,
-    label: short(withoutDomain(cluster.nameAt(seed.seed))),
+    // A port alone does not identify the node as a seed.
+    label: short(withoutDomain(cluster.nameAt(seed.seed))).replace(/^:/, 'seed :'),
     leads: seed === leader,
     state: isReady(seed) ? 'well' : 'still',
   }));
@@ -172,7 +174,10 @@ const show = () => {
   const marked = new Set([...lit, ...peers.filter((peer) => peer.isFound).map(({ name }) => name)]);
   const went = new Map(cluster.former.toReversed().map(({ address, how }) => [address, how]));
   const left = new Set([...went].filter(([, how]) => how === 'left').map(([address]) => address));
-  const scene = { epoch, past: past !== null, peers, seeds, links, lit: marked, left, isSearched: words !== '' };
+  // A dead member stays on the map while it is highlighted, for example while its death is explained.
+  const dead = [...lit].filter((name) => past === null && went.get(name) === 'died' && !cluster.members.has(name))
+    .map((name) => ({ name, label: short(cluster.nameAt(name)) }));
+  const scene = { epoch, past: past !== null, peers, seeds, dead, links, lit: marked, left, isSearched: words !== '' };
   drawing.show(scene);
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
 

@@ -6,7 +6,7 @@ import { the } from './dom.js';
 const form = the('orders');
 const buttons = [...form.querySelectorAll('button')];
 let picked = null;
-// Writes to a secure cluster need this token. `coterie up --closed` prints a link with it. Browsers do not send the fragment.
+// Writes to a secure cluster need this token. `coterie up --secure` prints a link with it. Browsers do not send the fragment.
 const token = new URLSearchParams(location.hash.slice(1)).get('token');
 
 const tell = (isDone, text) => {
@@ -29,7 +29,7 @@ const order = async (line) => {
 /** This node is meant from now on; none, if it has no name. */
 export const pick = (name, label) => {
   picked = name;
-  the('picked').textContent = name ? label : 'pick a node';
+  the('picked').textContent = name ? label : 'select a node';
   for (const button of buttons) button.disabled = !name;
 };
 
@@ -43,6 +43,6 @@ export const takeOrders = async () => {
 for (const button of buttons) button.onclick = () => order(`${button.value} ${picked}`);
 form.onsubmit = async (event) => {
   event.preventDefault();
-  await order(`say ${form.elements.words.value}`);
+  await order(`send ${form.elements.words.value}`);
   form.elements.words.value = '';
 };

@@ -7,10 +7,10 @@ import { make, the } from './dom.js';
 const ROWS_MAX = 300;
 const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
 
-const WHAT = { joined: 'joined', left: 'left', died: 'died', replaced: 'was started again' };
+const WHAT = { joined: 'joined', left: 'left', died: 'died', replaced: 'restarted' };
 
 /** What it means that a node's own measure of itself is bad. */
-const UNWELL = 'slow to doubt others, for it is late itself';
+const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before suspecting others';
 
 const DIVERGED = 'view differs from this node at the same epoch';
 
@@ -110,9 +110,9 @@ export class Panel {
     const events = [...came.filter((event) => !again.has(event.epoch)), ...went]
       .filter((event) => event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
     const gap = hasHistory ? null : note(NO_HISTORY);
-    if (events.length === 0) return isKnown ? gap ?? note('Nothing has happened yet.') : note(NO_VIEW);
+    if (events.length === 0) return isKnown ? gap ?? note('No events yet.') : note(NO_VIEW);
     const list = make('ol', {}, ...events.map(({ epoch, how, life }) => {
-      const why = make('button', { onclick: () => this.explain(life) }, 'how?');
+      const why = make('button', { onclick: () => this.explain(life) }, 'explain');
       why.dataset.key = life.incarnation;
       const time = this.#cluster.times.get(epoch);
       return make('li', { className: how },
@@ -129,15 +129,15 @@ export class Panel {
     if (this.#cluster.diverged.includes(name)) return state === 'well' ? DIVERGED : `${state}; ${DIVERGED}`;
     if (state !== 'well') return state;
     const late = this.#cluster.agreement?.behind.find(({ address }) => address === name);
-    if (late) return late.epoch === null ? 'no session' : `at epoch ${late.epoch}`;
-    return this.#cluster.agreement?.unwell[name] ? UNWELL : '';
+    if (late) return late.epoch === null ? 'no seed session' : `at epoch ${late.epoch}`;
+    return this.#cluster.agreement?.degraded[name] ? UNWELL : '';
   }
 
   #members({ peers: all, links, lit, past, isSearched, isKnown }) {
     if (all.length === 0 && !isKnown) return note(NO_VIEW);
     const peers = isSearched ? all.filter(({ isFound }) => isFound) : all;
     if (peers.length === 0) {
-      return make('p', { className: 'quiet' }, isSearched ? 'Nobody is called so.' : 'Nobody is a member.');
+      return note(isSearched ? 'No member matches the search.' : 'The cluster has no members.');
     }
     const tags = (life) => Object.entries(life.tags ?? {}).map(([key, value]) => `${key}=${value}`).join(' ');
     const row = (peer) => {
@@ -152,17 +152,17 @@ export class Panel {
     // Nodes with a different view come first, so that the row limit does not hide them.
     const diverged = new Set(past ? [] : this.#cluster.diverged);
     const sorted = peers.toSorted((a, b) => diverged.has(b.name) - diverged.has(a.name));
-    const shown = table(['member', 'life', 'links', 'tags', 'state'], sorted.slice(0, ROWS_MAX).map(row));
+    const shown = table(['member', 'incarnation', 'links', 'tags', 'state'], sorted.slice(0, ROWS_MAX).map(row));
     const more = peers.length - ROWS_MAX;
-    return more > 0 ? make('div', {}, shown, make('p', { className: 'quiet' }, `${more} more: search for them`)) : shown;
+    return more > 0 ? make('div', {}, shown, note(`${more} more not shown. Use the search field.`)) : shown;
   }
 
   #seeds({ lit }) {
     const { seeds, seedsError, lost, leader, diverged } = this.#cluster;
     const failure = seedsError && `Cannot get the state of the seeds: ${seedsError.message}`;
     const problem = lost ? 'The state of the seeds is unknown while this node does not answer.' : failure;
-    if (!seeds) return note(problem ?? 'asking the seeds');
-    if (seeds.seeds.length === 0) return note(problem ?? 'The seed that was asked is not in a cluster yet.');
+    if (!seeds) return note(problem ?? 'Querying the seeds.');
+    if (seeds.seeds.length === 0) return note(problem ?? 'The queried seed is not in a cluster yet.');
     const role = (seed) => {
       if (seed.error && !seed.status) {
         const reason = seed.error.replace(`${seed.seed}: `, '');
@@ -174,15 +174,15 @@ export class Panel {
         const seconds = Math.floor(seed.status.behind_seconds);
         return seconds > 0 ? `answers, but has not been ready for at least ${seconds} s` : 'answers, but is not ready';
       }
-      if (seed === leader) return 'leads';
-      return seed.status.leader === seed.seed ? 'led in an earlier term' : 'follows';
+      if (seed === leader) return 'leader';
+      return seed.status.leader === seed.seed ? 'leader of an earlier term' : 'follower';
     };
     const state = (seed) => make('div', {}, ...[
       role(seed),
-      seed.votes || seed === seeds.waiting ? null : 'has no vote',
+      seed.votes || seed === seeds.waiting ? null : 'non-voting',
       diverged.includes(seed.seed) ? DIVERGED : null,
-      seed.status?.unwell > 1 ? UNWELL : null,
-      ...(seed.status?.troubles ?? []).map(({ what }) => what),
+      seed.status?.health_score > 1 ? UNWELL : null,
+      ...(seed.status?.health_warnings ?? []).map(({ what }) => what),
     ].filter(Boolean).map((line) => make('p', {}, line)));
     const row = (seed) => {
       const { epoch = '', sessions = '' } = seed.status ?? {};

@@ -72,25 +72,25 @@ const act = (deed) => {
 
 /** What that node knows at the moment. */
 const inspect = ({ name, label, state, epoch, links, suspects }) => {
-  if (state === 'dead') return `${label} does not run`;
+  if (state === 'dead') return `${label} is not running`;
   const all = (names) => names.map(labelOf).join(', ');
   const { sessions, probes, unwell } = shown.strain(name, time) ?? {};
   return [
-    `${label} has ${epoch ? `view ${epoch}` : 'no view yet'}`,
-    links.length > 0 ? `is linked with ${all(links)}` : null,
-    sessions === undefined ? null : `has sessions with ${sessions} seeds`,
+    `${label} ${epoch ? `is at epoch ${epoch}` : 'has no view yet'}`,
+    links.length > 0 ? `has links to ${all(links)}` : null,
+    sessions === undefined ? null : `has ${sessions} seed session${sessions === 1 ? '' : 's'}`,
     suspects.length > 0 ? `suspects ${all(suspects)}` : null,
-    probes > 0 ? `makes ${probes} of 16 probes` : null,
-    unwell > 1 ? `finds itself unwell, ${unwell} of 8` : null,
+    probes > 0 ? `is using ${probes} of 16 probe slots` : null,
+    unwell > 1 ? `has health score ${unwell} (8 is the worst)` : null,
   ].filter(Boolean).join(', ');
 };
 
 /** What is shown of the node that was clicked, and what can be done to it. */
 const deeds = () => {
-  if (time >= LONGEST) return [make('span', {}, 'The film ends here: ten minutes are the most.')];
+  if (time >= LONGEST) return [make('span', {}, 'The simulation has reached its limit of ten minutes.')];
   const [first, second] = [chosen.at(-1), chosen.at(-2)];
   const button = (label, deed) => make('button', { onclick: () => act(deed) }, label);
-  if (!first) return [make('span', {}, 'Click a node to do something to it, and a second one to cut them apart.')];
+  if (!first) return [make('span', {}, 'Click a node to inject a fault. Click a second one to partition them.')];
   const node = shown.at(time).find(({ name }) => name === first);
   if (!node) return [];
   const isDead = node.state === 'dead';
@@ -98,10 +98,10 @@ const deeds = () => {
   return [
     make('span', {}, inspect(node)),
     isDead ? button('start', `start ${first}`) : button('kill', `kill ${first}`),
-    ...(isDead ? [] : [button('stop for 3 s', `stop ${first} 3000`)]),
-    ...(isPeer ? [button('say something', `say ${first}`), button('leave', `leave ${first}`)] : []),
-    ...(second ? [button(`cut apart from ${labelOf(second)}`, `cut ${second} ${first}`)] : []),
-    button('heal all cuts', 'heal'),
+    ...(isDead ? [] : [button('pause for 3 s', `stop ${first} 3000`)]),
+    ...(isPeer ? [button('send a message', `say ${first}`), button('leave', `leave ${first}`)] : []),
+    ...(second ? [button(`partition from ${labelOf(second)}`, `cut ${second} ${first}`)] : []),
+    button('heal the network', 'heal'),
   ];
 };
 
@@ -173,8 +173,8 @@ the('cards').append(...CHAPTERS.map((chapter) => {
     make('small', {}, `${seconds} seconds`));
 }));
 const breakIt = () => open(['run 7', 'nodes 3 12'], GOES_ON, 3000);
-the('cards').append(make('button', { onclick: breakIt }, make('b', {}, 'Break it yourself'),
-  'Twelve members and three seeds: kill, stop, cut.', make('small', {}, 'as long as you like')));
+the('cards').append(make('button', { onclick: breakIt }, make('b', {}, 'Inject your own faults'),
+  'Kill, pause or partition any of twelve peers and three seeds.', make('small', {}, 'up to ten minutes')));
 the('speed').append(...SPEEDS.map((each) => make('option', { value: each, selected: each === 1 }, `${each} ×`)));
 the('speed').onchange = ({ target }) => {
   speed = Number(target.value);
