@@ -91,7 +91,7 @@ fn an_older_copy_of_a_seeds_directory_is_refused_with_the_reason_and_replaced() 
     copy(&copied, &data(&cluster, old));
     let said = start_and_end(&mut cluster, old);
     let own = cluster.address(old).to_string();
-    assert!(said.contains("is a copy of another: it ends with entry "), "{said}");
+    assert!(said.contains("is a copy of another: its log ends at entry "), "{said}");
     let advice =
         format!("shows a leader without this seed, move the directory away, run coterie seed-replace {own}");
     assert!(said.contains(&advice) && said.contains("Otherwise keep every directory"), "{said}");
@@ -125,7 +125,7 @@ fn an_older_copy_is_refused_by_seeds_that_were_started_since() {
     cluster.start(0);
     let said = start_and_end(&mut cluster, 2);
     // An election meanwhile has it lack a vote, too, and that is looked at first.
-    let reasons = ["it ends with entry ", "it is in term "];
+    let reasons = ["its log ends at entry ", "it is in term "];
     let is_told = |reason: &str| said.contains(&format!("is a copy of another: {reason}"));
     assert!(reasons.into_iter().any(is_told), "{said}");
 }
@@ -145,7 +145,7 @@ fn a_copy_of_before_the_cluster_began_is_refused() {
     copy(&copied, &data(&cluster, 0));
     count_more_starts(&data(&cluster, 0));
     let said = start_and_end(&mut cluster, 0);
-    assert!(said.contains("is a copy of another: it ends with entry 0 of term 0"), "{said}");
+    assert!(said.contains("is a copy of another: its log ends at entry 0 of term 0"), "{said}");
 }
 
 /// A copy that lacks nothing is a copy all the same: two would vote under one name.
@@ -182,7 +182,7 @@ fn two_seeds_whose_directories_were_swapped_end_with_the_names_of_both() {
         let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
         assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
         let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[seed].record)).unwrap();
-        let expected = format!("it is that of seed {}, and this seed is {}", names[of], names[seed]);
+        let expected = format!("it belongs to seed {}, but this seed is {}", names[of], names[seed]);
         assert!(said.contains(&expected), "{said}");
     }
     // Each in its own again, both go on.

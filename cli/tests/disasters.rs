@@ -1,4 +1,4 @@
-//! The way back from a majority of the seeds that is lost for good: `--force-new-cluster`, as docs/disasters.md has it.
+//! The way back from a majority of the seeds that is lost for good: `--force-new-cluster`, as docs/operate/recovery.md has it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -110,13 +110,13 @@ fn the_option_is_refused_where_it_would_do_harm_and_does_nothing_twice() {
     assert_eq!(cluster.stop(0), Some(0));
     let other = if former == "0000" { "0001" } else { "0000" };
     let said = refused(&mut cluster, 0, other);
-    assert!(said.contains(&format!("is of cluster {former}")), "{said}");
+    assert!(said.contains(&format!("belongs to cluster {former}")), "{said}");
     let said = refused(&mut cluster, 0, &former);
-    assert!(said.contains("can have things decided, so nothing is lost"), "{said}");
+    assert!(said.contains("still has a quorum, so no recovery is needed"), "{said}");
     let aside = cluster.path().join("aside");
     std::fs::rename(data(&cluster, 0), &aside).unwrap();
     let said = refused(&mut cluster, 0, &former);
-    assert!(said.contains("has no history to go on with"), "{said}");
+    assert!(said.contains("has no cluster data to recover"), "{said}");
     std::fs::remove_dir_all(data(&cluster, 0)).unwrap();
     std::fs::rename(&aside, data(&cluster, 0)).unwrap();
     // Refused, it has changed nothing.
@@ -136,5 +136,5 @@ fn the_option_is_refused_where_it_would_do_harm_and_does_nothing_twice() {
     wait_until("the seed to lead again", || says(socket, "1 of 1 voters"));
     assert_eq!(name(&cluster, 0), successor);
     let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[0].record)).unwrap();
-    assert!(said.contains(&format!("it goes on as cluster {successor} already")), "{said}");
+    assert!(said.contains(&format!("already recovered as cluster {successor}")), "{said}");
 }

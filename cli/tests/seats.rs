@@ -47,7 +47,7 @@ fn a_seed_is_added_while_the_cluster_runs_and_takes_part_in_what_is_decided() {
     cluster.start(new);
     wait_until("the new seed to say what it waits for", || cluster.stderr().contains("seed-add"));
     let said = change(&cluster, "seed-add", new, 0);
-    assert!(said.contains("gets a vote as soon as it runs"), "{said}");
+    assert!(said.contains("becomes a voter once it is running"), "{said}");
     wait_for_votes(&cluster, 0, &[0, 1, 2, new]);
     wait_for_votes(&cluster, new, &[0, 1, 2, new]);
     // Four seeds need three: without the new one's vote nothing could be decided now.
@@ -109,11 +109,15 @@ fn a_seed_that_lost_its_disk_is_replaced_at_its_address() {
     let (list, own) = (seeds_of(cluster.path()), cluster.address(lost).to_string());
     let output = run(&["seed-replace", &own, "--config", &list.display().to_string()]);
     let said = String::from_utf8(output.stdout).expect("text");
-    assert!(said.contains("may begin anew"), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        said.contains("start it with an empty data directory"),
+        "{said}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     cluster.start(lost);
     wait_for_votes(&cluster, leader, &[0, 1, 2]);
     let said = cluster.stderr();
-    assert!(!said.contains("this seed, "), "it meets itself in nobody's seat: {said}");
+    assert!(!said.contains("claims the same seed ID"), "it meets itself in nobody's seat: {said}");
     // The former directory comes back: its seat is another's.
     cluster.stop(lost);
     std::fs::remove_dir_all(&data).unwrap();
@@ -121,7 +125,7 @@ fn a_seed_that_lost_its_disk_is_replaced_at_its_address() {
     cluster.start(lost);
     wait_until("the seed with its former directory to stop", || !cluster.cluster.is_alive(lost));
     let said = cluster.stderr();
-    assert!(said.contains("this seed was replaced by another at its address: with an empty data"), "{said}");
+    assert!(said.contains("this seed was replaced; to rejoin at the same address, start it with"), "{said}");
     cluster.look();
     let last = cluster.seen.iter().rev().find(|(node, _)| *node == lost).unwrap();
     assert!(last.1.get("reason").starts_with("this seed was replaced"), "the last line of its log: {last:?}");
@@ -224,8 +228,11 @@ fn a_change_of_the_seeds_that_nobody_can_decide_is_answered_with_the_reason() {
     let output = run(&["seed-remove", &gone, "--seed", &through]);
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains(" has not answered yet: for a leader with a majority it waits 10 s\n"), "{said}");
-    assert!(said.contains("no leader with a majority of the seeds answered within 10 s"), "{said}");
+    assert!(
+        said.contains(" has not answered yet; it waits up to 10 s for a leader with a quorum\n"),
+        "{said}"
+    );
+    assert!(said.contains("no leader with a quorum answered within 10 s"), "{said}");
     // Of the list, two are not reached, one of them last; what the third has to say tells more.
     let list = cluster.cluster.directory.path().join("config.csv");
     let output = run(&["members", "--linearizable", "--config", list.to_str().unwrap()]);
@@ -243,7 +250,7 @@ fn what_makes_no_sense_is_refused_with_its_reason() {
         String::from_utf8(output.stderr).unwrap()
     };
     assert!(refused("seed-remove", &own).contains("the last seed cannot be removed"));
-    assert!(refused("seed-add", &own).contains("is a seed already"));
-    assert!(refused("seed-remove", "127.0.0.1:1").contains("127.0.0.1:1 is no seed of this cluster"));
+    assert!(refused("seed-add", &own).contains("is already a seed"));
+    assert!(refused("seed-remove", "127.0.0.1:1").contains("127.0.0.1:1 is not a seed of this cluster"));
     assert!(cluster.cluster.is_alive(0));
 }

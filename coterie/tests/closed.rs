@@ -21,7 +21,7 @@ async fn a_program_joins_a_closed_cluster_by_its_token() {
     let _seed = seed.key_file(&key_file).await.unwrap();
     let join = || coterie::join("127.0.0.1:0").seed_list(&list).timeout(DEADLINE);
     let refused = join().await.unwrap_err();
-    assert!(matches!(&refused, Error::NotAdmitted(why) if why.contains("wants a token")), "{refused}");
+    assert!(matches!(&refused, Error::NotAdmitted(why) if why.contains("requires a token")), "{refused}");
     assert!(matches!(join().token("12").await.unwrap_err(), Error::Usage(_)));
     let token = Token::signed(&read_key(&key_file).unwrap().secret, 1, wall().after(DEADLINE), 2).to_string();
     let (one, other) = (join().token(&token).await.unwrap(), join().token(token).await.unwrap());

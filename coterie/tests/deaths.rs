@@ -47,8 +47,9 @@ async fn slow_reader_gets_a_death_that_its_queue_dropped() {
     // More changes than a reader's queue holds. Several members make them, because each is limited in its rate.
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..WRITERS {
-        let writer =
-            soon("joining", cluster.join().patience(Duration::from_secs(4)).into_future()).await.unwrap();
+        let writer = soon("joining", cluster.join().failure_timeout(Duration::from_secs(4)).into_future())
+            .await
+            .unwrap();
         writers.spawn(async move {
             for round in 0..4_200 / WRITERS {
                 writer.set_tags([("round", round.to_string())]).await.unwrap();

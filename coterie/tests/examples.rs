@@ -150,10 +150,10 @@ async fn a_server_joins_in_three_lines() {
     }
     let site = Site::new().await;
     let (one, other) = (site.run("words", &[]), site.run("words", &[]));
-    let (one, other) = (one.says("serves at "), other.says("serves at "));
+    let (one, other) = (one.says("listening on "), other.says("listening on "));
     assert_eq!(ask(&one, "set a b\nget a\n"), "\nb\n");
     let deadline = Deadline::new();
-    while !ask(&one, "servers\n").contains(&format!("serves={other}")) {
+    while !ask(&one, "servers\n").contains(&format!("endpoint={other}")) {
         assert!(!deadline.left().is_zero(), "{other} is never seen");
     }
 }
@@ -162,7 +162,7 @@ async fn a_server_joins_in_three_lines() {
 async fn who_chats_is_heard_and_seen() {
     let site = Site::new().await;
     let mut ada = site.run("chat", &["ada"]);
-    ada.says(" here");
+    ada.says("members online: ");
     let mut bob = site.run("chat", &["bob"]);
     ada.says(" joined");
     bob.told("hello");
@@ -192,21 +192,21 @@ async fn a_death_moves_the_keys_of_the_dead_alone() {
 async fn a_store_refuses_whoever_led_before() {
     let site = Site::new().await;
     let store = site.run("fenced_store", &[]);
-    let address = store.says("serves at ");
+    let address = store.says("listening on ");
     let first = site.run("leader", &[&address]);
     let (own, _) =
         first.says("").split_once(' ').map(|(own, rest)| (own.to_owned(), rest.to_owned())).unwrap();
     first.says(&format!("by {own}"));
     let second = site.run("leader", &[&address]);
-    second.says(" is here");
+    second.says(" joined the cluster");
     first.signal(Signal::STOP);
     // The second leads when the first is dead. Whether the first still writes, or learns in time that it is over, is
     // chance; so the test writes what it would.
-    let kept = second.says("kept under epoch ");
+    let kept = second.says("stored at epoch ");
     let epoch: u64 = kept.split(':').next().unwrap().parse().unwrap();
-    assert!(ask(&address, &format!("{} too late\n", epoch - 1)).starts_with("refused: epoch "));
+    assert!(ask(&address, &format!("{} too late\n", epoch - 1)).starts_with("rejected: epoch "));
     first.signal(Signal::CONT);
-    assert!(ask(&address, "none\n").starts_with("refused: want EPOCH WORDS"));
+    assert!(ask(&address, "none\n").starts_with("rejected: expected EPOCH VALUE"));
 }
 
 #[tokio::test]
@@ -238,8 +238,8 @@ async fn what_one_writes_the_others_forget() {
 async fn a_service_answers_only_while_it_is_a_member() {
     let site = Site::new().await;
     let service = site.run("service", &[]);
-    let address = service.says("serves at ");
-    assert!(get(&address, "/").contains("hello from one of 1, under epoch "));
+    let address = service.says("listening on ");
+    assert!(get(&address, "/").contains("hello from a cluster of 1 at epoch "));
 }
 
 #[tokio::test]

@@ -135,7 +135,7 @@ async fn messages_come_once_with_who_said_them_and_their_number() {
         }
     }
     let long = one.broadcast(vec![0; (1 << 20) + 1]).await.unwrap_err();
-    assert_eq!(long.to_string(), "a message of 1048577 bytes, at most 1048576");
+    assert_eq!(long.to_string(), "cannot send a message of 1048577 bytes: the limit is 1048576 bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -253,7 +253,7 @@ async fn what_cannot_be_meant_is_named() {
     let nobody = coterie::join("127.0.0.1:0").seeds(["127.0.0.1:1"]).timeout(Duration::from_millis(200));
     let late = soon("giving up", nobody.into_future()).await.unwrap_err();
     assert!(
-        matches!(&late, Error::NotAdmitted(why) if why.starts_with("not a member after 200ms")),
+        matches!(&late, Error::NotAdmitted(why) if why.starts_with("failed to join within 200ms")),
         "{late}"
     );
     let two = coterie::join("127.0.0.1:0").seeds(["127.0.0.1"]).await.unwrap_err();

@@ -34,8 +34,12 @@ impl HookHealth {
     pub(crate) fn metrics(&self) -> [Number; 2] {
         let (failing, failures) = (self.failing.borrow().len() as u64, self.failures.load(Ordering::Relaxed));
         [
-            Number::gauge("hooks_failing", "Files and commands whose last update or run failed", failing),
-            Number::counter("hook_failures", "Failed updates of files and failed runs of commands", failures),
+            Number::gauge(
+                "hooks_failing",
+                "Number of hooks whose last file update or command failed",
+                failing,
+            ),
+            Number::counter("hook_failures", "File updates and commands of hooks that failed", failures),
         ]
     }
 

@@ -1,4 +1,4 @@
-//! The numbers, as Prometheus reads them.
+//! The `/metrics` route.
 
 use std::fmt;
 
@@ -10,14 +10,15 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
 
-use crate::number::Number;
+use crate::hook_health::HookHealth;
+use crate::number::{Number, PREFIX};
 use crate::problem::Problem;
 use crate::server::HttpState;
 
-/// What a scraper says that wants the newer text.
+/// The start of the `Accept` header of a scraper that prefers OpenMetrics.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
-/// The numbers of one moment.
+/// The samples of one scrape.
 #[derive(Debug)]
 struct Scrape(Vec<Number>);
 
@@ -27,7 +28,20 @@ impl Collector for Scrape {
     }
 }
 
-/// The numbers of this node, for Prometheus.
+/// Returns the metrics that both seeds and peers export, with zero values.
+pub fn common_metric_catalog() -> Vec<Number> {
+    view_metrics(0, 0, false).into_iter().chain(HookHealth::default().metrics()).collect()
+}
+
+fn view_metrics(epoch: u64, members: usize, is_ready: bool) -> [Number; 3] {
+    [
+        Number::gauge("epoch", "Epoch of this node's view", epoch),
+        Number::gauge("members", "Number of members in this node's view", members as u64),
+        Number::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(is_ready)),
+    ]
+}
+
+/// Get this node's metrics in the Prometheus or OpenMetrics text format
 #[utoipa::path(
     get,
     path = "/metrics",
@@ -40,13 +54,9 @@ pub(crate) async fn metrics(
     let mut numbers = shared.node.numbers().await;
     let view = shared.known.borrow().view().clone();
     let is_ready = shared.check_ready().await.is_ok();
-    numbers.extend([
-        Number::gauge("epoch", "The number of the view that this node knows", view.epoch.0),
-        Number::gauge("members", "Members in it", view.len() as u64),
-        Number::gauge("ready", "Whether it takes part: 1, or 0", u64::from(is_ready)),
-    ]);
+    numbers.extend(view_metrics(view.epoch.0, view.len(), is_ready));
     numbers.extend(shared.options.hooks.metrics());
-    let mut registry = Registry::with_prefix("coterie");
+    let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(Scrape(numbers)));
     let wants_open =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));

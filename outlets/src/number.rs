@@ -1,4 +1,4 @@
-//! One number that a node tells, and how Prometheus is told it.
+//! A metric sample and its Prometheus encoding.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,18 +10,47 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
-/// What is measured, and what each tells.
-const TIMES: [(&str, &str); 7] = [
-    ("link_round_trip", "From a ping over a link to its answer"),
-    ("wake_delay", "How much later than it wished this process got its turn"),
-    ("log_write", "A durable write of the log"),
-    ("death_jury", "From the suspicion of a member that died to the report, by the clock of who reported it"),
-    ("death_ballot", "From the report to enough votes of the seeds; told by the seed that led"),
-    ("death_waits_for_others", "From there to the log: deaths that happen together share an entry"),
-    ("death_commit", "From the log to the committed entry"),
+/// The prefix of every exported name.
+pub(crate) const PREFIX: &str = "coterie";
+
+/// The name and description of every histogram.
+const HISTOGRAMS: [(&str, &str); 7] = [
+    ("link_round_trip", "Round-trip time of pings on the peer's links"),
+    ("wake_delay", "Delay between a timer's deadline and the moment the process ran"),
+    ("log_write", "Duration of a durable write to the Raft log"),
+    (
+        "death_jury",
+        "Time from a suspicion to the death report, on the reporter's clock; recorded by the leader",
+    ),
+    ("death_ballot", "Time from a death report to a majority of the seeds' votes; recorded by the leader"),
+    (
+        "death_waits_for_others",
+        "Time that a decided death waited to share a log entry; recorded by the leader",
+    ),
+    ("death_commit", "Time from proposing a death to Raft until it was committed; recorded by the leader"),
 ];
 
-/// One of the numbers.
+/// Released names and the standard names that replace them. A node exports such a metric under both.
+const STANDARD_NAMES: [(&str, &str); 11] = [
+    ("admissions_held_again", "admissions_retried"),
+    ("ballots_held_again", "ballots_retried"),
+    ("ballots_lost", "ballots_rejected"),
+    ("dials_met_another_life", "dials_met_other_run_id"),
+    ("doubts_by_lease", "suspicions_by_lease"),
+    ("doubts_probes", "suspicion_probes"),
+    ("errands_before_leading", "requests_before_leading"),
+    ("gossip_heard", "gossip_received"),
+    ("troubles", "health_warnings"),
+    ("unwell", "health_score"),
+    ("votes_by_what_was_heard", "votes_alive_by_recent_traffic"),
+];
+
+/// Returns the documented name of the metric that a node reports as `name`.
+pub fn standard_metric_name(name: &str) -> &str {
+    STANDARD_NAMES.iter().find(|(released, _)| *released == name).map_or(name, |(_, standard)| standard)
+}
+
+/// The current value of one metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Number {
     name: String,
@@ -36,26 +65,61 @@ enum NumberValue {
     Times(Histogram),
 }
 
+/// A metric as the reference page lists it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MetricDescription {
+    /// The exported name, with its prefix and suffix.
+    pub name: String,
+    /// The deprecated name under which the metric is also exported.
+    pub alias: Option<String>,
+    /// `counter`, `gauge` or `histogram`.
+    pub kind: &'static str,
+    /// The help text.
+    pub help: String,
+}
+
 impl Number {
-    /// It only rises, and begins at 0 with the process.
+    /// Creates a counter, which starts at zero with the process and only rises.
     pub fn counter(name: &str, help: &str, value: u64) -> Self {
         Number { name: name.to_owned(), help: help.to_owned(), value: NumberValue::Counter(value) }
     }
 
-    /// It goes up and down.
+    /// Creates a gauge.
     pub fn gauge(name: &str, help: &str, value: u64) -> Self {
         Number { name: name.to_owned(), help: help.to_owned(), value: NumberValue::Gauge(value) }
     }
 
-    /// How long something took, as the cores name it.
+    /// Creates a histogram of durations. `name` is the name under which a core records them.
     pub fn times(name: &str, times: Histogram) -> Self {
-        let help = TIMES.iter().find(|(known, _)| *known == name).map_or(name, |(_, help)| help);
+        let help = HISTOGRAMS.iter().find(|(known, _)| *known == name).map_or(name, |(_, help)| help);
         Number { name: name.to_owned(), help: help.to_owned(), value: NumberValue::Times(times) }
     }
 
+    /// Returns the metric's exported names, type and help text.
+    pub fn describe(&self) -> MetricDescription {
+        let (kind, suffix) = match self.value {
+            NumberValue::Counter(_) => ("counter", "_total"),
+            NumberValue::Gauge(_) => ("gauge", ""),
+            NumberValue::Times(_) => ("histogram", "_seconds"),
+        };
+        let exported = |name: &str| format!("{PREFIX}_{name}{suffix}");
+        let standard = standard_metric_name(&self.name);
+        let alias = (standard != self.name).then(|| exported(&self.name));
+        MetricDescription { name: exported(standard), alias, kind, help: self.help.clone() }
+    }
+
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let Number { name, help, value } = self;
-        match value {
+        let standard = standard_metric_name(&self.name);
+        self.encode_as(standard, &self.help, encoder)?;
+        if standard != self.name {
+            let help = format!("Deprecated name of {}", self.describe().name);
+            self.encode_as(&self.name, &help, encoder)?;
+        }
+        Ok(())
+    }
+
+    fn encode_as(&self, name: &str, help: &str, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        match &self.value {
             NumberValue::Counter(value) => {
                 let counter = ConstCounter::new(*value);
                 counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)

@@ -170,7 +170,7 @@ fn a_message_that_is_too_long_is_neither_said_nor_passed_on() {
     hello(&mut peer, 2);
     let long = Bytes::from(vec![b'x'; CONTENT_BYTES_MAX + 1]);
     let effects = peer.step(Instant::START, Input::Broadcast(long.clone()));
-    let expected = format!("message of {} bytes, at most {CONTENT_BYTES_MAX} can be said", long.len());
+    let expected = format!("cannot broadcast {} bytes; the limit is {CONTENT_BYTES_MAX} bytes", long.len());
     assert_eq!(effects, [Effect::Warn(expected)]);
     assert_eq!(gossip(&mut peer, 1, long.clone()), []);
     assert_eq!(peer.counters().get("gossip_unsound"), Some(&1));

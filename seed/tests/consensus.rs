@@ -431,7 +431,7 @@ async fn a_copy_that_is_started_beside_its_original_is_refused_while_that_one_an
     let (original, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let copied = seeds.copy(original).await;
     let reason = reason_of(&mut seeds.start_copy(original, copied)).await;
-    assert!(reason.contains("another process runs on it, and answers"), "{reason}");
+    assert!(reason.contains("another running process uses the same data directory ID"), "{reason}");
     // The original votes on: without its vote there is no majority now.
     seeds.kill(leader);
     seeds.register(original, 2, 1).await;

@@ -132,7 +132,8 @@ async fn a_leader_whose_heartbeats_come_back_too_late_says_what_is_to_be_done() 
                 continue;
             };
             let Ok(status) = session.status().await else { continue };
-            if status.troubles.iter().any(|(trouble, _)| trouble.contains("with a longer --patience")) {
+            if status.troubles.iter().any(|(trouble, _)| trouble.contains("with a longer --failure-timeout"))
+            {
                 assert_eq!(status.leader, None, "it says that it takes no part");
                 return;
             }

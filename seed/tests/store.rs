@@ -212,8 +212,8 @@ async fn a_snapshot_that_no_log_makes_is_refused() {
     let mut torn = with_one_member();
     torn.skip(1);
     let refused = [
-        (9, to_bytes(&short), "a snapshot up to entry 9 has one up to 5 in it"),
-        (1, to_bytes(&torn), "a snapshot that no log makes: epoch 2 after entry 1"),
+        (9, to_bytes(&short), "the snapshot's metadata ends at entry 9, but its data ends at entry 5"),
+        (1, to_bytes(&torn), "inconsistent snapshot: epoch 2 is ahead of the last applied entry 1"),
     ];
     for (index, bytes, why) in refused {
         let error = machine.install_snapshot(&snapshot_up_to(index), bytes).await.unwrap_err();

@@ -228,9 +228,15 @@ fn a_store_of_another_format_is_refused_by_name_and_left_as_it_is() {
     let directory = copy_of("format-5.redb");
     let refused = || Store::open(directory.path()).err().map(|error| error.to_string());
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
-    assert_eq!(refused().as_deref(), Some("it is of format 1, and this program knows format 5"));
+    assert_eq!(
+        refused().as_deref(),
+        Some("the store has format 1, but this program supports format 5; run the release that wrote it")
+    );
     set_format(directory.path(), None);
-    assert_eq!(refused().as_deref(), Some("it has no format: it is from before the first release"));
+    assert_eq!(
+        refused().as_deref(),
+        Some("the store has no format version, so it predates the first release")
+    );
     set_format(directory.path(), Some(&to_bytes(&5_u32)));
     assert_eq!(refused(), None, "nothing of it was touched");
 }

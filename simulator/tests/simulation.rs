@@ -13,7 +13,7 @@ use coterie_simulator::run::run;
 fn first_seeds_keep_every_invariant() {
     for number in 0..3 {
         if let Err(violation) = run(&Plan::draw(number), None) {
-            panic!("{violation}; to see it: cargo sim --seeds 1 --from {number}");
+            panic!("{violation}; to reproduce: cargo sim --runs 1 --from {number}");
         }
     }
 }

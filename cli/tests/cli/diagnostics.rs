@@ -104,7 +104,7 @@ fn a_node_that_is_to_keep_no_log_file_makes_none() {
 fn a_log_that_takes_no_more_lines_stands_in_the_status() {
     let seed = LoneSeed::start(Stdio::null(), &["--log-file", "/dev/full"]);
     let status = || String::from_utf8(run(&["status", "--seed", &seed.address.to_string()]).stdout).unwrap();
-    wait_until("the trouble", || status().contains(": /dev/full takes no more lines: "));
+    wait_until("the trouble", || status().contains(": cannot write to /dev/full: "));
     seed.wait_until_ready();
     seed.stops_when_it_is_told_to();
 }
@@ -120,9 +120,9 @@ fn a_node_that_can_open_no_connection_says_so_and_when_that_is_over() {
     let few = Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) };
     let as_before = prlimit(pid, Resource::Nofile, few).unwrap();
     let stranger = TcpStream::connect(seed.address).unwrap();
-    wait_until("the trouble to be told", || said("no connection is accepted: Too many open files"));
+    wait_until("the trouble to be told", || said("cannot accept connections: Too many open files"));
     prlimit(pid, Resource::Nofile, as_before).unwrap();
-    wait_until("it to be over", || said("no connection is accepted: over, after "));
+    wait_until("it to be over", || said("cannot accept connections: resolved after "));
     drop(stranger);
     seed.wait_until_ready();
     assert_eq!(seed.process.try_wait().unwrap(), None);

@@ -16,21 +16,21 @@ pub(crate) fn with_list(text: &str) -> (Option<i32>, String) {
 #[test]
 fn a_bad_seed_list_is_one_line_that_names_file_line_and_value() {
     for (text, expected) in [
-        ("", "seed: LIST: lists no seed\n"),
+        ("", "seed: LIST: lists no seeds; add one `ip,port` line per seed\n"),
         (
             "127.0.0.1,5011\nnonsense\n",
-            "seed: LIST:2: \"nonsense\" mixes `ip,port` and `ip:port` in one file\n",
+            "seed: LIST:2: \"nonsense\" mixes `ip,port` and `ip:port` in one file; use one format\n",
         ),
         ("127.0.0.1,0\n", "seed: LIST:1: port 0 is not between 1 and 65535\n"),
         ("127.0.0.1:70000\n", "seed: LIST:1: port 70000 is not between 1 and 65535\n"),
-        ("127.0.0.1,5011,key\n", "seed: LIST:1: \"key\" is no key: 64 hexadecimal digits are\n"),
+        ("127.0.0.1,5011,key\n", "seed: LIST:1: \"key\" is not a key; expected 64 hexadecimal digits\n"),
         (
             "{\"num_seeds\": 3, \"Seed_addresses\": [{\"Host\": \"127.0.0.1\", \"Port\": 5011}]}",
-            "seed: LIST: num_seeds is 3, but Seed_addresses holds 1\n",
+            "seed: LIST: num_seeds is 3, but Seed_addresses lists 1\n",
         ),
         (
             "127.0.0.1,5012\r\n\r\n# 5011\r\n",
-            "seed: 127.0.0.1:5011 is not in the seed list (127.0.0.1:5012)\n",
+            "seed: 127.0.0.1:5011 is not in the seed list (127.0.0.1:5012); use one of these addresses, or choose another list with --config\n",
         ),
     ] {
         assert_eq!(with_list(text), (Some(2), expected.to_owned()), "{text:?}");
@@ -52,7 +52,9 @@ fn the_list_is_the_first_of_three_names_that_is_there() {
     ] {
         std::fs::write(directory.path().join(file), text).unwrap();
         let output = command().args(["seed", "5011"]).current_dir(directory.path()).output().unwrap();
-        let expected = format!("seed: 127.0.0.1:5011 is not in the seed list ({named})\n");
+        let expected = format!(
+            "seed: 127.0.0.1:5011 is not in the seed list ({named}); use one of these addresses, or choose another list with --config\n"
+        );
         assert_eq!(stderr(&output), expected);
     }
 }
@@ -64,11 +66,14 @@ fn what_the_seed_list_rules_out_is_refused_at_once() {
         .unwrap();
     let without = ["seed", "5011", "--form-without", "127.0.0.1:5012,127.0.0.1:5013", "--directories", "1"];
     for (args, expected) in [
-        (&["peer", "5011"][..], "peer: 127.0.0.1:5011 is a seed of the list, and no peer's address\n"),
+        (
+            &["peer", "5011"][..],
+            "peer: 127.0.0.1:5011 is in the seed list; give the peer a different address\n",
+        ),
         (
             &without,
-            "seed: --form-without names 2 of 3 seeds, and 2 are needed to decide anything: begin with a list that has \
-             only those that are there\n",
+            "seed: --bootstrap-without excludes 2 of 3 seeds, but a quorum needs 2; use a seed list with \
+             only the available seeds\n",
         ),
     ] {
         let output = command().args(args).current_dir(directory.path()).output().unwrap();

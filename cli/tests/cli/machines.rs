@@ -29,7 +29,7 @@ fn members_and_deaths_are_told_to_programs_too() {
     assert!(rows.lines().skip(1).all(|row| row.ends_with(r#","name=""a \""b\""""""#)), "{rows}");
 
     let reached = stdout(&wait_for_success(&["reach", "--seed", &seed]));
-    assert!(reached.starts_with("6 of 6 nodes take part, and answer within "), "{reached}");
+    assert!(reached.starts_with("6 of 6 nodes are ready; the slowest answered in "), "{reached}");
 
     let victim = cluster.peers()[0];
     cluster.kill(victim);
@@ -67,7 +67,7 @@ fn the_cluster_is_told_at_a_glance() {
     cluster.kill(2);
     let said = top();
     assert!(
-        said.lines().any(|line| line.starts_with(&other) && line.contains("refuses connections")),
+        said.lines().any(|line| line.starts_with(&other) && line.contains("refused the connection")),
         "{said}"
     );
 }
@@ -81,7 +81,7 @@ fn who_does_not_answer_is_listed() {
     let mut output = run(&["reach", "--seed", &seed]);
     wait_until("three to answer", || {
         output = run(&["reach", "--seed", &seed]);
-        stderr(&output).starts_with("coterie: 3 of 4 nodes take part")
+        stderr(&output).starts_with("coterie: 3 of 4 nodes are ready")
     });
     assert_eq!(output.status.code(), Some(1));
     assert!(stdout(&output).starts_with(&format!("{other}: ")), "{}", stdout(&output));
@@ -98,7 +98,7 @@ fn it_is_told_how_far_members_are() {
     assert!(said.starts_with(&format!("{one} to {other}: ")), "{said}{}", stderr(&output));
     assert!(told.len() == 2 && told.iter().all(|ms| ms.is_finite() && *ms >= 0.0), "{said}");
     let stranger = rtt(&one, &seed);
-    assert_eq!(stderr(&stranger), format!("coterie: {seed} is no member\n"));
+    assert_eq!(stderr(&stranger), format!("coterie: {seed} is not a member; see `coterie members`\n"));
     assert_eq!(rtt(&one, "p9").status.code(), Some(2));
 }
 
@@ -112,11 +112,11 @@ fn a_list_that_has_other_seeds_is_found() {
         std::fs::write(&list, lines.join("\n")).unwrap();
         stdout(&run(&["doctor", "--config", list.to_str().unwrap()]))
     };
-    let all_agree = || doctor(&[0, 1, 2]).matches(" answers, and knows the same seeds\n").count() == 3;
+    let all_agree = || doctor(&[0, 1, 2]).matches(" answers and agrees with the seed list\n").count() == 3;
     wait_until("all to know the seeds", all_agree);
     let said = doctor(&[0, 1]);
-    let expected = format!("WRONG  {} knows the seeds ", cluster.address(0));
-    assert!(said.contains(&expected) && said.contains("correct the list"), "{said}");
+    let expected = format!("FAIL  {} reports the seeds ", cluster.address(0));
+    assert!(said.contains(&expected) && said.contains("Correct the list"), "{said}");
 }
 
 #[test]
@@ -129,5 +129,5 @@ fn every_command_has_a_page_and_is_completed() {
     assert!(stdout(&run(&["man", "seed-add"])).contains(".TH coterie-seed-add 1"));
     let output = run(&["man", "dance"]);
     assert_eq!(output.status.code(), Some(2));
-    assert_eq!(stderr(&output), "coterie: \"dance\" is no command: --help lists them\n");
+    assert_eq!(stderr(&output), "coterie: unknown command \"dance\"; see --help\n");
 }

@@ -40,7 +40,7 @@ fn missing_serf_and_etcd_are_reported() {
             .unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{text}{}", stderr(&output));
-        assert!(text.contains(&format!("{program} is not on the PATH, so nothing is compared")), "{text}");
+        assert!(text.contains(&format!("{program} is not on the PATH; skipping the comparison")), "{text}");
     }
 }
 
@@ -86,7 +86,7 @@ fn form_reports_each_phase() {
 #[test]
 fn paused_crowd_becomes_calm() {
     let text = text_results(&["crowd", "--peers", "3", "--idle", "1", "--burst", "1", "--stop"]);
-    assert!(text.lines().last().is_some_and(|line| line.starts_with("calm ")), "{text}");
+    assert!(text.lines().last().is_some_and(|line| line.starts_with("settled ")), "{text}");
 }
 
 #[test]
@@ -112,12 +112,12 @@ fn instructions_are_counted_by_valgrind_or_it_is_missed() {
 #[test]
 fn impossible_options_are_rejected_before_anything_starts() {
     for (args, reason) in [
-        ("bench detect --lease=1h", "must be from 200ms to 60s"),
+        ("bench detect --lease=1h", "must be between 200ms and 60s"),
         ("bench failover --seeds=2", "three seeds"),
-        ("bench form --peers 3 --stopped 4", "coterie: --stopped 4: there are 3 peers\n"),
-        ("bench return --members 0", "coterie: --members 0: there is nothing to measure\n"),
-        ("bench sessions --sessions 0", "coterie: --sessions 0: there is nothing to measure\n"),
-        ("bench sessions --joins 0", "coterie: --joins 0: there is nothing to measure\n"),
+        ("bench form --peers 3 --stopped 4", "coterie: --stopped 4 must not exceed --peers 3\n"),
+        ("bench return --members 0", "coterie: --members must be greater than zero\n"),
+        ("bench sessions --sessions 0", "coterie: --sessions must be greater than zero\n"),
+        ("bench sessions --joins 0", "coterie: --joins must be greater than zero\n"),
         ("peer --on-death= 6001", "--on-death"),
     ] {
         let output = run(&args.split(' ').collect::<Vec<_>>());

@@ -12,29 +12,52 @@ use crate::common::{
 #[test]
 fn wrong_usage_is_named_and_exits_with_2() {
     for (args, expected) in [
-        (&["seed"][..], "no address is given"),
+        (&["seed"][..], "missing address"),
         (&["peer", "70000"], "port 70000 is not between 1 and 65535"),
-        (&["peer", "10.0.0.999", "6001"], "\"10.0.0.999\" is neither an IP nor a host name"),
-        (&["peer", "6001", "--patience", "5ms"], "must be from 50ms to 60s"),
+        (&["peer", "10.0.0.999", "6001"], "\"10.0.0.999\" is not an IP address or a host name"),
+        (&["peer", "6001", "--patience", "5ms"], "must be between 50ms and 60s"),
         (&["peer", "6001", "--overlay", "ring"], "[possible values: pareto, zipf, random]"),
         (&["seed", "6001", "--listen", "127.0.0.1:0"], "port 0 is not between 1 and 65535"),
         (&["seed-add", "127.0.0.1", "--seed", "127.0.0.1:6001"], "\"127.0.0.1\" is not `ip:port`"),
-        (&["seed-remove", "0.0.0.0:6001", "--seed", "127.0.0.1:6001"], "\"0.0.0.0\" is nobody's address"),
+        (&["seed-remove", "0.0.0.0:6001", "--seed", "127.0.0.1:6001"], "\"0.0.0.0\" is a wildcard address"),
         (&["up", "--base-port", "0"], "0 is not in 1..=65535"),
         (&["seed", "6001", "--log-format", "xml"], "[possible values: text, json]"),
         (&["seed", "6001", "--log-events", "some"], "[possible values: all, membership, none]"),
-        (&["peer", "6001", "--tag", "nothing"], "must be key=value"),
-        (&[], "coterie: what is to be done? --help lists the commands"),
+        (&["peer", "6001", "--tag", "nothing"], "expected KEY=VALUE"),
+        (&[], "coterie: missing command; see --help"),
         (&["dance"], "coterie: unrecognized subcommand 'dance'"),
-        (&["members"], "coterie: no seed list: there is no config.csv, no config.txt, no config.json"),
-        (&["seed", "1500"], "seed: no seed list: there is no config.csv, no config.txt, no config.json"),
-        (&["seed", "6001", "--log-file", "{host}.txt"], "braces can hold {role}, {ip}, {port}"),
-        (&["up", "--for", "3s", "--kill-after", "5s"], "--kill-after 5s is not before the end, --for 3s"),
+        (&["member"], "'members'"),
+        (&["members", "--json"], "; see --help"),
+        (&["seed", "0.0.0.0", "5011"], "use --listen"),
+        (
+            &["members"],
+            "coterie: no seed list: pass --config FILE, or create one of config.csv, config.txt, config.json",
+        ),
+        (
+            &["seed", "1500"],
+            "seed: no seed list: pass --config FILE, or create one of config.csv, config.txt, config.json",
+        ),
+        (&["seed", "6001", "--log-file", "{host}.txt"], "unknown placeholder; use {role}, {ip}, {port}"),
+        (&["up", "--for", "3s", "--kill-after", "5s"], "--kill-after 5s must be shorter than --for 3s"),
     ] {
         let output = run(args);
         assert_eq!(output.status.code(), Some(2), "{args:?}: {}", stderr(&output));
         assert!(stderr(&output).contains(expected), "{args:?}: {}", stderr(&output));
         assert_eq!(stderr(&output).lines().count(), 1, "{args:?}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn failure_timeout_flag_overrides_new_then_old_variable() {
+    // Each value is out of range, so the error shows which one was read.
+    let (old, new) = (("COTERIE_PATIENCE", "1ms"), ("COTERIE_FAILURE_TIMEOUT", "2ms"));
+    for (variables, args, expected) in [
+        (&[old][..], &["peer"][..], "'1ms'"),
+        (&[old, new], &["peer"], "'2ms'"),
+        (&[old, new], &["peer", "--failure-timeout", "3ms"], "'3ms'"),
+    ] {
+        let output = crate::common::command().envs(variables.iter().copied()).args(args).output().unwrap();
+        assert!(stderr(&output).contains(expected), "{}", stderr(&output));
     }
 }
 
@@ -53,7 +76,7 @@ fn too_few_descriptors_are_named() {
     shell.args(["-c", "ulimit -n 8; exec \"$0\" peer 6001"]).arg(crate::common::program());
     let output = shell.current_dir(tempfile::tempdir().unwrap().path()).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
-    assert_eq!(stderr(&output), "peer: 8 open files are too few, a process needs 32 (ulimit -n)\n");
+    assert_eq!(stderr(&output), "peer: the open file limit is 8; raise it to at least 32 (ulimit -n)\n");
 }
 
 #[test]
@@ -61,7 +84,7 @@ fn help_gives_an_example_and_version_a_version() {
     for command in ["seed", "peer", "up"] {
         let output = run(&[command, "--help"]);
         assert_eq!(output.status.code(), Some(0));
-        assert!(stdout(&output).contains("example: "), "{command}");
+        assert!(stdout(&output).contains(&format!("Example:\n  coterie {command} ")), "{command}");
     }
     assert!(stdout(&run(&["--version"])).starts_with("coterie 0."));
 }
@@ -79,7 +102,11 @@ fn an_address_in_use_or_not_ours_is_named_and_exits_with_1() {
     {
         let output = run(&["seed", &address, "--config", list.to_str().unwrap()]);
         assert_eq!(output.status.code(), Some(1));
-        assert!(stderr(&output).starts_with(&format!("seed: {address}: {problem}")), "{}", stderr(&output));
+        assert!(
+            stderr(&output).starts_with(&format!("seed: cannot listen on {address}: {problem}")),
+            "{}",
+            stderr(&output)
+        );
         assert_eq!(stderr(&output).lines().count(), 1);
     }
     // That port is taken at this test's own address only; for `up` one at 127.0.0.1 has to be.
@@ -278,9 +305,9 @@ fn a_peer_tells_what_is_wrong_with_each_of_its_seeds() {
     let said =
         lines.find_map(|line| line.ok().filter(|line| line.contains("waiting for the seeds"))).unwrap();
     for reason in [
-        format!("{web} an answer in HTTP, not a frame"),
-        format!("{mute} was silent for too long"),
-        format!("{closed} refuses connections"),
+        format!("{web} replied in HTTP, not in the Coterie protocol"),
+        format!("{mute} timed out"),
+        format!("{closed} refused the connection"),
     ] {
         assert!(said.contains(&reason), "{reason} is missing in {said}");
     }
@@ -314,7 +341,7 @@ fn a_data_directory_of_another_cluster_is_refused_with_the_reason() {
             // Shown where it fails: what was said instead.
             eprintln!("{said}");
         }
-        said.contains("this seed is of cluster")
+        said.contains("does not match cluster")
     });
 }
 

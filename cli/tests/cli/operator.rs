@@ -58,18 +58,18 @@ fn a_running_cluster_answers_an_operator() {
     assert!(lines.any(|line| line.unwrap().ends_with(&expected)));
     // How it was found follows, in the order in which it happened.
     let mut told: Vec<String> = Vec::new();
-    while told.last().is_none_or(|line| !line.contains(" ms  to be committed as epoch ")) {
+    while told.last().is_none_or(|line| !line.contains(" ms  the leader proposes the removal as epoch ")) {
         told.push(lines.next().unwrap().unwrap());
     }
     let mut steps = told.iter();
     for step in [
-        "how the death of ",
+        ", detected by ",
         " suspects it: connection_lost",
-        " finds it dead",
-        " jurors say dead",
-        " of the seeds",
-        " finds it refused",
-        " ms  carried: ",
+        " votes dead",
+        " jurors voted dead",
+        " the leader opens ballot ",
+        " probes it: refused",
+        " ms  the ballot passes ",
     ] {
         assert!(steps.any(|line| line.contains(step)), "{step:?} is missing in {told:?}");
     }
@@ -81,12 +81,12 @@ fn a_running_cluster_answers_an_operator() {
         let mut lines: Vec<String> = Vec::new();
         wait_until("all four survivors to report the death", || {
             lines = stdout(&run(&["explain", which, "--seed", &seed])).lines().map(str::to_owned).collect();
-            lines.iter().skip(told.len()).filter(|line| line.ends_with(" is told")).count() == 4
+            lines.iter().skip(told.len()).filter(|line| line.ends_with(" learns of the death")).count() == 4
         });
         assert_eq!(lines[1..told.len()], told[1..]);
     }
     let output = run(&["explain", "999999", "--seed", &seed]);
-    assert_eq!(stderr(&output), format!("coterie: {seed}: remembers no such death\n"));
+    assert_eq!(stderr(&output), format!("coterie: {seed}: has no record of a matching death\n"));
 }
 
 /// No command needs to be told which seed is up: each takes the list, and goes on with the next.
@@ -144,10 +144,18 @@ fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
         assert_eq!(output.status.code(), Some(1), "{args:?}: {}", stdout(&output));
         stderr(&output)
     };
-    assert_eq!(refused(&["watch", "--for", "1s"]), format!("coterie: {still}: has told of no members\n"));
+    assert_eq!(
+        refused(&["watch", "--for", "1s"]),
+        format!("coterie: {still}: did not send the member list in time\n")
+    );
     let added = refused(&["seed-add", "127.0.0.1:9"]);
-    let waits = format!("{still} has not answered yet: for a leader with a majority it waits 10 s\n");
-    assert_eq!(added, format!("{waits}coterie: {still}: no answer: undecided, it may still happen\n"));
+    let waits = format!("{still} has not answered yet; it waits up to 10 s for a leader with a quorum\n");
+    assert_eq!(
+        added,
+        format!(
+            "{waits}coterie: {still}: no answer; the change may still take effect, so check `coterie status`\n"
+        )
+    );
     cluster.resume(seeds[0]);
 }
 
@@ -168,11 +176,11 @@ fn watch_waits_for_its_seed_tells_what_it_missed_and_ends_when_it_is_told_to() {
     cluster.start(seeds[0]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
     assert!(told.any(|line| line.unwrap().ends_with(&expected)));
-    next_ends_with(&mut problems, " answers: watching on");
+    next_ends_with(&mut problems, &format!("coterie: reconnected to {seed}"));
     // The last of three tells as long as it is asked that it knows no more than before.
     cluster.kill(seeds[1]);
     cluster.kill(seeds[2]);
-    let expected = format!(" s {seed} has not known what is decided: this is older");
+    let expected = format!(" s, {seed} has been out of sync with the cluster");
     next_ends_with(&mut problems, &expected);
     cluster.kill(seeds[0]);
     next_ends_with(&mut problems, "; trying again");

@@ -78,12 +78,12 @@ fn up_shows_a_death_as_a_timeline_and_resumes() {
         "kill -9 peer ",
         "link broken",
         "suspicion: connection_lost",
-        " answers dead",
-        "report with ",
-        "ballot ",
+        " votes dead",
+        "reports the death with ",
+        "opens ballot ",
         "vote of seed ",
         "committed and confirmed",
-        "purged: 5 members remain",
+        "view updated: 5 members remain",
         "confirmed everywhere ",
     ] {
         assert!(said.contains(step), "{step:?} is missing in:\n{said}");
@@ -116,7 +116,7 @@ fn no_child_outlives_up_not_even_its_kill_9_and_a_live_directory_is_refused() {
     let second = run(&["up", "--dir", place.to_str().unwrap(), "--for", "1s"]);
     assert_eq!(second.status.code(), Some(1));
     assert!(
-        stderr(&second).contains(&format!("a cluster is live here, pid {}", up.id())),
+        stderr(&second).contains(&format!("in use by a running cluster, pid {};", up.id())),
         "{}",
         stderr(&second)
     );
@@ -157,7 +157,7 @@ fn a_peer_to_be_killed_must_be_there() {
     let place = directory.path().join("run");
     let output = run(&["up", "--peers", "0", "--kill-after", "5s", "--dir", place.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(2), "{}", stderr(&output));
-    assert!(stderr(&output).contains("--kill-after: there is no peer to be killed"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("--kill-after needs at least one peer"), "{}", stderr(&output));
     assert!(!place.join("cluster.json").exists());
 }
 
@@ -171,7 +171,7 @@ fn up_takes_no_directory_with_somebody_elses_seed_list() {
         let args = [&["up", "--for", "1s", "--dir", directory.path().to_str().unwrap()], fresh].concat();
         let output = run(&args);
         assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
-        let expected = "config.csv there is of no cluster that was made here, and would be lost\n";
+        let expected = "would overwrite a config.csv that `coterie up` did not create; use another --dir\n";
         assert!(stderr(&output).ends_with(expected), "{}", stderr(&output));
     }
     assert_eq!(std::fs::read_to_string(&list).unwrap(), "10.0.0.1,5011\n");
@@ -191,7 +191,9 @@ fn up_forms_beside_a_seed_that_ends_meanwhile() {
     let (up, _lines) = form(&place);
     let seed_stderr = place.join(format!("outputfile_seed_{port}.stderr.txt"));
     wait_until("the emptied seed to give its reason", || {
-        std::fs::read_to_string(&seed_stderr).unwrap().contains("data directory is empty, but cluster ")
+        std::fs::read_to_string(&seed_stderr)
+            .unwrap()
+            .contains("data directory is empty, but this seed previously held data of cluster ")
     });
     end(up);
 }
@@ -218,7 +220,11 @@ fn up_fails_where_its_time_was_over_before_the_cluster_had_formed() {
     let directory = tempfile::tempdir().unwrap();
     let output = run(&["up", "--for", "1ms", "--dir", directory.path().join("run").to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
-    assert!(stderr(&output).ends_with("not formed within 1ms\n"), "{}", stderr(&output));
+    assert!(
+        stderr(&output).ends_with("the cluster did not form within 1ms; increase --for\n"),
+        "{}",
+        stderr(&output)
+    );
 }
 
 /// Whoever has killed p1 does not look for its port.
@@ -236,7 +242,7 @@ fn a_death_is_asked_for_by_the_name_of_its_node() {
     assert!(stdout(&told).contains(&dead), "{}{}", stdout(&told), stderr(&told));
     let unknown = explain("p9");
     assert_eq!(unknown.status.code(), Some(2));
-    assert!(stderr(&unknown).contains("\"p9\" is neither an address"), "{}", stderr(&unknown));
+    assert!(stderr(&unknown).contains("\"p9\" is not an address"), "{}", stderr(&unknown));
     end(up);
 }
 
@@ -256,7 +262,7 @@ fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     let (up, mut lines) = start(&place, &[]);
     assert!(lines.next().unwrap().starts_with("starting 3 seeds and 2 peers"));
     assert_eq!(order(&place, "kill p1"), "done\n");
-    wait_until("p1 to have exited", || order(&place, "kill p1") == "refused\np1 does not run");
+    wait_until("p1 to have exited", || order(&place, "kill p1") == "refused\np1 is not running");
     let mut expected = vec!["kill -9 peer ", "formed in "];
     while !expected.is_empty() {
         let line = lines.next().expect("it forms without that peer");
@@ -265,8 +271,8 @@ fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     let http = || records(&place)[0]["http"].as_str().unwrap().to_owned();
     let before = http();
     for _ in 0..2 {
-        assert_eq!(order(&place, "restart s1"), "done\ns1 is started again");
-        assert!(lines.any(|line| line.ends_with("s1 is started again")));
+        assert_eq!(order(&place, "restart s1"), "done\ns1 restarted");
+        assert!(lines.any(|line| line.ends_with("s1 restarted")));
     }
     wait_until("it to serve", || TcpStream::connect(&before).is_ok());
     assert_eq!(http(), before);

@@ -34,7 +34,7 @@ fn loopback_and_join_token_do_not_allow_changes() {
         for change in [["seed-remove", &last], ["revoke", &peer]] {
             let (is_done, said) = run(&[&change[..], &["--seed", &first], &credential].concat());
             assert!(
-                !is_done && said.contains("needs the key of the seed that is asked"),
+                !is_done && said.contains("needs the key of the seed that receives it"),
                 "{change:?}: {said}"
             );
         }

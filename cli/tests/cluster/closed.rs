@@ -56,7 +56,7 @@ fn a_closed_cluster_lives_and_takes_no_seed_without_its_key() {
         (output.status.code(), stderr(&output))
     };
     let (code, said) = start(&place.join("config.csv"), &key_of_other);
-    assert!(code == Some(2) && said.contains("and the seed list has "), "{said}");
+    assert!(code == Some(2) && said.contains("but the seed list has "), "{said}");
     let open_http = || {
         let mut command = command();
         let list = place.join("config.csv");
@@ -67,11 +67,11 @@ fn a_closed_cluster_lives_and_takes_no_seed_without_its_key() {
     let (code, said) = open_http();
     assert!(code == Some(2) && said.contains("HTTP is not encrypted"), "{said}");
     let (code, said) = start(&open, &own_key);
-    assert!(code == Some(1) && said.contains("its cluster is closed"), "{said}");
+    assert!(code == Some(1) && said.contains("the cluster is secure and expects"), "{said}");
     // None is added without a key.
     let list = place.join("config.csv");
     let add = || run(&["seed-add", "127.0.0.1:1", "--seed", &other, "--config", list.to_str().unwrap()]);
-    wait_until("a leader", || stderr(&add()).contains("this cluster is closed: a seed needs a key"));
+    wait_until("a leader", || stderr(&add()).contains("this cluster is secure, so the new seed needs a key"));
     let mark = cluster.mark();
     cluster.start(0);
     cluster.wait("it to be a seed again", mark, |events| {
@@ -101,8 +101,8 @@ fn keys_are_made_for_a_list_and_each_belongs_to_one_seed() {
         assert_eq!(output.status.code(), Some(2));
         stderr(&output)
     };
-    assert!(seed("seed_10.0.0.2_5011.key").contains("and the seed list has "), "that of another");
-    assert!(seed("none").contains("`coterie keygen` makes keys"));
+    assert!(seed("seed_10.0.0.2_5011.key").contains("but the seed list has "), "that of another");
+    assert!(seed("none").contains("create the key with `coterie keygen`"));
     std::fs::write(list, text.clone() + "10.0.0.3,5011\n").unwrap();
     assert_eq!(keygen().status.code(), Some(0));
     let more = std::fs::read_to_string(list).unwrap();
@@ -110,7 +110,7 @@ fn keys_are_made_for_a_list_and_each_belongs_to_one_seed() {
     let json = r#"{"num_seeds": 1, "Seed_addresses": [{"Host": "10.0.0.1", "Port": 5011}]}"#;
     for without_room in ["127.0.0.1:5011 10.0.0.2:5011\n", json] {
         std::fs::write(list, without_room).unwrap();
-        assert!(stderr(&keygen()).contains("has no room for keys"));
+        assert!(stderr(&keygen()).contains("this format cannot hold keys"));
         assert_eq!(std::fs::read_to_string(list).unwrap(), without_room, "it is left as it was");
     }
 }
@@ -194,8 +194,8 @@ fn in_a_closed_cluster_nobody_passes_for_another() {
         let dialled = stranger.runtime.block_on(stranger.guard.dial(node, whom, DEADLINE));
         dialled.unwrap_err().to_string()
     };
-    assert!(meets(peer, Whom::Life(peer, Life(5), Wire::Native)).contains("somebody else answers"));
-    assert!(meets(peer, Whom::Seed(&seed.to_string())).contains("somebody else answers"));
+    assert!(meets(peer, Whom::Life(peer, Life(5), Wire::Native)).contains("presented an unexpected TLS key"));
+    assert!(meets(peer, Whom::Seed(&seed.to_string())).contains("presented an unexpected TLS key"));
     // Without TLS there is one answer, in whichever way it was asked.
     let register = br#"{"type":"REGISTER_REQUEST","ip":"127.0.0.1","port":6001}"#;
     let mut plain = TcpStream::connect(cluster.socket(0)).unwrap();
@@ -204,11 +204,11 @@ fn in_a_closed_cluster_nobody_passes_for_another() {
     plain.read_to_end(&mut answer).unwrap();
     let answer: serde_json::Value = serde_json::from_slice(&answer[4..]).unwrap();
     assert!(
-        answer["status"] == "rejected" && answer["reason"].as_str().unwrap().contains("is closed"),
+        answer["status"] == "rejected" && answer["reason"].as_str().unwrap().contains("is secure"),
         "{answer}"
     );
     let output = command().current_dir("/").args(["members", "--seed", &seed.to_string()]).output().unwrap();
-    assert!(stderr(&output).contains("this cluster is closed: it speaks TLS"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("this cluster is secure and requires TLS"), "{}", stderr(&output));
     // Nobody has noticed anything.
     let mark = cluster.mark();
     assert!(!cluster.seen.iter().any(|(_, event)| event.event == "SUSPICION"), "{}", cluster.tell(0));
@@ -264,9 +264,9 @@ fn nobody_joins_a_closed_cluster_without_a_token_that_is_good() {
         stderr(&command.output().unwrap())
     };
     for (token, problem) in [
-        (None, "wants a token"),
-        (Some("abc".to_owned()), "holds no token"),
-        (Some(token("1ms")), "the token was good until"),
+        (None, "requires a token"),
+        (Some("abc".to_owned()), "invalid join token"),
+        (Some(token("1ms")), "the token expired at"),
     ] {
         let said = join(token);
         assert!(said.contains(problem), "{said}");

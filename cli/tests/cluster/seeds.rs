@@ -96,7 +96,7 @@ fn advice_of_two(cluster: &TestCluster) -> String {
     let last = |seed: usize| {
         let said =
             std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[seed].record)).unwrap_or_default();
-        let told = said.lines().rev().find_map(|line| line.split_once("with --form-without "));
+        let told = said.lines().rev().find_map(|line| line.split_once("with --bootstrap-without "));
         told.map(|(_, args)| args.to_owned()).unwrap_or_default()
     };
     let knows_two =
@@ -119,23 +119,23 @@ fn a_cluster_begins_without_a_seed_at_the_operators_word_and_lets_it_in_when_it_
     let (without, directories) = advice.split_once(" --directories ").unwrap();
     assert_eq!(without, cluster.address(late).to_string());
     let args = |directories: &str| {
-        ["--form-without", without, "--directories", directories].map(str::to_owned).to_vec()
+        ["--bootstrap-without", without, "--directories", directories].map(str::to_owned).to_vec()
     };
     // With the word about other directories they wait on.
     cluster.cluster.layout.seed_args = args("1,2");
     let mark = cluster.mark();
     early.iter().for_each(|&seed| cluster.kill(seed));
     early.iter().for_each(|&seed| cluster.start(seed));
-    let advised = cluster.stderr().matches("with --form-without ").count();
+    let advised = cluster.stderr().matches("with --bootstrap-without ").count();
     wait_until("them to wait again", || {
-        cluster.stderr().matches("with --form-without ").count() >= advised + 2
+        cluster.stderr().matches("with --bootstrap-without ").count() >= advised + 2
     });
     assert!(cluster.events_of(mark, early[0]).iter().all(|e| e.event != "LEADER"), "nothing has begun");
     cluster.cluster.layout.seed_args = args(directories);
     early.iter().for_each(|&seed| cluster.kill(seed));
     early.iter().for_each(|&seed| cluster.start(seed));
     cluster.wait_for_all("JOINED", &cluster.peers());
-    assert!(cluster.stderr().contains(&format!("a cluster begins without {without}")), "it is said loudly");
+    assert!(cluster.stderr().contains(&format!("bootstrapping without {without}")), "it is said loudly");
     cluster.cluster.layout.seed_args = Vec::new();
     cluster.start(late);
     cluster.wait_for("the members at the late seed", 0, &[late], |_, e| {
@@ -161,9 +161,10 @@ fn a_seed_that_lost_its_directory_ends_with_advice() {
     let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
     assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
     let said = cluster.stderr();
-    let expected = format!("has a history with this seed: run coterie seed-replace {own}");
+    let expected = format!("; run coterie seed-replace {own}");
     assert!(
-        said.contains("seed: data directory is empty, but cluster ") && said.contains(&expected),
+        said.contains("seed: data directory is empty, but this seed previously held data of cluster ")
+            && said.contains(&expected),
         "{said}"
     );
 }
@@ -206,7 +207,7 @@ fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
         .unwrap()
     };
     cluster.wait_for("a leader at the restarted seed", mark, &[seed], |_, e| e.event == "LEADER");
-    assert!(cluster.stderr().contains("the seed list differs from the log"), "{}", cluster.stderr());
+    assert!(cluster.stderr().contains("the seed list differs from the Raft log"), "{}", cluster.stderr());
     // It decides nothing alone: without the two others, nothing is decided; with one of them, everything.
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|&s| s != seed).collect();
     cluster.kill(others[0]);
@@ -298,7 +299,7 @@ fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
         assert!(before.iter().all(|e| e.event != "VIEW"), "a view of the new log in the old cluster");
         assert!(after.iter().all(|e| e.event != "DEAD_CONFIRMED" && e.event != "LEFT"), "{after:?}");
     }
-    assert!(cluster.stderr().contains("is of another cluster"), "the reason is said");
+    assert!(cluster.stderr().contains("belongs to another cluster"), "the reason is said");
 }
 
 /// Two of three seeds lost their disks, and their operator had them begin anew without the third. That one comes back
@@ -319,7 +320,7 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     let advice = advice_of_two(&cluster);
     let (without, directories) = advice.split_once(" --directories ").unwrap();
     cluster.cluster.layout.seed_args =
-        ["--form-without", without, "--directories", directories].map(str::to_owned).to_vec();
+        ["--bootstrap-without", without, "--directories", directories].map(str::to_owned).to_vec();
     anew.iter().for_each(|&seed| cluster.kill(seed));
     anew.iter().for_each(|&seed| cluster.start(seed));
     cluster.wait_for("the peers' change of cluster", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
@@ -333,7 +334,7 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     };
     let names = |text: &str, of: usize| {
         let name = cluster.address(of).to_string();
-        text.lines().any(|line| line.contains("this seed is of cluster") && line.contains(&name))
+        text.lines().any(|line| line.contains("does not match cluster") && line.contains(&name))
     };
     wait_until("both ends to refuse", || {
         names(&said(&cluster, old), anew[0]) && names(&said(&cluster, anew[0]), old)
@@ -341,7 +342,7 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     assert!(status(socket).contains("leader none"), "{}", status(socket));
     // A second start finds on its disk what the first found: the same two clusters are told apart again, at one end or
     // the other of a connection.
-    let told = |text: &str| text.matches("this seed is of cluster ").count();
+    let told = |text: &str| text.matches("does not match cluster ").count();
     let clusters = |text: &str| {
         let words = text.split("cluster ").skip(1).filter_map(|rest| rest.get(..4)).map(str::to_owned);
         words.filter(|word| word.chars().all(|c| c.is_ascii_hexdigit())).collect::<BTreeSet<_>>()

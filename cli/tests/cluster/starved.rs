@@ -30,7 +30,7 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
             std::thread::park_timeout(TURN);
             let before_reading = cluster.mark();
             let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[leader].record)).unwrap();
-            if said.contains("gets too little processor time") {
+            if said.contains("is starved of CPU") {
                 break 'starving (cluster.address(leader).to_string(), mark);
             }
             // Whoever was elected so far was not handed anything.

@@ -51,7 +51,7 @@ pub(crate) fn json(to: SocketAddr, path: &str) -> Value {
 /// How many members a node knows; before it knows any it says so.
 pub(crate) fn members(at: SocketAddr) -> usize {
     match get(at, "/v1/members") {
-        (503, _, why) if why.contains("knows no members yet") => 0,
+        (503, _, why) if why.contains("has no view of the members") => 0,
         _ => json(at, "/v1/members").as_array().unwrap().len(),
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod asking;
 mod dashboard;
 mod hooks;
+mod metrics;
 mod reads;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -35,11 +36,11 @@ fn every_node_tells_the_members_and_whether_it_is_ready() {
             assert_eq!(asked.0, status, "{known}");
         }
         for (path, status, detail) in [
-            ("/v1/members/127.0.0.1:1", 404, "127.0.0.1:1 is no member"),
+            ("/v1/members/127.0.0.1:1", 404, "127.0.0.1:1 is not a member"),
             ("/v1/members/nobody", 400, "\\\"nobody\\\" is not an address"),
             ("/v1/view?wait=long", 400, "wait=long"),
-            ("/nothing", 404, "nothing at this path"),
-            ("/v1/leave", 405, "asked in another way"),
+            ("/nothing", 404, "unknown path /nothing"),
+            ("/v1/leave", 405, "method GET is not allowed; use POST"),
         ] {
             let (found, head, body) = get(at, path);
             assert!(found == status && body.contains(detail), "{path}: {found} {body}");
@@ -251,7 +252,7 @@ fn members_of_a_cluster_that_began_anew_are_told_anew() {
     assert_eq!(members(at), 1);
 }
 
-/// Each request in `docs/http.md` is one that a node answers.
+/// Each request in `docs/reference/http.md` is one that a node answers.
 #[test]
 fn what_the_document_asks_is_answered() {
     let mut cluster = cluster(1, 2);
@@ -260,7 +261,8 @@ fn what_the_document_asks_is_answered() {
     cluster.kill(2);
     wait_until("the death", || members(at) == 1);
     let dead = json(at, "/v1/deaths")[0]["incarnation"].to_string();
-    let requests = include_str!("../../../docs/http.md").lines().filter_map(|line| line.strip_prefix("| `"));
+    let requests =
+        include_str!("../../../docs/reference/http.md").lines().filter_map(|line| line.strip_prefix("| `"));
     let requests: Vec<&str> = requests.filter_map(|line| line.split('`').next()).collect();
     let is_request = |line: &&&str| line.starts_with("GET ") || line.starts_with("POST ");
     let requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();

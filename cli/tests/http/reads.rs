@@ -45,6 +45,85 @@ fn ready_seed_serves_its_view_after_a_restart() {
 }
 
 #[test]
+fn standard_keys_equal_their_released_aliases() {
+    let mut cluster = cluster(3, 1);
+    let at = http(&cluster, 0);
+    wait_until("the member", || members(at) == 1);
+    let assert_alias = |object: &serde_json::Value, standard: &str, released: &str| {
+        assert!(!object[standard].is_null(), "no {standard} in {object}");
+        assert_eq!(object[standard], object[released], "{object}");
+    };
+    assert_alias(&json(at, "/v1/agreement"), "degraded", "unwell");
+
+    cluster.kill(cluster.peers()[0]);
+    wait_until("the death", || members(at) == 0);
+    let evidence = json(at, &format!("/v1/deaths/{}", json(at, "/v1/deaths")[0]["incarnation"]));
+    assert_alias(&evidence["stages"], "passed", "carried");
+
+    // Quorum loss raises a health warning, so the two lists are not empty.
+    cluster.kill(1);
+    cluster.kill(2);
+    let status = || {
+        let seeds = json(at, "/v1/seeds");
+        assert_alias(&seeds, "suspected", "doubted");
+        let mut statuses = seeds["seeds"].as_array().unwrap().iter().map(|seed| seed["status"].clone());
+        statuses.find(|status| !status.is_null()).unwrap()
+    };
+    wait_until("a health warning", || status()["health_warnings"].get(0).is_some());
+    assert_alias(&status(), "health_score", "unwell");
+    assert_alias(&status(), "health_warnings", "troubles");
+
+    let document = json(at, "/openapi.json");
+    for (schema, standard, released) in [
+        ("AgreementJson", "degraded", "unwell"),
+        ("SeedsJson", "suspected", "doubted"),
+        ("SeedStatusJson", "health_score", "unwell"),
+        ("SeedStatusJson", "health_warnings", "troubles"),
+        ("StagesJson", "passed", "carried"),
+    ] {
+        let fields = &document["components"]["schemas"][schema]["properties"];
+        assert_eq!(fields[released]["deprecated"], true, "{schema}: {fields}");
+        assert!(
+            fields[standard].is_object() && fields[standard]["deprecated"].is_null(),
+            "{schema}: {fields}"
+        );
+    }
+}
+
+#[test]
+fn ready_names_quorum_loss() {
+    let mut cluster = cluster(3, 1);
+    let nodes = [0, cluster.peers()[0]].map(|node| http(&cluster, node));
+    wait_until("both nodes to be ready", || nodes.iter().all(|at| get(*at, "/ready").0 == 200));
+    cluster.kill(1);
+    cluster.kill(2);
+    for at in nodes {
+        wait_until("the cause", || {
+            let (status, _, body) = get(at, "/ready");
+            assert!(!body.contains("yet"), "{body}");
+            status == 503 && body.contains("no quorum (1 of 3 voting seeds available, 2 required)")
+        });
+    }
+}
+
+#[test]
+fn wrong_method_error_names_the_allowed_methods() {
+    let cluster = cluster(1, 0);
+    let at = http(&cluster, 0);
+    for (path, allowed) in [
+        ("/", "GET"),
+        ("/v1/view", "GET"),
+        ("/v1/deaths/1", "GET"),
+        ("/v1/broadcast", "POST"),
+        ("/v1/orders", "GET or POST"),
+    ] {
+        let (status, _, body) = ask(at, &format!("DELETE {path} HTTP/1.1"), "");
+        assert_eq!(status, 405, "{path}: {body}");
+        assert!(body.contains(&format!("method DELETE is not allowed; use {allowed}\"")), "{path}: {body}");
+    }
+}
+
+#[test]
 fn openmetrics_histograms_have_an_infinite_bucket() {
     let cluster = cluster(1, 1);
     let scrape =

@@ -1,4 +1,4 @@
-//! The lines of `docs/wire.md`, as they stand there, said to a cluster that runs.
+//! The lines of `docs/reference/wire.md`, as they stand there, said to a cluster that runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use super::shared::native;
 use super::wire::{connect, read_message, text, write_frame};
 use crate::common::Watched;
 
-const DOCUMENT: &str = include_str!("../../../docs/wire.md");
+const DOCUMENT: &str = include_str!("../../../docs/reference/wire.md");
 
 /// What is said and heard with whom, in the order of the document.
 fn conversations() -> Vec<(&'static str, Vec<(bool, Value)>)> {

@@ -48,7 +48,7 @@ fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation()
     let listed = String::from_utf8(listed.stdout).expect("text");
     let reached = wait_for_success(&["reach", "--seed", &seed.to_string()]);
     let reached = String::from_utf8(reached.stdout).expect("text");
-    assert!(reached.starts_with("8 of 8 nodes take part"), "who speaks JSON is asked so: {reached}");
+    assert!(reached.starts_with("8 of 8 nodes are ready"), "who speaks JSON is asked so: {reached}");
     let own = |line: &&str| line.split(' ').next() == Some(first.name().as_str());
     assert_eq!(listed.lines().filter(own).count(), 1, "{listed}");
     let open = first.connections(|c| matches!(c.kind, Kind::Seed(_)) && !c.ended);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::documents::{DOCUMENTS, quoted, tests};
+use super::documents::{documents, quoted, tests};
 use super::sources::{read, root};
 
 /// With what a command begins, and where it is run: a test, or words of `.ci/run` or `.ci/full`. The first that fits counts.
@@ -62,16 +62,16 @@ const RUN: [(&str, &str); 40] = [
 /// What takes an hour or more, and is no part of what is checked for each change.
 const BY_HAND: [&str; 2] = ["cargo install cargo-mutants", "cargo mutants"];
 
-/// Each command of a document, and the document.
-fn commands() -> Vec<(&'static str, String)> {
+/// Returns every command in a document, with the document's name.
+fn commands() -> Vec<(String, String)> {
     let mut commands = Vec::new();
-    for document in DOCUMENTS {
-        let text = read(&root().join(document));
-        let blocks = text.split("```").skip(1).step_by(2).flat_map(str::lines);
-        // In a block some stand side by side, or have a comment beside them.
-        let in_blocks = blocks.flat_map(|line| line.split("  ")).map(str::to_owned);
+    for (document, text) in documents() {
+        // A `text` block holds program output.
+        let blocks = text.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("text"));
+        let lines = blocks.map(|block| block.replace("\\\n", "")).collect::<String>();
+        let in_blocks = lines.lines().filter_map(|line| line.split("  #").next()).map(str::to_owned);
         let all = quoted(&text).into_iter().chain(in_blocks);
-        commands.extend(all.filter_map(|words| Some((document, command(&words)?))));
+        commands.extend(all.filter_map(|words| Some((document.clone(), command(&words)?))));
     }
     commands
 }

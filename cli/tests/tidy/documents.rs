@@ -1,11 +1,12 @@
-//! What documents say of the tree.
+//! Checks that the paths, links, packages and tests that documents name exist.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::sources::{CRATES, code_of, name_of, read, root, scripts, sources_of};
+use super::sources::{CRATES, code_of, files_below, name_of, read, root, scripts, sources_of};
 
-pub(crate) const DOCUMENTS: [&str; 16] = [
+/// The documents outside the manual.
+const OTHER_DOCUMENTS: [&str; 8] = [
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
@@ -13,16 +14,19 @@ pub(crate) const DOCUMENTS: [&str; 16] = [
     "SECURITY.md",
     "clients/python/README.md",
     "coterie/README.md",
-    "docs/benchmarks.md",
-    "docs/disasters.md",
-    "docs/features.md",
-    "docs/glossary.md",
-    "docs/http.md",
-    "docs/log.md",
-    "docs/reliability.md",
-    "docs/wire.md",
     "released/README.md",
 ];
+
+/// Returns the pages of the manual, relative to the repository's root.
+fn manual_pages() -> Vec<String> {
+    files_below(&root().join("docs"), "md").iter().map(|path| name_of(path)).collect()
+}
+
+/// Returns the name and text of every document.
+pub(crate) fn documents() -> Vec<(String, String)> {
+    let names = OTHER_DOCUMENTS.map(str::to_owned).into_iter().chain(manual_pages());
+    names.map(|name| (name.clone(), read(&root().join(name)))).collect()
+}
 
 /// What stands between backticks in a text, but for its blocks.
 pub(crate) fn quoted(text: &str) -> Vec<String> {
@@ -50,8 +54,8 @@ fn exists(word: &str) -> bool {
 #[test]
 fn every_place_that_a_document_names_exists() {
     let mut missing = Vec::new();
-    for document in DOCUMENTS {
-        for word in quoted(&read(&root().join(document))).iter().filter(|word| is_place(word)) {
+    for (document, text) in documents() {
+        for word in quoted(&text).iter().filter(|word| is_place(word)) {
             if !exists(word) {
                 missing.push(format!("{document} names {word}"));
             }
@@ -70,23 +74,64 @@ fn every_place_that_a_document_names_exists() {
     assert!(missing.is_empty(), "what is not there: {}", missing.join("\n"));
 }
 
+/// Returns the anchors that GitHub gives to the headings of a document.
+fn anchors(text: &str) -> BTreeSet<String> {
+    let prose = text.split("```").step_by(2).flat_map(str::lines);
+    let headings = prose.filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let anchor = |heading: &str| {
+        let kept = heading.to_lowercase().replace(' ', "-");
+        kept.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+    };
+    headings.map(anchor).collect()
+}
+
 #[test]
-fn every_link_of_a_document_leads_somewhere() {
-    for document in DOCUMENTS {
-        let text = read(&root().join(document));
+fn links_and_anchors_resolve() {
+    let mut broken = Vec::new();
+    for (document, text) in documents() {
+        let from = root().join(&document);
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.starts_with("http") && !link.starts_with('#')) {
-            let target = link.split('#').next().unwrap_or_default();
-            let from = root().join(document);
-            let place = from.parent().unwrap_or(Path::new("")).join(target);
-            assert!(place.exists(), "{document} links to {link}, which is not there");
+        for link in links.filter(|link| !link.starts_with("http")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() {
+                from.clone()
+            } else {
+                from.parent().unwrap_or(Path::new("")).join(file)
+            };
+            if !target.exists() || !anchor.is_empty() && !anchors(&read(&target)).contains(anchor) {
+                broken.push(format!("{document}: {link}"));
+            }
         }
     }
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn index_lists_every_page() {
+    let index = read(&root().join("docs/README.md"));
+    let mut unlisted = manual_pages();
+    unlisted.retain(|page| page != "docs/README.md" && !index.contains(&page.replace("docs/", "](")));
+    assert_eq!(unlisted, [""; 0]);
+}
+
+#[test]
+fn pages_named_in_code_exist() {
+    let mut named = 0;
+    for path in sources_of(&CRATES) {
+        let text = read(&path);
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/_.-".contains(c));
+        let pages = words.map(|word| word.trim_end_matches('.'));
+        for page in pages.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {
+            assert!(root().join(page).exists(), "{} names {page}", name_of(&path));
+            named += 1;
+        }
+    }
+    assert!(named > 0);
 }
 
 /// The names of the packages of the workspace.
 fn packages() -> BTreeSet<String> {
-    let manifests = CRATES.into_iter().chain(["simulator/nodes", "fuzz"]);
+    let manifests = CRATES.into_iter().chain(["simulator/nodes", "fuzz", "seed/base2histogram"]);
     let name = |part: &str| {
         let text = read(&root().join(part).join("Cargo.toml"));
         let line = text.lines().find_map(|line| line.strip_prefix("name = ").map(str::to_owned));
@@ -98,8 +143,7 @@ fn packages() -> BTreeSet<String> {
 #[test]
 fn every_command_of_a_document_names_a_package_that_exists() {
     let packages = packages();
-    for document in DOCUMENTS {
-        let text = read(&root().join(document));
+    for (document, text) in documents() {
         for line in text.lines().filter(|line| line.contains("cargo ")) {
             let words: Vec<&str> = line.split([' ', '`']).collect();
             for pair in words.windows(2).filter(|pair| ["-p", "--package"].contains(&pair[0])) {
@@ -159,21 +203,30 @@ fn proven_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
 #[test]
 fn every_feature_and_every_threat_names_a_test_that_exists() {
     let is_numbered = |line: &str| line.starts_with("| ") && line.as_bytes()[2].is_ascii_digit();
-    assert_eq!(proven_rows("docs/features.md", is_numbered), 31);
-    let is_threat = |line: &str| line.starts_with("| ") && !line.starts_with("| somebody | what");
+    assert_eq!(proven_rows("docs/internals/requirements.md", is_numbered), 31);
+    let is_threat = |line: &str| line.starts_with("| ") && !line.starts_with("| Attacker |");
     assert!(proven_rows("SECURITY.md", is_threat) > 0);
 }
 
-#[test]
-fn every_counter_of_a_seed_is_explained() {
+/// Returns the names that the code in `directory` counts.
+fn counted_in(directory: &str) -> BTreeSet<String> {
     let mut counted = BTreeSet::new();
-    for path in sources_of(&["seed/src"]) {
+    for path in sources_of(&[directory]) {
         let code = code_of(&path);
-        for rest in code.split(".count(\"").skip(1) {
-            counted.insert(rest.split('"').next().unwrap().to_owned());
-        }
+        counted
+            .extend(code.split(".count(\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()));
     }
-    let explained: BTreeSet<String> =
-        coterie_seed::core::counters::COUNTERS.iter().map(|(name, _)| (*name).to_owned()).collect();
-    assert_eq!(counted, explained);
+    counted
+}
+
+#[test]
+fn every_counter_is_described() {
+    let names = |counters: &[(&str, &str)]| counters.iter().map(|(name, _)| (*name).to_owned()).collect();
+    assert_eq!(counted_in("seed/src"), names(&coterie_seed::core::counters::COUNTERS));
+    let mut counted = counted_in("peer/src");
+    // The peer returns this name as an error, and counts it in the caller.
+    let indirect = "gossip_held_over_limit";
+    assert!(sources_of(&["peer/src/core/overlay"]).iter().any(|path| code_of(path).contains(indirect)));
+    counted.insert(indirect.to_owned());
+    assert_eq!(counted, names(&coterie_peer::core::counters::COUNTERS));
 }

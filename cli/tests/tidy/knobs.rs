@@ -1,15 +1,12 @@
-//! The table of knobs in `docs/reliability.md`, made from the code.
+//! The table of knobs in `docs/internals/knobs.md`, generated from the code.
 
 use std::fmt;
 
+use super::generated::check_generated;
 use super::sources::{before_tests, name_of, read, root, sources_of};
 
 /// Where the knobs are.
 const PARTS: [&str; 3] = ["common/src", "peer/src/core", "seed/src/core"];
-
-const DOCUMENT: &str = "docs/reliability.md";
-const BEGINS: &str = "<!-- knobs: made from the code by `UPDATE_DOCS=1 cargo test -p coterie-cli --test integration knobs` -->\n";
-const ENDS: &str = "<!-- end of the knobs -->\n";
 
 /// What a knob can be, as the code writes it.
 #[derive(Clone, Debug, PartialEq)]
@@ -124,14 +121,7 @@ fn the_table_of_knobs_is_that_of_the_code() {
             "a mechanism is switched off by {name}, which is no knob"
         );
     }
-    let head = "| constant | in | default | a world draws |\n|---|---|---|---|\n";
+    let head = "| Constant | Module | Default | Simulated range |\n|---|---|---|---|\n";
     let table: String = [head.to_owned()].into_iter().chain(knobs.into_iter().map(|(_, row)| row)).collect();
-    let (path, text) = (root().join(DOCUMENT), read(&root().join(DOCUMENT)));
-    let (before, rest) = text.split_once(BEGINS).unwrap();
-    let (written, after) = rest.split_once(ENDS).unwrap();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(path, format!("{before}{BEGINS}{table}{ENDS}{after}")).unwrap();
-    } else {
-        assert_eq!(written, table, "UPDATE_DOCS=1 writes it anew");
-    }
+    check_generated("docs/internals/knobs.md", &table);
 }

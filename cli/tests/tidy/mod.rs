@@ -2,9 +2,11 @@
 
 mod commands;
 mod documents;
+mod generated;
 mod knobs;
 mod libraries;
 mod placeholders;
+mod references;
 mod rooms;
 pub(crate) mod sources;
 mod test_programs;

@@ -22,19 +22,24 @@ pub(crate) fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// All files of Rust below a directory, in the order of their names.
-pub(crate) fn sources(directory: &Path) -> Vec<PathBuf> {
+/// Returns the files with this extension below a directory, sorted by name.
+pub(crate) fn files_below(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() && path.file_name().is_none_or(|name| name != "target") {
-            found.extend(sources(&path));
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            found.extend(files_below(&path, extension));
+        } else if path.extension().is_some_and(|found| found == extension) {
             found.push(path);
         }
     }
     found.sort();
     found
+}
+
+/// Returns the Rust files below a directory, sorted by name.
+pub(crate) fn sources(directory: &Path) -> Vec<PathBuf> {
+    files_below(directory, "rs")
 }
 
 /// All files of Rust of these parts.

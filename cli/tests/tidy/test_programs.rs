@@ -21,14 +21,14 @@ const SLOW_TESTS: [&str; 5] = [
 
 /// Features that cannot be tested without root, a browser or Python.
 const NEED_MORE_THAN_RUST: [&str; 8] = [
-    "container",
-    "a disk that hangs",
-    "packets that are lost or late, for real",
-    "what each fault costs all others",
+    "Container",
+    "Hung disks",
+    "Soak test with real packet loss and delay",
+    "Effect of each fault on the other nodes",
     "Python",
-    "a page",
-    "from the sources to a death on the page in four minutes",
-    "orders on the page",
+    "Web page",
+    "Quick start from a fresh clone",
+    "Controls on the web page",
 ];
 
 /// Cargo silently ignores a file in `tests/` that no module declares.
@@ -55,9 +55,9 @@ fn every_feature_has_a_test_in_the_quick_suite() {
     files.retain(|file| !SLOW_TESTS.iter().any(|slow| name_of(file).starts_with(slow)));
     let mut quick = tests_in(&files);
     quick.extend(scripts().iter().map(|path| path.file_stem().unwrap().display().to_string()));
-    let table = read(&root().join("docs/features.md"));
+    let table = read(&root().join("docs/internals/requirements.md"));
     let mut without_quick_test = BTreeSet::new();
-    for row in table.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| proved by |")) {
+    for row in table.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| Tests |")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
         let [.., feature, _, tests] = cells[..] else { panic!("too few cells: {row}") };
         if !tests.split('`').any(|name| quick.contains(name)) {

@@ -1,4 +1,4 @@
-"""Frames and their JSON: docs/wire.md is the whole of it."""
+"""Frames and their JSON: docs/reference/wire.md is the whole of it."""
 
 from __future__ import annotations
 

@@ -121,7 +121,7 @@ class MemberTest(unittest.TestCase):
                     one.broadcast("hello")
                     message = first(heard, content="hello")
                     self.assertEqual((message.origin, message.sequence), (one.address, sequence))
-                with self.assertRaisesRegex(ValueError, "1048577 bytes, at most 1048576"):
+                with self.assertRaisesRegex(ValueError, "1048577 bytes: the limit is 1048576 bytes"):
                     one.broadcast("x" * ((1 << 20) + 1))
 
     def test_it_is_the_same_with_asyncio(self) -> None:
@@ -142,11 +142,11 @@ class MemberTest(unittest.TestCase):
             self.assertNotIn("localhost", one.address)
 
     def test_what_cannot_be_meant_is_named(self) -> None:
-        with self.assertRaisesRegex(ValueError, "'127.0.0.1' is not `ip:port`"):
+        with self.assertRaisesRegex(ValueError, "invalid address '127.0.0.1': expected host:port"):
             coterie.join(seeds=["127.0.0.1"])
         with self.assertRaises((asyncio.TimeoutError, TimeoutError)):
             coterie.join(seeds=["127.0.0.1:1"], timeout=0.2)
-        with self.assertRaisesRegex(ValueError, "cannot be a member: .* is nobody's address"):
+        with self.assertRaisesRegex(ValueError, "cannot be a member: .* is not a routable address"):
             coterie.join("0.0.0.0:0", seeds=self.nodes.seeds, timeout=DEADLINE)
 
 
@@ -174,7 +174,7 @@ class ClosedTest(unittest.TestCase):
     def test_without_a_good_token_and_among_seeds_with_other_keys_it_is_none(self) -> None:
         digit = self.nodes.token[-40]
         forged = self.nodes.token[:-40] + ("1" if digit == "0" else "0") + self.nodes.token[-39:]
-        for token, why in (("", "wants a token"), (forged, "is of no seed")):
+        for token, why in (("", "requires a token"), (forged, "was not signed by a seed")):
             with self.assertRaisesRegex(ValueError, f"cannot be a member: .* {why}"):
                 self.join(token)
         one, other = (line.rpartition(",") for line in self.nodes.seeds[:2])

@@ -82,29 +82,31 @@ pub enum LinkMessage {
     RoundTrip(Option<Duration>),
 }
 
-/// What starts a suspicion.
+/// The event that started a suspicion of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Cause {
-    /// A connection ended without Close.
+    /// A connection to the member broke without a graceful close.
     ConnectionLost,
-    /// Pings in a row went unanswered.
+    /// The member did not answer several consecutive pings.
     PingsMissed,
-    /// Dialling it was refused.
+    /// A TCP connection to the member was refused.
     ConnectRefused,
-    /// A JSON program asks without saying why.
+    /// A JSON client reported the member or requested a probe, and gave no cause.
     Asked,
-    /// No seed holds a session of it.
+    /// No seed has a session with the member.
     Absent,
-    /// It speaks, and answers no ping.
+    /// The member sends data but does not answer pings.
     Deaf,
-    /// The program that the reporter is part of complains of it.
+    /// An application reported the member through `LocalMember::report`.
     Complaint,
-    /// Its pings stay away from the leader, and its lease is about to be over.
+    /// The leader no longer receives the member's pings, and the member's lease is about to expire.
     Lapsing,
 }
 
 impl Cause {
-    /// Whether it is a connection that broke: then another must open soon, or the host is gone.
+    /// Returns whether the cause is a broken or refused connection.
+    ///
+    /// For these causes, a probe uses a shorter timeout to open its connection.
     pub fn is_break(self) -> bool {
         match self {
             Cause::ConnectionLost | Cause::ConnectRefused => true,
@@ -117,7 +119,9 @@ impl Cause {
         }
     }
 
-    /// Whether nothing but silence speaks against the suspect: then any frame of it speaks for it.
+    /// Returns whether the only sign of failure is that nothing arrived from the member.
+    ///
+    /// For these causes, any frame from the member shows that it is alive.
     pub fn is_silence(self) -> bool {
         match self {
             Cause::PingsMissed | Cause::Absent | Cause::Lapsing => true,

@@ -242,14 +242,14 @@ pub enum Registration {
     Refused(Refusal),
 }
 
-/// What a juror found, as the reporter heard it.
+/// The vote of one juror, a peer that probed a suspected member for the reporter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JurorVote {
     /// The member that voted.
     pub juror: MemberId,
-    /// Its vote.
+    /// Whether the juror voted that the member is dead.
     pub dead: bool,
-    /// When it came to the reporter, by the reporter's clock.
+    /// When the reporter received the vote, on the reporter's clock.
     pub at: Timestamp,
 }
 

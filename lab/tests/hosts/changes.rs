@@ -13,7 +13,7 @@ pub(crate) fn seeds_are_changed_by_a_program_on_a_seeds_own_host(material: Mater
     let said = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success(), "{said}");
     assert!(
-        said.contains("not_allowed: this seed takes changes of the seeds from programs on its own host"),
+        said.contains("not_allowed: this seed's --changes-from setting does not allow this request"),
         "{said}"
     );
     // By the host's address in the network, not by that of loopback.

@@ -47,7 +47,7 @@ impl Composed {
     fn new(tool: Vec<&'static str>) -> Self {
         let files = tempfile::tempdir().unwrap();
         std::fs::create_dir(files.path().join("docker")).unwrap();
-        for file in ["docker-compose.yml", "docker/closed.yml", "docker/seeds.csv"] {
+        for file in ["docker-compose.yml", "docker/secure.yml", "docker/seeds.csv"] {
             std::fs::copy(root().join(file), files.path().join(file)).unwrap();
         }
         let project = format!("coterietest{}", std::process::id());
@@ -129,7 +129,7 @@ pub(crate) fn the_compose_file_starts_nine_healthy_nodes_and_more_on_request(ima
 
 fn the_same_as_a_closed_cluster(composed: &Composed) {
     let run = |args: &[&str]| {
-        composed.run(&[&["-f", "docker-compose.yml", "-f", "docker/closed.yml"], args].concat());
+        composed.run(&[&["-f", "docker-compose.yml", "-f", "docker/secure.yml"], args].concat());
     };
     run(&["up", "-d", "--no-build"]);
     wait_until("nine healthy nodes", || healthy(&composed.project) == 9);

@@ -56,8 +56,12 @@ fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) -> Vec<Duration> {
     wait_until("it is not ready", || !hosts.run_on(seed, &["seed", "--check", &address]).status.success());
     hosts.live_through(HANGS_FOR.saturating_sub(wall().since(hung)));
     let said = hosts.lab.stderr(seed);
-    let lines: Vec<&str> = said.lines().filter(|line| line.ends_with(" s without an answer")).collect();
-    assert!(lines.len() == 1 && lines[0].contains("disk: 1."), "once, in its second second: {said}");
+    let lines: Vec<&str> =
+        said.lines().filter(|line| line.contains("a write has been stalled for ")).collect();
+    assert!(
+        lines.len() == 1 && lines[0].contains("disk: a write has been stalled for 1."),
+        "once, in its second second: {said}"
+    );
     let thawed = wall();
     hosts.lab.thaw_disk(seed).unwrap();
     hosts.wait_for_one_view(&hosts.all_but(&[]), 4, thawed);

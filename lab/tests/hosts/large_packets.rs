@@ -38,6 +38,6 @@ pub(crate) fn a_path_on_which_large_packets_are_lost_is_good_enough(material: Ma
     hosts.lab.lose_large(peer, 700).unwrap();
     hosts.start(peer);
     wait_until("the reason, at the peer", || {
-        hosts.lab.stderr(peer).contains(" was asked, and has not answered yet")
+        hosts.lab.stderr(peer).contains(" has not answered the registration yet")
     });
 }

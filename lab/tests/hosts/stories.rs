@@ -46,7 +46,7 @@ fn last_confirmation(hosts: &Hosts, mark: usize, moment: coterie_common::Timesta
 /// Probes found silence, and ICMP, where it is permitted, found that of the host.
 fn assert_silence(hosts: &Hosts, mark: usize, with_icmp: &str) {
     let found: Vec<&str> = hosts.seen()[mark..].iter().map(|(_, e)| e.get("probe")).collect();
-    let icmp_is_permitted = !hosts.stderr().contains("no ICMP (");
+    let icmp_is_permitted = !hosts.stderr().contains("ICMP is unavailable (");
     assert!(found.iter().any(|probe| probe.starts_with("silent")), "{found:?}");
     assert_eq!(found.contains(&with_icmp), icmp_is_permitted, "{found:?}");
 }
@@ -85,7 +85,7 @@ pub(crate) fn a_paused_peer_is_removed_and_is_back_within_three_seconds(material
     let took = hosts.wait_for_return(mark, victim, resumed);
     assert!(took < RETURN_TIME_MAX, "back after {took:?}");
     for index in 0..hosts.lab.hosts.len() {
-        let said = hosts.lab.stderr(index).matches("no ICMP (").count();
+        let said = hosts.lab.stderr(index).matches("ICMP is unavailable (").count();
         assert!(said <= 1, "what is not permitted is said once, not {said} times");
     }
 }
@@ -161,9 +161,14 @@ pub(crate) fn a_seed_without_its_disk_ends_with_advice(material: Material) {
     hosts.lab.lose_disk(seed).unwrap();
     let mark = hosts.mark();
     hosts.start(seed);
-    let advice = "has a history with this seed: run coterie seed-replace";
+    let advice = "; run coterie seed-replace";
     wait_until("the advice", || hosts.lab.stderr(seed).contains(advice));
-    assert!(hosts.lab.stderr(seed).contains("seed: data directory is empty, but cluster "));
+    assert!(
+        hosts
+            .lab
+            .stderr(seed)
+            .contains("seed: data directory is empty, but this seed previously held data of cluster ")
+    );
     let victim = hosts.peers()[0];
     hosts.kill(victim);
     hosts.wait_for_death(mark, hosts.address(victim), &hosts.all_but(&[victim, seed]));

@@ -235,11 +235,11 @@ impl<'a> Nemesis<'a> {
             let asked = nemesis.operator(&["seed-remove", seed, "--seed", through]);
             let said = String::from_utf8(asked.stderr).unwrap();
             // Asked again, it is none any more.
-            is_removed = asked.status.success() || said.contains("is no seed of this cluster");
+            is_removed = asked.status.success() || said.contains("is not a seed of this cluster");
             if !is_removed {
                 nemesis.note(&format!("not removed: {said}"));
             }
-            is_removed || said.contains("that would be left take part")
+            is_removed || said.contains("remaining seeds are available")
         });
         is_removed
     }

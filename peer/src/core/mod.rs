@@ -23,6 +23,7 @@
 pub mod config;
 mod console;
 mod context;
+pub mod counters;
 mod demo;
 mod effect;
 mod failure;

@@ -7,6 +7,7 @@ use coterie_outlets::{KnownMembers, Later, Number};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
+use super::metrics::metrics;
 use super::node::{Handle, PeerEvent};
 
 /// A peer that is asked.
@@ -40,22 +41,7 @@ impl coterie_outlets::AskedNode for AskedPeer {
 
     fn numbers(&self) -> Later<Vec<Number>> {
         let handle = self.0.clone();
-        Box::pin(async move {
-            let Some(look) = handle.look().await else { return Vec::new() };
-            let (unwell, probes) = look.strain;
-            let counted = look.counters.iter().map(|(name, count)| {
-                Number::counter(name, &format!("Counted by this peer: {}", name.replace('_', " ")), *count)
-            });
-            let gauges = [
-                ("links", "Peers that this one is linked with", look.neighbours.len()),
-                ("suspicions", "Members that it suspects", look.suspicions),
-                ("unwell", "How unwell it is by its own measure: from 1, well, to 8", unwell as usize),
-                ("doubts_probes", "Probes under way that doubts made", probes),
-            ];
-            let gauges = gauges.map(|(name, help, value)| Number::gauge(name, help, value as u64));
-            let measured = look.measured.into_iter().map(|(name, times)| Number::times(name, times));
-            counted.chain(gauges).chain(measured).collect()
-        })
+        Box::pin(async move { handle.look().await.as_ref().map(metrics).unwrap_or_default() })
     }
 
     fn seeds(&self) -> Later<Vec<String>> {
@@ -67,7 +53,7 @@ impl coterie_outlets::AskedNode for AskedPeer {
         let handle = self.0.clone();
         Box::pin(async move {
             if handle.look().await.is_none_or(|look| look.incarnation.is_none()) {
-                return Err("this peer is no member at the moment".to_owned());
+                return Err("this peer is not a member now; retry when /ready returns 200".to_owned());
             }
             handle.broadcast(content).await;
             Ok(())

@@ -7,12 +7,16 @@
 #[cfg(feature = "cli")]
 mod asked;
 mod console;
+#[cfg(feature = "cli")]
+mod metrics;
 mod node;
 #[cfg(feature = "cli")]
 mod options;
 #[cfg(coterie_simulated)]
 pub mod tap;
 
+#[cfg(feature = "cli")]
+pub use metrics::metric_catalog;
 pub use node::{Handle, Look, Options, PeerEvent, start};
 #[cfg(feature = "cli")]
 pub use options::{PeerArgs, main, parse_tag};

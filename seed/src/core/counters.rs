@@ -1,85 +1,118 @@
-//! What a seed counts, and what each count means to an operator.
+//! The seed's counters and their descriptions.
 
-/// Every counter, and what it tells. A seed shows those that are not 0.
+/// The name and description of every counter. A seed reports only the counters that are above zero.
 pub const COUNTERS: [(&str, &str); 45] = [
-    ("admissions_held_again", "ballots about a joiner whose predecessor changed meanwhile"),
+    (
+        "admissions_held_again",
+        "Join ballots that were retried because the member that the joiner replaces changed",
+    ),
     (
         "answers_unknown_here",
-        "answers whose entry did not reach this seed in time: its disk hangs, or it lags behind the leader",
+        "Requests whose committed entry did not reach this seed in time, because it lags or its disk hangs",
     ),
-    ("ballots_held_again", "ballots about a death that nobody could decide, or whose evidence was too old"),
-    ("ballots_joined", "reports about a member of whom a ballot was open"),
-    ("ballots_lost", "ballots about deaths that found too few votes: mostly, the member lives"),
-    ("ballots_of_absence", "ballots about members that no session and no link is known of"),
-    ("ballots_undecided", "ballots about deaths that too few seeds could tell about; they are held again"),
-    ("ballots_waited", "doubts about the silent that the seeds were not asked about at once: too many"),
-    ("ballots_withdrawn", "doubts about members that were back before the seeds were asked, or asked again"),
-    ("connections_broken_off", "connections on which somebody did not speak as a node does"),
-    ("connections_cut_off", "connections whose other end did not read"),
+    (
+        "ballots_held_again",
+        "Death ballots that were retried because they were undecided or their evidence was too old",
+    ),
+    ("ballots_joined", "Death reports that were added to a ballot that was already open"),
+    ("ballots_lost", "Death ballots that were rejected, usually because the member is alive"),
+    ("ballots_of_absence", "Death ballots that the leader opened without a report from a peer"),
+    ("ballots_undecided", "Death ballots in which too few seeds could judge; the leader retries them"),
+    ("ballots_waited", "Death ballots that were queued because too many were open"),
+    ("ballots_withdrawn", "Queued death ballots that were cancelled because the member reappeared"),
+    ("connections_broken_off", "Connections that ended with a transport or protocol error"),
+    ("connections_cut_off", "Connections that were closed because the remote end did not read"),
     (
         "connections_over_limit",
-        "connections that came when there were too many: for each another one was closed, or it itself soon after",
+        "Connections that arrived at the seed's connection limit; each one evicts another or is closed soon",
     ),
-    ("connections_with_a_host_over_limit", "the same, of a host that had half of all that may be"),
-    ("requests_of_others", "departures or tags that somebody asked for in the name of another"),
     (
-        "doubts_by_lease",
-        "members whose pings stayed away for most of a lease, so that the seeds looked at them",
+        "connections_with_a_host_over_limit",
+        "Connections from a host that already held half of the connection limit",
     ),
-    ("errands_before_leading", "requests that came before this seed knew that it leads; they waited"),
-    ("frames_out_of_place", "messages on sessions that nobody may say there"),
-    ("hints_dropped", "doubts of peers that were not looked into: too many, or of no member"),
-    ("log_connections_refused", "connections for a seed's log from where no seed was known to be"),
-    ("loops_late", "times that this process stood still; what waits is read before anybody is judged"),
-    (
-        "members_back_after_silence",
-        "members that were removed because they did not answer, and came back: busy, cut off, or restarted",
-    ),
+    ("doubts_by_lease", "Death ballots that were opened because a member sent no ping for most of its lease"),
     (
         "elections_by_proof",
-        "times that this seed stood for election at once, for a majority had found the leader's process gone",
+        "Elections that this seed started at once because a majority found the leader's process gone",
     ),
-    ("mesh_frames_out_of_place", "messages of seeds that came on a connection for other things"),
-    ("neighbours_over_limit", "lists of links with more than a peer may have"),
-    ("probes_of_one_connection", "probes beyond what doubts may cost: they can prove a death, or life"),
-    ("probes_over_limit", "probes that were not made, so many were under way"),
-    ("proposals_failed", "entries that the log did not take, mostly for another seed leads"),
-    ("proposals_over_limit", "ballots of the leader without this seed's vote: too many waited"),
-    ("proposals_waited", "ballots of the leader that waited for this seed's log to catch up"),
-    ("reports_late", "reports about members that were none any more: others had been sooner"),
-    ("requests_dropped", "requests that were too many at a time; who asks asks again"),
-    ("requests_undecided", "reports and departures that no majority answered in time"),
     (
-        "seeds_of_the_same_id",
-        "seeds that have, by their log, the id by which this one goes while its own is empty",
+        "errands_before_leading",
+        "Forwarded requests that arrived before this seed knew that it was the leader",
     ),
-    ("sessions_behind", "times that a session was sent the whole view, for it lagged too far"),
-    ("sessions_of_other_clusters", "sessions of members of another cluster, which were turned away"),
+    ("frames_out_of_place", "Messages that were ignored because they are not valid on a session"),
     (
-        "sessions_silent_together",
-        "times that most members fell silent at once: this seed doubts itself first",
+        "hints_dropped",
+        "Early notices of a suspicion that were dropped: over the rate limit, or not from or about a member",
     ),
-    ("voter_changes", "changes of the voters that this seed began as leader"),
-    ("voter_changes_failed", "changes of the voters that did not come about; they are tried again"),
-    ("votes_by_what_was_heard", "votes that a member lives, for it had just been heard"),
-    ("votes_of_others", "votes that one seed has sent in the name of another"),
     (
         "keys_refused",
-        "entries about the seeds' keys that were out of date, or that the former key had not signed",
+        "Key changes that were rejected because they were stale or not signed by the previous key",
     ),
-    ("votes_unsigned", "votes that the seed has not signed in whose name they came, in a closed cluster"),
+    (
+        "log_connections_refused",
+        "Raft connections that were rejected because they did not come from a known seed process",
+    ),
+    ("loops_late", "Times that this process stalled; it reads pending input before it judges any member"),
+    ("members_back_after_silence", "Members that rejoined after they were removed for not responding"),
+    (
+        "mesh_frames_out_of_place",
+        "Messages from other seeds that were ignored because their sender or connection was wrong",
+    ),
+    (
+        "neighbours_over_limit",
+        "Link reports that were ignored because they had too many links or came from a non-member",
+    ),
+    (
+        "probes_of_one_connection",
+        "Probes limited to one connection by the probe budget; such a probe cannot report silence",
+    ),
+    ("probes_over_limit", "Probes that were not started because too many were running"),
+    ("proposals_failed", "Entries that Raft did not accept, usually because another seed became the leader"),
+    ("proposals_over_limit", "Ballots in which this seed did not vote because too many waited for its log"),
+    ("proposals_waited", "Ballots that waited for this seed's log to catch up"),
+    ("reports_late", "Death reports about members that were already removed"),
+    (
+        "requests_dropped",
+        "Requests that were dropped by a rate limit or before a leader was known; the client retries",
+    ),
+    ("requests_of_others", "Leave or tag requests that were ignored because the member did not issue them"),
+    (
+        "requests_undecided",
+        "Death reports, leaves and tag changes that no quorum decided in time; the client retries",
+    ),
+    ("seeds_of_the_same_id", "Connections from a seed with this seed's ID, while this seed's log was empty"),
+    ("sessions_behind", "Sessions that started with a view older than this seed's"),
+    (
+        "sessions_of_other_clusters",
+        "Sessions that were rejected because the member belongs to another cluster",
+    ),
+    (
+        "sessions_silent_together",
+        "Times that most members went silent at once, so that this seed raised its own health score",
+    ),
+    ("voter_changes", "Changes of the Raft voter set that this seed started as the leader"),
+    ("voter_changes_failed", "Changes of the Raft voter set that failed; the leader retries them"),
+    (
+        "votes_by_what_was_heard",
+        "Votes for \"alive\" that needed no probe, because the member had just sent a message",
+    ),
+    ("votes_of_others", "Votes that were ignored because one seed sent them in the name of another"),
+    (
+        "votes_out_of_place",
+        "Votes that were ignored: duplicates, votes for closed ballots, and votes of non-voters",
+    ),
+    ("votes_unsigned", "Votes that were ignored in a secure cluster because they had no valid signature"),
     (
         "votes_withheld",
-        "death votes, replacing-join votes and revocations that this seed withheld because the member may hold a lease",
+        "Death votes, replacing-join votes and revocations that were withheld because the member may hold a lease",
     ),
     (
         "votes_without_evidence",
-        "votes for a death that rested on nothing, or on what was found too long ago; they count as none",
+        "Death votes that were discarded because their probe result was missing or too old",
     ),
-    ("votes_out_of_place", "votes that came twice, for ballots that were closed, or of seeds without a vote"),
 ];
 
-/// What a counter tells; nothing of one that this version does not know.
+/// Returns the description of a counter, or `None` if this version does not know the name.
 pub fn explain(name: &str) -> Option<&'static str> {
     COUNTERS.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
 }

@@ -9,6 +9,8 @@
 #[cfg(feature = "cli")]
 mod asked;
 mod mesh;
+#[cfg(feature = "cli")]
+mod metrics;
 mod node;
 #[cfg(feature = "cli")]
 mod options;
@@ -17,6 +19,8 @@ mod successor;
 #[cfg(coterie_simulated)]
 pub mod tap;
 
+#[cfg(feature = "cli")]
+pub use metrics::metric_catalog;
 pub use node::{ChangesFrom, Handle, Options, ProbeMode, run, start, start_on};
 #[cfg(feature = "cli")]
 pub use options::{SeedArgs, main};

@@ -87,7 +87,7 @@ fn without_a_majority_of_the_seeds_nobody_is_removed() {
     cluster.kill("three");
     cluster.run_for(Duration::from_secs(60));
     assert!(all_see(&seen, &["one", "two"], 3));
-    cluster.mend("seed1", "seed2");
+    cluster.heal("seed1", "seed2");
     cluster.run_until(Duration::from_secs(30), || all_see(&seen, &["one", "two"], 2));
 }
 

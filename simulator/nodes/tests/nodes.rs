@@ -20,7 +20,7 @@ fn text(output: &Output) -> String {
 }
 
 fn keep_every_promise(from: u64, count: u64) {
-    let ran = simulate(&["--from", &from.to_string(), "--seeds", &count.to_string()]);
+    let ran = simulate(&["--from", &from.to_string(), "--runs", &count.to_string()]);
     assert!(ran.status.success(), "{}", text(&ran));
     println!("{}", text(&ran));
 }
@@ -43,7 +43,7 @@ fn a_batch_that_gets_no_answer_is_lost_without_a_panic() {
 
 /// All but the last line, which tells how long it took.
 fn story(number: u64) -> Vec<String> {
-    let ran = simulate(&["--seeds", "1", "--tell", "--from", &number.to_string()]);
+    let ran = simulate(&["--runs", "1", "--trace", "--from", &number.to_string()]);
     assert!(ran.status.success(), "{}", text(&ran));
     let mut lines: Vec<String> = text(&ran).lines().map(str::to_owned).collect();
     lines.pop();
@@ -65,7 +65,7 @@ fn a_run_is_determined_by_its_number() {
 /// shows that they see what real logs do.
 #[test]
 fn disks_that_lie_about_what_they_have_synced_are_found() {
-    let ran = simulate(&["--lying-disks", "--from", "0", "--seeds", "200"]);
+    let ran = simulate(&["--lying-disks", "--from", "0", "--runs", "200"]);
     assert!(!ran.status.success(), "some power is cut in 200 runs");
     let told = text(&ran);
     let by_an_invariant = told.contains(" violates ") && !told.contains("violates child");

@@ -22,7 +22,7 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 const STOOD_STILL: Duration = Duration::from_millis(2_500);
 
 /// What a node says of its own uselessness. Other warnings do not count.
-const COMPLAINTS: [&str; 2] = ["no seed can have anything decided", "this seed cannot commit changes"];
+const COMPLAINTS: [&str; 2] = ["no seed with a quorum is reachable", "this seed cannot commit changes"];
 
 #[derive(Default)]
 pub(super) struct NotSilent {
@@ -65,7 +65,7 @@ impl Invariant for NotSilent {
             Observed::Warned { by, text } => {
                 let (what, why) = text.split_once(": ").unwrap_or((text, ""));
                 let complaints = self.complaints.entry(*by).or_default();
-                if why.starts_with("over, after ") {
+                if why.starts_with("resolved after ") {
                     complaints.remove(what);
                 } else if COMPLAINTS.contains(&what) {
                     complaints.insert(what.to_owned());

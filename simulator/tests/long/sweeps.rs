@@ -23,7 +23,7 @@ fn run_all(from: u64, count: u64) -> Marks {
     for number in from..from + count {
         match run(&Plan::draw(number), None) {
             Ok(report) => marks.merge(&report.marks),
-            Err(violation) => panic!("{violation}; to see it: cargo sim --seeds 1 --from {number}"),
+            Err(violation) => panic!("{violation}; to reproduce: cargo sim --runs 1 --from {number}"),
         }
     }
     marks

@@ -1,0 +1,46 @@
+//! The metrics that a seed exports.
+
+use coterie_common::Histogram;
+use coterie_common::message::SeedStatus;
+use coterie_outlets::Number;
+
+use crate::core::counters::{COUNTERS, explain};
+
+/// A gauge's name, its help text, and the function that reads its value.
+type Gauge = (&'static str, &'static str, fn(&SeedStatus) -> u64);
+
+const GAUGES: [Gauge; 9] = [
+    ("term", "Current Raft term", |status| status.term),
+    ("applied", "Index of the last applied log entry", |status| status.applied),
+    ("seeds", "Number of seeds in the cluster", |status| status.seeds.len() as u64),
+    ("seeds_available", "Number of voting seeds that this seed sees as available", |status| status.available),
+    ("led", "1 if this seed knows a leader, otherwise 0", |status| u64::from(status.leader.is_some())),
+    ("sessions", "Number of open sessions with members and observers", |status| status.sessions),
+    ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
+        u64::from(status.numbers.health)
+    }),
+    ("doubts_probes", "Number of running probes of suspected members", |status| status.numbers.probes),
+    ("troubles", "Number of active health warnings; `coterie status` lists them", |status| {
+        status.troubles.len() as u64
+    }),
+];
+
+const HISTOGRAMS: [&str; 6] =
+    ["wake_delay", "log_write", "death_jury", "death_ballot", "death_waits_for_others", "death_commit"];
+
+/// Converts a seed's status to metrics.
+pub(super) fn metrics(status: &SeedStatus) -> Vec<Number> {
+    let counters = status.numbers.counters.iter();
+    let counters = counters.map(|(name, count)| Number::counter(name, explain(name).unwrap_or(name), *count));
+    let gauges = GAUGES.map(|(name, help, read)| Number::gauge(name, help, read(status)));
+    let histograms = status.numbers.measured.iter().map(|(name, times)| Number::times(name, times.clone()));
+    counters.chain(gauges).chain(histograms).collect()
+}
+
+/// Returns the metrics that a seed can export beside the common ones, with zero values.
+pub fn metric_catalog() -> Vec<Number> {
+    let counters = COUNTERS.map(|(name, help)| Number::counter(name, help, 0));
+    let gauges = GAUGES.map(|(name, help, _)| Number::gauge(name, help, 0));
+    let histograms = HISTOGRAMS.map(|name| Number::times(name, Histogram::default()));
+    counters.into_iter().chain(gauges).chain(histograms).collect()
+}
