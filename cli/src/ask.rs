@@ -135,7 +135,7 @@ impl AnySeed {
         named.ok_or_else(|| {
             Failure::usage(format!(
                 "{word:?} is not an address such as 10.0.0.7:6001{other} or the name of a `coterie up` node; to use a \
-                 name such as p3, pass that cluster's seed list with --config"
+                 name such as p3, check it in the table of `coterie up` and pass that cluster's seed list with --config"
             ))
         })
     }
@@ -299,8 +299,11 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
     for (trouble, lasts) in status.troubles {
         print(&format!("health warning for {} s: {trouble}", lasts.as_secs()))?;
     }
+    if !status.numbers.counters.is_empty() {
+        print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
+    }
     for (name, count) in status.numbers.counters {
-        print(&format!("{name} {count}"))?;
+        print(&format!("{} {count}", coterie_outlets::standard_metric_name(&name)))?;
         if let (true, Some(text)) = (explains, explain(&name)) {
             print(&format!("  {text}"))?;
         }

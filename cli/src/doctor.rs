@@ -45,8 +45,8 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             }
             Err::<_, Failure>(failure) => {
                 findings.push(Err(format!(
-                    "{failure}; this host cannot query that seed. Check that it is running, that no firewall blocks \
-                     its port and, in a secure cluster, that you pass --key-file or --token-file"
+                    "{failure}. This host cannot query that seed. If the seed did not answer, check that it is \
+                     running and that no firewall blocks its port"
                 )));
             }
         }

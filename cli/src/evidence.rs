@@ -48,7 +48,8 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
             let found = if vote.dead { "dead" } else { "alive" };
             (clock.reporter(vote.at), format!("juror {} votes {found}", vote.juror.address))
         }));
-        let report = format!("{reporter} reports it: {dead} of {jury} jurors voted dead");
+        let report =
+            format!("{reporter} reports it: {dead} of the {jury} jurors that had answered voted dead");
         steps.extend(reported.map(|at| (clock.reporter(at), report)));
     }
     let cause = if evidence.reporter.is_none() { format!(": {}", evidence.cause) } else { String::new() };
@@ -129,7 +130,7 @@ mod tests {
             "death of 10.0.0.9:6003, detected by 1 member and 2 seeds in 1.8 ms, known to 2 nodes after 2.8 ms:",
             "       0.000 ms  10.0.0.8:6001 suspects it: pings_missed",
             "       1.000 ms  juror 10.0.0.9:6004 votes dead",
-            "       1.500 ms  10.0.0.8:6001 reports it: 1 of 1 jurors voted dead",
+            "       1.500 ms  10.0.0.8:6001 reports it: 1 of the 1 jurors that had answered voted dead",
             "       1.500 ms  the leader opens ballot 2.5",
             "       1.500 ms  seed s1 probes it: refused",
             "       1.700 ms  seed s2 probes it: refused",

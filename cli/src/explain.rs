@@ -79,7 +79,10 @@ pub async fn explain(seed: AnySeed, which: WhichDeath, format: DeathFormat) -> R
         };
         let last = ended.iter().filter(|life| which.is(life)).max_by_key(|life| life.epoch);
         // Another seed may know of it.
-        let unknown = |session: &Observer| session.failure("has no record of a matching death");
+        let unknown = |session: &Observer| {
+            session
+                .failure("has no record of that death; `coterie members` shows whether it is still a member")
+        };
         let life = last.ok_or_else(|| unknown(&session))?;
         let is_evidence = |message| match message {
             SessionMessage::Evidence(evidence) => Some(evidence),

@@ -93,7 +93,9 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     wait_until("the refusal", || {
         let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[2].record)).unwrap();
         let third = cluster.address(2);
-        said.contains(&format!("cluster {former}, for which {successor} goes on without {third}: empty"))
+        said.contains(&format!(
+            "cluster {successor} has replaced cluster {former} and does not include {third}; empty"
+        ))
     });
     assert_eq!(name(&cluster, 0), successor);
     let (_, last) = members(&cluster, 0);

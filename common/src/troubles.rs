@@ -69,10 +69,7 @@ impl Troubles {
                     // What did not last is over as it began: without a word.
                     Some(_) if trouble.told.is_none() => {}
                     Some(over) => {
-                        news.push(format!(
-                            "{what}: resolved after {} s",
-                            over.since(trouble.since).as_secs()
-                        ));
+                        news.push(format!("{what}: cleared after {} s", over.since(trouble.since).as_secs()));
                     }
                 }
             }
@@ -146,7 +143,7 @@ mod tests {
         troubles.note(at(70_000), "no session", None);
         assert!(troubles.news(at(72_999)).is_empty());
         assert_eq!(troubles.deadline(), at(73_000));
-        assert_eq!(troubles.news(at(73_000)), ["no session: resolved after 70 s"]);
+        assert_eq!(troubles.news(at(73_000)), ["no session: cleared after 70 s"]);
         assert_eq!(troubles.deadline(), Instant::NEVER);
         assert!(troubles.news(at(99_000)).is_empty());
     }

@@ -45,7 +45,7 @@ fn peers_ahead_of_the_restored_seeds_rejoin() {
         (3_000, Fault::Carry(2)),
     ]);
     assert_eq!(marks(&plan).get("epoch_resets"), 3);
-    assert_found(&plan, PlantedBug::ResetsAreNotReported, "followers", "its follower has");
+    assert_found(&plan, PlantedBug::ResetsAreNotReported, "followers", "its events add up to");
 }
 
 /// Peer 0 is cut off until the restored seeds have passed its epoch. Only the member list shows that it has tags
@@ -102,5 +102,5 @@ fn restart_of_all_seeds_causes_no_rejoin() {
     assert_eq!((marks.get("epoch_resets"), marks.get("rejoins")), (0, 0));
     assert_found(&plan, PlantedBug::ReadsAreStale, "restores", "reset its epochs");
     assert_found(&plan, PlantedBug::ReadsDenyMembership, "restores", "no committed entry has removed it");
-    assert_found(&plan, PlantedBug::UpdatesAreNotReported, "followers", "its follower has");
+    assert_found(&plan, PlantedBug::UpdatesAreNotReported, "followers", "its events add up to");
 }

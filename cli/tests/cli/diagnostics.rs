@@ -122,7 +122,7 @@ fn a_node_that_can_open_no_connection_says_so_and_when_that_is_over() {
     let stranger = TcpStream::connect(seed.address).unwrap();
     wait_until("the trouble to be told", || said("cannot accept connections: Too many open files"));
     prlimit(pid, Resource::Nofile, as_before).unwrap();
-    wait_until("it to be over", || said("cannot accept connections: resolved after "));
+    wait_until("it to be over", || said("cannot accept connections: cleared after "));
     drop(stranger);
     seed.wait_until_ready();
     assert_eq!(seed.process.try_wait().unwrap(), None);

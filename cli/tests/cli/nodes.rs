@@ -56,7 +56,7 @@ fn failure_timeout_flag_overrides_new_then_old_variable() {
         (&[old, new], &["peer"], "'2ms'"),
         (&[old, new], &["peer", "--failure-timeout", "3ms"], "'3ms'"),
     ] {
-        let output = crate::common::command().envs(variables.iter().copied()).args(args).output().unwrap();
+        let output = command().envs(variables.iter().copied()).args(args).output().unwrap();
         assert!(stderr(&output).contains(expected), "{}", stderr(&output));
     }
 }
@@ -322,7 +322,7 @@ fn a_data_directory_of_another_cluster_is_refused_with_the_reason() {
     let data = |cluster: &TestCluster, seed: usize| cluster.cluster.nodes[seed].record.data.clone().unwrap();
     // Killed before that it would have an empty directory, like one that lost its disk.
     let first = cluster.socket(seeds[0]);
-    wait_until("something in its log", || !status(first).contains("log ends with entry 0 "));
+    wait_until("the cluster's first entries", || status(first).contains(" of 3 voters"));
     // The same seeds begin another cluster, and one of them is given its directory of before.
     seeds.iter().for_each(|&seed| cluster.kill(seed));
     let former = cluster.path().join("former.redb");

@@ -66,7 +66,7 @@ fn a_running_cluster_answers_an_operator() {
         ", detected by ",
         " suspects it: connection_lost",
         " votes dead",
-        " jurors voted dead",
+        " jurors that had answered voted dead",
         " the leader opens ballot ",
         " probes it: refused",
         " ms  the ballot passes ",
@@ -86,7 +86,12 @@ fn a_running_cluster_answers_an_operator() {
         assert_eq!(lines[1..told.len()], told[1..]);
     }
     let output = run(&["explain", "999999", "--seed", &seed]);
-    assert_eq!(stderr(&output), format!("coterie: {seed}: has no record of a matching death\n"));
+    assert_eq!(
+        stderr(&output),
+        format!(
+            "coterie: {seed}: has no record of that death; `coterie members` shows whether it is still a member\n"
+        )
+    );
 }
 
 /// No command needs to be told which seed is up: each takes the list, and goes on with the next.

@@ -102,7 +102,7 @@ fn keys_are_made_for_a_list_and_each_belongs_to_one_seed() {
         stderr(&output)
     };
     assert!(seed("seed_10.0.0.2_5011.key").contains("but the seed list has "), "that of another");
-    assert!(seed("none").contains("create the key with `coterie keygen`"));
+    assert!(seed("none").contains("pass the key with --key-file"));
     std::fs::write(list, text.clone() + "10.0.0.3,5011\n").unwrap();
     assert_eq!(keygen().status.code(), Some(0));
     let more = std::fs::read_to_string(list).unwrap();

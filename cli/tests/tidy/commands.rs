@@ -6,11 +6,13 @@ use super::documents::{documents, quoted, tests};
 use super::sources::{read, root};
 
 /// With what a command begins, and where it is run: a test, or words of `.ci/run` or `.ci/full`. The first that fits counts.
-const RUN: [(&str, &str); 40] = [
+const RUN: &[(&str, &str)] = &[
     (".ci/run", "#!/usr/bin/env bash"),
     (".ci/full", "#!/usr/bin/env bash"),
     ("cargo build", "cargo test --workspace"),
     ("cargo check", "cargo check --locked"),
+    ("cargo install --locked --path cli", "cargo install --locked --path cli"),
+    ("cargo update -p base2histogram", "cargo update -p base2histogram"),
     ("cargo package", "cargo package --quiet"),
     ("cargo run -p coterie --example chat", "who_chats_is_heard_and_seen"),
     ("cargo run --release -p coterie-lab -- hosts", "target/optimized/lab hosts"),
@@ -19,10 +21,11 @@ const RUN: [(&str, &str); 40] = [
         "all_others_go_on_whatever_happens_to_a_leader_or_a_peer",
     ),
     ("cargo run --release -p coterie-lab -- soak", "nobody_dies_of_the_way_between_two_continents"),
+    ("cargo run", "readme_block rust,no_run"),
     ("cargo sim --lying-disks", "disks_that_lie_about_what_they_have_synced_are_found"),
     ("cargo sim --scenario", "cargo sim --scenario"),
-    ("cargo sim --seeds 1 --from 1 --large", "three_hundred_peers_keep_every_promise"),
-    ("cargo sim", "cargo sim --seeds 2000 --marks"),
+    ("cargo sim --runs 1 --from 1 --large", "three_hundred_peers_keep_every_promise"),
+    ("cargo sim", "cargo sim --runs 2000 --marks"),
     (
         "cargo test --profile optimized -p coterie-lab --features hosts --test hosts",
         "optimized_test --test hosts",
@@ -34,6 +37,9 @@ const RUN: [(&str, &str); 40] = [
     ("cargo test", "cargo test --workspace"),
     ("coterie bench crowd", "starved_crowd_removes_only_the_killed_peer"),
     ("coterie bench detect", "detect_reports_multiples_of_the_floor"),
+    ("coterie bench failover", "failover_times_every_round"),
+    ("coterie bench idle", "idle_reports_memory_and_traffic"),
+    ("coterie bench memory", "memory_times_each_size_and_page_kind"),
     ("coterie bench form", "form_reports_each_phase"),
     ("coterie bench instructions", "\"$STATIC_PROGRAM\" bench instructions --baseline"),
     ("coterie bench register", "registrations_are_counted"),
@@ -105,7 +111,7 @@ fn every_named_part_of_the_full_checks_exists() {
 #[test]
 fn every_command_of_a_document_is_run_somewhere() {
     let (tests, ci) = (tests(), read(&root().join(".ci/run")) + &read(&root().join(".ci/full")));
-    let mut used = [false; RUN.len()];
+    let mut used = vec![false; RUN.len()];
     let mut missing = Vec::new();
     let commands = commands().into_iter();
     for (document, command) in
@@ -117,7 +123,7 @@ fn every_command_of_a_document_is_run_somewhere() {
         }
     }
     assert!(missing.is_empty(), "nothing runs\n{}", missing.join("\n"));
-    for ((begin, proof), is_used) in RUN.into_iter().zip(used) {
+    for (&(begin, proof), is_used) in RUN.iter().zip(used) {
         assert!(is_used, "no document has a command that begins with {begin:?}");
         assert!(tests.contains(proof) || ci.contains(proof), "{begin:?} is not run by {proof:?}");
     }
@@ -133,6 +139,7 @@ fn every_option_in_a_document_exists() {
         let arguments = arguments.split([' ', '[', ']', '\'']).filter(|word| !word.is_empty());
         let arguments = arguments.take_while(|word| !["then", "it"].contains(word)).map(|word| match word {
             "N" | "N/10" => "10",
+            "KEY" => "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
             "IP:PORT" => "10.0.0.1:5011",
             word => word,
         });

@@ -22,7 +22,7 @@ fn cell(text: &str) -> String {
 }
 
 fn sentence(text: &str) -> String {
-    if text.ends_with(['.', ']']) { text.to_owned() } else { format!("{text}.") }
+    if text.ends_with('.') { text.to_owned() } else { format!("{text}.") }
 }
 
 fn argument_row(argument: &Arg) -> String {
@@ -32,7 +32,8 @@ fn argument_row(argument: &Arg) -> String {
     let name = name.collect::<Vec<_>>().join(" ");
 
     let help = argument.get_long_help().or(argument.get_help());
-    let mut text = sentence(&help.unwrap_or_else(|| panic!("{name} has no help")).to_string());
+    let help = help.unwrap_or_else(|| panic!("{name} has no help")).to_string();
+    let mut text = help.split("\n\n").map(sentence).collect::<Vec<_>>().join(" ");
     if takes_value {
         let values = argument.get_possible_values();
         let values = values.iter().filter(|value| !value.is_hide_set()).map(|value| match value.get_help() {

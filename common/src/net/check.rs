@@ -21,7 +21,7 @@ pub async fn check(guard: &Guard, role: Role, (text, whom): (&str, Whom<'_>)) ->
         }
         (_, true) => Ok(()),
         (_, false) => {
-            Err(Failure::running(format!("{text}: is running but not ready; see its stderr for the cause")))
+            Err(Failure::running(format!("{text} is running but not ready; see its stderr for the cause")))
         }
     }
 }

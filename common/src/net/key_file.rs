@@ -22,8 +22,11 @@ pub fn key_file_of(pattern: &str, host: &str, port: u16) -> PathBuf {
 /// Reads the key in `file`.
 pub fn read_key(file: &Path) -> Result<SeedKey, Failure> {
     let named = |why: String| Failure::usage(format!("{}: {why}", file.display()));
-    let text = std::fs::read_to_string(file)
-        .map_err(|e| named(format!("{e}; create the key with `coterie keygen`")))?;
+    let text = std::fs::read_to_string(file).map_err(|e| {
+        named(format!(
+            "{e}; pass the key with --key-file, or create the keys of a new cluster with `coterie keygen`"
+        ))
+    })?;
     if !is_private(file)? {
         return Err(named(
             "other users can access this key; run `chmod 600` on it, or replace the key".to_owned(),

@@ -263,7 +263,7 @@ pub fn as_typed(value: &impl ValueEnum) -> String {
 /// A duration such as `250ms`, `5s` or `2m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)
-        .map_err(|e| format!("{e}; use a duration such as 250ms, 5s or 2m"))?;
+        .map_err(|_| "expected a duration with a unit, such as 250ms, 5s or 2m")?;
     match duration.is_zero() {
         true => Err("must be greater than zero".to_owned()),
         false => Ok(duration),

@@ -21,7 +21,8 @@ pub(super) fn init() -> Result<(), Failure> {
     };
     let filter = filter(&wish)?;
     diagnostics::open()?;
-    let written = tracing_subscriber::fmt::layer().with_writer(|| Stderr);
+    // Module paths help only a reader who filters by them.
+    let written = tracing_subscriber::fmt::layer().with_target(!wish.is_empty()).with_writer(|| Stderr);
     let _ = tracing_subscriber::registry().with(written).with(filter).try_init();
     Ok(())
 }

@@ -135,11 +135,11 @@ const notice = (members) => {
     if (!cluster.hasHistory) return `Epoch ${past}, incomplete: former members have not been loaded from a seed.`;
     return `Showing past epoch ${past}${time ? `, created ${ago(time)}` : ''}.`;
   }
-  if (cluster.isEmpty) return 'No member has joined yet. To start one, run: peer 10.0.0.7 6001';
+  if (cluster.isEmpty) return 'No member has joined yet. To start one, run: coterie peer 10.0.0.7 6001';
   if (isForming()) return `The Seeds tab shows what the seed is waiting for.${lastView}`;
   if (!cluster.hasView) return cluster.trouble ? `This node has no view of the members yet.${lastView}` : null;
   if (lacksQuorum() || cluster.seedsError) return `The member list cannot change without a quorum of seeds.${lastView}`;
-  if (members.length === 0) return 'The cluster has no members. To start one, run: peer 10.0.0.7 6001';
+  if (members.length === 0) return 'The cluster has no members. To start one, run: coterie peer 10.0.0.7 6001';
   return null;
 };
 

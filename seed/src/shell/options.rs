@@ -114,6 +114,7 @@ pub struct SeedArgs {
         long,
         value_enum,
         default_value_t = ChangesFrom::Host,
+        value_name = "SOURCE",
         env = "COTERIE_CHANGES_FROM",
         help_heading = "Security"
     )]
@@ -126,6 +127,7 @@ pub struct SeedArgs {
         long,
         value_enum,
         default_value_t = Admits::Token,
+        value_name = "POLICY",
         env = "COTERIE_ADMIT",
         help_heading = "Security"
     )]

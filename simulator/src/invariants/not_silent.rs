@@ -65,7 +65,7 @@ impl Invariant for NotSilent {
             Observed::Warned { by, text } => {
                 let (what, why) = text.split_once(": ").unwrap_or((text, ""));
                 let complaints = self.complaints.entry(*by).or_default();
-                if why.starts_with("resolved after ") {
+                if why.starts_with("cleared after ") {
                     complaints.remove(what);
                 } else if COMPLAINTS.contains(&what) {
                     complaints.insert(what.to_owned());

@@ -104,7 +104,7 @@ impl Node {
                 false
             }
             Err(refusal) => {
-                self.refuse(id, CloseReason::Refused(format!("{CLOSED}: {refusal}")));
+                self.refuse(id, CloseReason::Refused(format!("{CLOSED} ({refusal})")));
                 true
             }
         }

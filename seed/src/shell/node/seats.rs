@@ -41,8 +41,8 @@ pub(super) fn seeds_in_force(
     };
     if names(&logged) != names(&listed) {
         tracing::warn!(
-            "the seed list differs from the Raft log; using the seeds in the log: {:?}",
-            names(&logged)
+            "the seed list differs from the Raft log; using the seeds in the log: {}",
+            Vec::from_iter(names(&logged)).join(", ")
         );
     }
     logged

@@ -360,7 +360,8 @@ impl Node {
             self.say_sometimes(
                 "id",
                 &format!(
-                    "connected to the address of seed {seed}, but seed {} answered; check the seed lists",
+                    "expected the seed with ID {seed} at its address, but ID {} answered; this is normal during \
+                     seed-replace, otherwise check the seed lists",
                     hello.id
                 ),
             );
