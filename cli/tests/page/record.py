@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import io
 import json
 import subprocess
@@ -55,7 +56,8 @@ def record_terminal(directory):
 
 def terminal(picture):
     with tempfile.TemporaryDirectory() as directory:
-        lines = [{"version": 2, "width": COLUMNS, "height": ROWS}, *record_terminal(f"{directory}/run")]
+        with contextlib.chdir(directory):
+            lines = [{"version": 2, "width": COLUMNS, "height": ROWS}, *record_terminal("coterie-run")]
         film = Path(directory) / "film.cast"
         film.write_text("".join(f"{json.dumps(line)}\n" for line in lines))
         render = Path(sys.executable).with_name("termtosvg")

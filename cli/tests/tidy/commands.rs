@@ -5,7 +5,8 @@ use std::process::Command;
 use super::documents::{documents, quoted, tests};
 use super::sources::{read, root};
 
-/// With what a command begins, and where it is run: a test, or words of `.ci/run` or `.ci/full`. The first that fits counts.
+/// The start of a command, and what runs it: a test, or words in `.ci/run` or `.ci/full`. The first match counts. `$`
+/// stands for the end of the command.
 const RUN: &[(&str, &str)] = &[
     (".ci/run", "#!/usr/bin/env bash"),
     (".ci/full", "#!/usr/bin/env bash"),
@@ -21,7 +22,7 @@ const RUN: &[(&str, &str)] = &[
         "all_others_go_on_whatever_happens_to_a_leader_or_a_peer",
     ),
     ("cargo run --release -p coterie-lab -- soak", "nobody_dies_of_the_way_between_two_continents"),
-    ("cargo run", "readme_block rust,no_run"),
+    ("cargo run$", "readme_block rust,no_run"),
     ("cargo sim --lying-disks", "disks_that_lie_about_what_they_have_synced_are_found"),
     ("cargo sim --scenario", "cargo sim --scenario"),
     ("cargo sim --runs 1 --from 1 --large", "three_hundred_peers_keep_every_promise"),
@@ -117,7 +118,7 @@ fn every_command_of_a_document_is_run_somewhere() {
     for (document, command) in
         commands.filter(|(_, command)| !BY_HAND.iter().any(|hand| command.starts_with(hand)))
     {
-        match RUN.iter().position(|(begin, _)| command.starts_with(begin)) {
+        match RUN.iter().position(|(begin, _)| format!("{command}$").starts_with(begin)) {
             Some(place) => used[place] = true,
             None => missing.push(format!("{document}: {command}")),
         }

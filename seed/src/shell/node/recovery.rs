@@ -52,7 +52,7 @@ pub(in crate::shell) fn clear_copy_mark(options: &Options, run: u64) -> Result<(
             tracing::warn!("--clear-copy-mark {run}: cleared the mark ({report})");
         }
         Some(_) => {
-            tracing::warn!("--clear-copy-mark {run}: ignored, because the mark has a different number")
+            tracing::warn!("--clear-copy-mark {run}: ignored, because the mark has a different number");
         }
         None => tracing::warn!("--clear-copy-mark {run}: the directory has no mark; remove the option"),
     }
