@@ -19,7 +19,6 @@ use coterie_common::{Address, Refusal, Why};
 use coterie_seed::core::counters::explain;
 use tokio::time::timeout;
 
-use crate::cluster;
 use crate::seed_key::find_seed_key;
 
 /// How long a change of the seeds may take before it is said what it waits for.
@@ -96,7 +95,8 @@ impl AnySeed {
         &self,
         question: impl AsyncFn(Observer) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let (mut said, mut unreached) = (None, None);
+        let mut said = None;
+        let mut unreached = None;
         for name in self.names()? {
             match Observer::open(&self.guard_for(&name)?, &name).await {
                 Ok(session) => match question(session).await {
@@ -131,7 +131,8 @@ impl AnySeed {
         }
         let list = if self.has_list() { find_seed_list(self.config.as_deref()).ok() } else { None };
         let directory = list.as_deref().and_then(Path::parent);
-        let named = directory.map_or(Ok(None), |directory| cluster::address_of(directory, word))?;
+        let named =
+            directory.map_or(Ok(None), |directory| coterie_local_cluster::address_of(directory, word))?;
         named.ok_or_else(|| {
             Failure::usage(format!(
                 "{word:?} is not an address such as 10.0.0.7:6001{other} or the name of a `coterie up` node; to use a \
@@ -161,13 +162,15 @@ pub(crate) fn print(line: &str) -> Result<bool, Failure> {
 
 /// A warning, if a seed may show old data.
 pub(crate) fn age_of(status: &SeedStatus) -> Option<String> {
-    let (seed, age) = (&status.seed, status.as_of?.as_secs());
+    let seed = &status.seed;
+    let age = status.as_of?.as_secs();
     Some(format!("this data may be stale: for {age} s, {seed} has been out of sync with the cluster"))
 }
 
 /// Has a peer broadcast a message.
 pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
-    let (mut said, mut unreached) = (None, None);
+    let mut said = None;
+    let mut unreached = None;
     for name in seed.names()? {
         let mut session = match Observer::open(&seed.guard_for(&name)?, &name).await {
             Ok(session) => session,
@@ -212,8 +215,10 @@ pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failu
 /// Asks the first seed that can be reached, but not the one that the change is about; where that one takes no changes
 /// from here, nothing was done, and the next is asked.
 async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure> {
-    let (but, is_named) = (change.address(), seed.seed.is_some());
-    let (mut said, mut unreached) = (None, None);
+    let but = change.address();
+    let is_named = seed.seed.is_some();
+    let mut said = None;
+    let mut unreached = None;
     for name in seed.names()?.iter().filter(|name| is_named || *name != but) {
         let mut session = match Observer::open(&seed.guard_for(name)?, name).await {
             Ok(session) => session,
@@ -303,7 +308,7 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
         print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
     }
     for (name, count) in status.numbers.counters {
-        print(&format!("{} {count}", coterie_outlets::standard_metric_name(&name)))?;
+        print(&format!("{} {count}", coterie_integrations::standard_metric_name(&name)))?;
         if let (true, Some(text)) = (explains, explain(&name)) {
             print(&format!("  {text}"))?;
         }

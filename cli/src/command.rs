@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
+use coterie_bench::BenchArgs;
 use coterie_common::PublicKey;
 use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::message::SeedChange;
@@ -17,7 +18,6 @@ use coterie_peer::shell::PeerArgs;
 use coterie_seed::shell::SeedArgs;
 
 use crate::ask::{self, AnySeed};
-use crate::bench::{self, BenchArgs};
 use crate::doctor::doctor;
 use crate::explain::{DeathFormat, WhichDeath, explain};
 use crate::keygen::keygen;
@@ -390,7 +390,7 @@ impl Command {
             Command::Share { directory } => ("coterie", share::run(&directory)),
             Command::Completions { shell } => ("coterie", manual::completions(shell)),
             Command::Man { page } => ("coterie", manual::man(page.as_deref())),
-            Command::Bench(args) => ("coterie", bench::run(args)),
+            Command::Bench(args) => ("coterie", coterie_bench::run(args)),
         };
         exit(name, result)
     }

@@ -81,7 +81,8 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
         0 => String::new(),
         nodes => format!(", known to {nodes} nodes after {last:.1} ms"),
     };
-    let (dead, took) = (evidence.dead.address, clock.leader(proposed) as f64 / 1e3);
+    let dead = evidence.dead.address;
+    let took = clock.leader(proposed) as f64 / 1e3;
     let title = format!(
         "death of {dead}, detected by {members}{} seeds in {took:.1} ms{known}:",
         evidence.seeds.len()
@@ -106,7 +107,8 @@ mod tests {
             incarnation: Incarnation(7),
         };
         let seed = |seed: &str, at| {
-            let (finding, host) = (Finding::Refused, HostEvidence::Unknown);
+            let finding = Finding::Refused;
+            let host = HostEvidence::Unknown;
             SeedFinding { seed: seed.to_owned(), finding, host, at: micros(hour + at) }
         };
         let evidence = Evidence {

@@ -8,7 +8,7 @@ use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Address, Ended, Ending, Incarnation};
-use coterie_outlets::{EvidenceJson, when_confirmed};
+use coterie_integrations::{EvidenceJson, when_confirmed};
 
 use crate::ask::{AnySeed, age_of, print};
 use crate::evidence::timeline;

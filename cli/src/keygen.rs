@@ -25,7 +25,8 @@ pub fn keygen(list: Option<&Path>, exchanged: Option<&str>, to: Option<&Path>) -
     let text = std::fs::read_to_string(&file).map_err(|e| named(e.to_string()))?;
     SeedList::parse_unfinished(&file, &text).map_err(Failure::usage)?;
     let no_room = || named("this format cannot hold keys; write one `ip,port` line per seed".to_owned());
-    let (mut lines, mut is_exchanged) = (Vec::new(), exchanged.is_none());
+    let mut lines = Vec::new();
+    let mut is_exchanged = exchanged.is_none();
     for line in text.lines() {
         let (seed, remark) = line.split_once('#').unwrap_or((line, ""));
         if seed.trim().is_empty() {

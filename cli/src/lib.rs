@@ -3,8 +3,6 @@
 //! One executable can run anything: `coterie seed` and `coterie peer` are the programs of those names.
 
 pub mod ask;
-pub mod bench;
-pub mod cluster;
 pub mod command;
 pub mod doctor;
 mod evidence;

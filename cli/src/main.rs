@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use coterie_cli::cluster::process::die_with_parent;
 use coterie_cli::command::Cli;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse;
 use coterie_common::net::process::exit;
+use coterie_local_cluster::process::die_with_parent;
 
 fn main() -> ExitCode {
     // The processes that `up` starts die with this thread, which lives as long as this process.

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Member, tags_in_words};
-use coterie_outlets::MemberJson;
+use coterie_integrations::MemberJson;
 use coterie_peer::shell::parse_tag;
 use serde::Serialize;
 
@@ -52,11 +52,13 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     }
     let carries = |member: &Member| tags.iter().all(|(key, value)| member.tags.get(key) == Some(value));
     roster.members.retain(|(member, _)| carries(member));
-    let (epoch, members) = (roster.epoch, roster.members);
+    let epoch = roster.epoch;
+    let members = roster.members;
     let told = match format {
         MembersFormat::Table => {
             let lines = members.iter().map(|(member, degree)| {
-                let (address, incarnation) = (member.id.address, member.id.incarnation);
+                let address = member.id.address;
+                let incarnation = member.id.incarnation;
                 format!("{address} incarnation={incarnation} degree={degree}{}", tags_in_words(&member.tags))
             });
             let head = format!("epoch {epoch}, {} members", members.len());
@@ -71,7 +73,8 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
         }
         MembersFormat::Csv => {
             let rows = members.iter().map(|(member, degree)| {
-                let (address, incarnation) = (member.id.address, member.id.incarnation);
+                let address = member.id.address;
+                let incarnation = member.id.incarnation;
                 let tags = tags_in_words(&member.tags).replace('"', "\"\"");
                 let tags = tags.strip_prefix(' ').unwrap_or_default();
                 format!("{address},{incarnation},{degree},\"{tags}\"")

@@ -25,11 +25,13 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     let nodes: Vec<_> = seeds.chain(members).collect();
     let guard = seed.guard()?;
     let clock = Clock::start();
-    let (mut silent, mut longest) = (Vec::new(), Duration::ZERO);
+    let mut silent = Vec::new();
+    let mut longest = Duration::ZERO;
     for some in nodes.chunks(ASKED_AT_ONCE) {
         let mut answers = JoinSet::new();
         for (node, member) in some.iter().cloned() {
-            let (guard, asked) = (guard.clone(), clock.now());
+            let guard = guard.clone();
+            let asked = clock.now();
             answers.spawn(async move {
                 let role = if member.is_some() { Role::Peer } else { Role::Seed };
                 (asked, check(&guard, role, (&node, member.unwrap_or(Whom::Seed(&node)))).await)
@@ -44,7 +46,8 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     }
     silent.sort();
     silent.iter().try_for_each(|line| print(line).map(drop))?;
-    let (all, well) = (nodes.len(), nodes.len() - silent.len());
+    let all = nodes.len();
+    let well = nodes.len() - silent.len();
     let said = format!("{well} of {all} nodes are ready");
     match silent.is_empty() {
         true => {

@@ -22,7 +22,8 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
         (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
         (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
     };
-    let (mut progress, mut waiting) = (Progress::default(), Vec::new());
+    let mut progress = Progress::default();
+    let mut waiting = Vec::new();
     for name in seed.names()? {
         let guard = seed.guard_for(&name)?;
         let mut session = match Observer::open(&guard, &name).await {

@@ -10,7 +10,8 @@ use crate::ask::{AnySeed, print};
 /// Has `from` tell how far `to` is, and the other way round: a network may be slow in one place only.
 pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure> {
     let place = |word: &str| seed.place_of(word, "");
-    let (from, to) = (place(&from)?, place(&to)?);
+    let from = place(&from)?;
+    let to = place(&to)?;
     let (roster, _) = seed.members(false).await?;
     let member = |address: Address| {
         let mut members = roster.members.iter().map(|(member, _)| member);
@@ -18,7 +19,8 @@ pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure>
             .find(|member| member.id.address == address)
             .ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))
     };
-    let (guard, both) = (seed.guard()?, [(member(from)?, to), (member(to)?, from)]);
+    let guard = seed.guard()?;
+    let both = [(member(from)?, to), (member(to)?, from)];
     for (member, to) in both {
         let from = member.id.address;
         let told = match member.wire {

@@ -50,7 +50,8 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
 }
 
 async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance) -> Result<(), Failure> {
-    let (mut told, mut before) = (first.picture(None), first);
+    let mut told = first.picture(None);
+    let mut before = first;
     loop {
         // A seed that is silent takes seconds, and whoever types is not to wait for it.
         let mut next = pin!(async {
@@ -61,7 +62,8 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance
             if screen.lines()?.iter().any(|line| ["quit", "q", "exit"].contains(&line.trim())) {
                 return Ok(());
             }
-            let (mut picture, age) = (told.clone(), clock.now().since(before.at));
+            let mut picture = told.clone();
+            let age = clock.now().since(before.at);
             if age >= OLD_AFTER {
                 picture.head[0] += &format!(", as of {} s ago", age.as_secs());
             }
@@ -124,7 +126,8 @@ impl Glance {
         ];
         head.extend(self.seeds.iter().map(|(name, status)| match status {
             Ok(status) => {
-                let (numbers, is_leader) = (&status.numbers, status.leader.as_ref() == Some(name));
+                let numbers = &status.numbers;
+                let is_leader = status.leader.as_ref() == Some(name);
                 let troubles = status.troubles.iter().map(|(trouble, _)| format!("; {trouble}"));
                 format!(
                     "{name:<22} {:>7} {:>8} {:>6} {:>6}  {}{}",
@@ -141,7 +144,8 @@ impl Glance {
         head.push(String::new());
         head.push(format!("{:<22} {:>11} {:>8}  tags", "member", "incarnation", "links"));
         let rows = self.roster.members.iter().map(|(member, degree)| {
-            let (address, incarnation) = (member.id.address.to_string(), member.id.incarnation);
+            let address = member.id.address.to_string();
+            let incarnation = member.id.incarnation;
             format!("{address:<22} {incarnation:>11} {degree:>8} {}", tags_in_words(&member.tags))
         });
         Picture { alarm: None, head, rows: rows.collect() }

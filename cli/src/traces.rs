@@ -10,7 +10,8 @@ use crate::evidence::DeathClock;
 /// the log.
 pub(crate) fn perfetto(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -> Value {
     let Stages { reported, opened, carried, proposed, .. } = evidence.stages;
-    let (clock, dead) = (DeathClock::of(&evidence.stages), evidence.dead.address);
+    let clock = DeathClock::of(&evidence.stages);
+    let dead = evidence.dead.address;
     let mut spans = Vec::new();
     if let Some(reporter) = evidence.reporter {
         let until = reported.map_or(0, |at| clock.reporter(at));
@@ -20,7 +21,8 @@ pub(crate) fn perfetto(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
             (vote.juror.address.to_string(), format!("votes {found}"), 0, clock.reporter(vote.at))
         }));
     }
-    let (opened, carried) = (clock.leader(opened), clock.leader(carried));
+    let opened = clock.leader(opened);
+    let carried = clock.leader(carried);
     spans.push(("ballot".to_owned(), evidence.ballot.to_string(), opened, carried));
     spans.extend(evidence.seeds.iter().map(|found| {
         (found.seed.clone(), format!("probe: {}", found.finding), opened, clock.leader(found.at))
@@ -53,7 +55,8 @@ pub(crate) fn shiviz(evidence: &Evidence) -> Vec<String> {
         happens(&reporter, json!({ &reporter: 1 }), format!("suspects {dead}: {}", evidence.cause));
         known.insert(reporter.clone(), 2.into());
         for vote in &evidence.jurors {
-            let (juror, found) = (vote.juror.address.to_string(), if vote.dead { "dead" } else { "alive" });
+            let juror = vote.juror.address.to_string();
+            let found = if vote.dead { "dead" } else { "alive" };
             if juror != reporter {
                 happens(&juror, json!({ &juror: 1, &reporter: 1 }), format!("votes {found} on {dead}"));
                 known.insert(juror, 1.into());

@@ -31,7 +31,8 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
     let end = limit.map(|limit| clock.now() + limit);
     let names = seed.names()?;
     let mut shown = Shown::default();
-    let (mut said, mut unreached) = (None, None);
+    let mut said = None;
+    let mut unreached = None;
     loop {
         for name in &names {
             if end.is_some_and(|end| clock.now() >= end) && shown.has_begun {
@@ -155,7 +156,8 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
             missed.iter().map(|change| tell(change, view, session)).collect()
         }
         SessionMessage::Whole { roster, .. } => {
-            (shown.has_begun, shown.is_checking) = (true, false);
+            shown.has_begun = true;
+            shown.is_checking = false;
             *view = roster.view();
             vec![summary(view)]
         }

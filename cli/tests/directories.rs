@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_for_success, wait_until};
-use coterie_cli::cluster::directory::{seeds_of, stderr_of};
+use coterie_local_cluster::directory::{seeds_of, stderr_of};
 
 pub(crate) fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
     cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
@@ -38,7 +38,8 @@ fn kill_and_copy(cluster: &mut TestCluster, seed: usize) -> PathBuf {
 
 /// Has the first peer die and its death applied by these seeds.
 fn have_a_death_confirmed(cluster: &mut TestCluster, by: &[usize]) {
-    let (mark, dead) = (cluster.mark(), cluster.peers()[0]);
+    let mark = cluster.mark();
+    let dead = cluster.peers()[0];
     cluster.kill(dead);
     cluster.wait_for_death(mark, cluster.address(dead), by);
 }
@@ -57,7 +58,8 @@ fn start_and_end(cluster: &mut TestCluster, seed: usize) -> String {
 
 /// Starts a seed, and waits until another has let it in.
 fn start_and_be_greeted(cluster: &mut TestCluster, seed: usize, by: usize) {
-    let (mark, name) = (cluster.mark(), cluster.address(seed).to_string());
+    let mark = cluster.mark();
+    let name = cluster.address(seed).to_string();
     cluster.start(seed);
     cluster.wait_for("its return", mark, &[by], |_, e| e.event == "SEED_CONNECTED" && e.get("seed") == name);
 }
@@ -171,7 +173,8 @@ fn two_seeds_whose_directories_were_swapped_end_with_the_names_of_both() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     cluster.kill(0);
     cluster.kill(1);
-    let (first, second) = (data(&cluster, 0), data(&cluster, 1));
+    let first = data(&cluster, 0);
+    let second = data(&cluster, 1);
     let aside = cluster.path().join("aside");
     std::fs::rename(&first, &aside).unwrap();
     std::fs::rename(&second, &first).unwrap();
@@ -235,7 +238,8 @@ fn damaged_store_is_refused_and_the_advice_recovers_the_seed() {
     let markers: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&[b'A'; 16])).collect();
     markers.into_iter().for_each(|at| bytes[at + 8] ^= 2);
     std::fs::write(&file, bytes).unwrap();
-    let (said, own) = (refusal_at_start(&mut cluster, 2), cluster.address(2).to_string());
+    let said = refusal_at_start(&mut cluster, 2);
+    let own = cluster.address(2).to_string();
     assert!(
         said.contains("the store is damaged") && said.contains(&format!("coterie seed-replace {own}")),
         "{said}"

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_for_success, wait_until};
-use coterie_cli::cluster::directory::{seeds_of, stderr_of};
+use coterie_local_cluster::directory::{seeds_of, stderr_of};
 
 fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
     cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")

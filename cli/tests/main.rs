@@ -15,5 +15,4 @@ mod released;
 mod restore;
 mod run_benchmark;
 mod seats;
-mod tidy;
 mod wire_abuse;

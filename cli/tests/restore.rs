@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use coterie_cli::cluster::directory::seeds_of;
+use coterie_local_cluster::directory::seeds_of;
 
 use crate::common::{TestCluster, Watched, command, wait_until};
 use crate::directories::{copy, data};
@@ -13,7 +13,8 @@ use crate::http::asking::{get, http, json, members};
 #[test]
 fn peers_and_readers_follow_restored_seeds() {
     let files = tempfile::tempdir().unwrap();
-    let (fenced, checkpoint) = (files.path().join("fenced"), files.path().join("done"));
+    let fenced = files.path().join("fenced");
+    let checkpoint = files.path().join("done");
     let plain = ["--messages", "0", "--http", "0"];
     let fence = format!("cat >> {}", fenced.display());
     let mut cluster = TestCluster::prepare(
@@ -24,7 +25,8 @@ fn peers_and_readers_follow_restored_seeds() {
     );
     cluster.start_all();
     cluster.cluster.layout.peer_args = plain.map(str::to_owned).to_vec();
-    let (old, victim) = (3, cluster.add_peer());
+    let old = 3;
+    let victim = cluster.add_peer();
     let seeds = cluster.seeds();
     seeds.iter().for_each(|seed| cluster.kill(*seed));
     for seed in &seeds {
@@ -52,8 +54,8 @@ fn peers_and_readers_follow_restored_seeds() {
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
     let mut watch = watch.spawn().unwrap();
-    let (lines, watched) =
-        (BufReader::new(watch.stdout.take().unwrap()).lines(), Arc::new(Mutex::new(String::new())));
+    let lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let watched = Arc::new(Mutex::new(String::new()));
     let collected = Arc::clone(&watched);
     std::thread::spawn(move || {
         lines.map_while(Result::ok).for_each(|line| *collected.lock().unwrap() += &line);

@@ -3,12 +3,13 @@
 use std::process::Stdio;
 
 use crate::common::{DEADLINE, TestCluster, Watched, command, run, status, wait_until};
-use coterie_cli::cluster::directory::seeds_of;
 use coterie_common::Role;
+use coterie_local_cluster::directory::seeds_of;
 
 /// An operator's command about `seed`, asked of `through`; it must succeed, and what it says is returned.
 fn change(cluster: &TestCluster, command: &str, seed: usize, through: usize) -> String {
-    let (seed, through) = (cluster.address(seed).to_string(), cluster.address(through).to_string());
+    let seed = cluster.address(seed).to_string();
+    let through = cluster.address(through).to_string();
     let output = run(&[command, &seed, "--seed", &through]);
     assert!(output.status.success(), "{command} {seed}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
@@ -34,7 +35,8 @@ fn wait_for_votes(cluster: &TestCluster, through: usize, seeds: &[usize]) {
 fn have_a_death_confirmed(cluster: &mut TestCluster, seeds: &[usize]) {
     let peers = cluster.peers();
     let survivors: Vec<usize> = seeds.iter().chain(&peers[1..]).copied().collect();
-    let (mark, dead) = (cluster.mark(), cluster.address(peers[0]));
+    let mark = cluster.mark();
+    let dead = cluster.address(peers[0]);
     cluster.kill(peers[0]);
     cluster.wait_for_death(mark, dead, &survivors);
 }
@@ -106,7 +108,8 @@ fn a_seed_that_lost_its_disk_is_replaced_at_its_address() {
     cluster.start(lost);
     wait_until("the seed without its directory to stop", || !cluster.cluster.is_alive(lost));
     // As the seed's own advice says, with the list that every node has.
-    let (list, own) = (seeds_of(cluster.path()), cluster.address(lost).to_string());
+    let list = seeds_of(cluster.path());
+    let own = cluster.address(lost).to_string();
     let output = run(&["seed-replace", &own, "--config", &list.display().to_string()]);
     let said = String::from_utf8(output.stdout).expect("text");
     assert!(
@@ -155,7 +158,8 @@ fn a_seed_that_lost_its_disk_stops_also_where_its_list_is_older_than_the_cluster
         wait_for_votes(&cluster, 0, &seeds);
     }
     cluster.kill(1);
-    let (own, list) = (cluster.address(1).to_string(), cluster.path().join("list-of-before.csv"));
+    let own = cluster.address(1).to_string();
+    let list = cluster.path().join("list-of-before.csv");
     std::fs::write(&list, list_of_before).unwrap();
     let mut lost = command()
         .args(["seed", &own, "--config", list.to_str().unwrap(), "--data-dir"])
@@ -224,7 +228,8 @@ fn a_change_of_the_seeds_that_nobody_can_decide_is_answered_with_the_reason() {
     // The follower goes first: otherwise the two followers could elect a leader between the kills.
     cluster.kill(others[1]);
     cluster.kill(leader);
-    let (gone, through) = (cluster.address(leader).to_string(), cluster.address(others[0]).to_string());
+    let gone = cluster.address(leader).to_string();
+    let through = cluster.address(others[0]).to_string();
     let output = run(&["seed-remove", &gone, "--seed", &through]);
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8(output.stderr).unwrap();

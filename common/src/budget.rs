@@ -56,7 +56,8 @@ impl Budget {
         if self.whole >= allowance.probes || spent_until > now + Duration::from_secs(1) {
             return Effort::FirstOnly;
         }
-        (self.whole, self.spent_until) = (self.whole + 1, spent_until);
+        self.whole += 1;
+        self.spent_until = spent_until;
         Effort::Whole
     }
 

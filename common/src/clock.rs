@@ -86,10 +86,14 @@ impl Timestamp {
 impl fmt::Display for Timestamp {
     /// Formats the timestamp as RFC 3339 in UTC with microseconds, as the event log does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (days, rest) = (self.0 / 86_400_000_000, self.0 % 86_400_000_000);
+        let days = self.0 / 86_400_000_000;
+        let rest = self.0 % 86_400_000_000;
         let (year, month, day) = civil_from_days(days);
-        let (seconds, micros) = (rest / 1_000_000, rest % 1_000_000);
-        let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+        let seconds = rest / 1_000_000;
+        let micros = rest % 1_000_000;
+        let hour = seconds / 3600;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
     }
 }
@@ -100,7 +104,8 @@ impl fmt::Display for Timestamp {
 /// linear formula (153 days per five months). Eras of 400 years reduce the rest to integer division.
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
+    let era = shifted / 146_097;
+    let day_of_era = shifted % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_from_march = (5 * day_of_year + 2) / 153;

@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn a_life_is_the_hash_of_its_key_at_its_address() {
-        let (here, there) = ("10.0.0.1:6001".parse().unwrap(), "10.0.0.2:6001".parse().unwrap());
+        let here = "10.0.0.1:6001".parse().unwrap();
+        let there = "10.0.0.2:6001".parse().unwrap();
         let [one, other] = [1, 2].map(|chance| SecretKey::drawn([chance; 16]).public());
         assert_eq!(one.life(here), one.life(here));
         assert_ne!(one.life(here), other.life(here));

@@ -53,7 +53,8 @@ impl SeedKey {
     /// This one exchanged for another.
     #[must_use]
     pub fn exchanged(&self, secret: SecretKey) -> Self {
-        let (former, key) = (self.secret.public(), secret.public());
+        let former = self.secret.public();
+        let key = secret.public();
         let change = KeyChange { former, key, signature: self.secret.sign(&text(key)) };
         let mut changes = self.changes.clone();
         changes.push(change);

@@ -93,7 +93,8 @@ impl Patience {
 
     /// How long a probe waits for an answer, and how long for a connection to open.
     pub fn of_probe(self, broke: bool, loss: f64, lenient: bool) -> (Duration, Duration) {
-        let (whole, opening) = (self.for_probe(loss, lenient), self.for_opening(broke, loss, lenient));
+        let whole = self.for_probe(loss, lenient);
+        let opening = self.for_opening(broke, loss, lenient);
         let while_well = self.scale(self.while_well);
         match loss > 0.0 || lenient {
             true => (whole, opening),

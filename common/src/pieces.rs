@@ -100,7 +100,8 @@ mod tests {
     #[test]
     fn what_is_cut_is_put_together_again_whatever_is_said_between() {
         for length in [PIECE_BYTES + 1, 2 * PIECE_BYTES, MESSAGE_BYTES_MAX] {
-            let (frame, mut pieces) = (frame(length), Pieces::default());
+            let frame = frame(length);
+            let mut pieces = Pieces::default();
             let cut = cut(&frame).unwrap();
             let (last, others) = cut.split_last().unwrap();
             let payload = |piece: &Piece| [&piece.head[LENGTH..], &piece.part].concat().into();
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn no_more_is_gathered_than_a_message_may_have() {
-        let (mut pieces, part) = (Pieces::default(), Bytes::from(vec![MORE; MESSAGE_BYTES_MAX / 2 + 1]));
+        let mut pieces = Pieces::default();
+        let part = Bytes::from(vec![MORE; MESSAGE_BYTES_MAX / 2 + 1]);
         assert_eq!(pieces.take(part.clone()), Ok(None));
         assert_eq!(pieces.take(part.clone()), Ok(None));
         assert_eq!(pieces.take(part), Err(TooLong));

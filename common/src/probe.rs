@@ -111,7 +111,8 @@ pub struct UnderWay {
 impl UnderWay {
     /// It begins `now`.
     pub fn new(now: Instant, order: &ProbeOrder) -> Self {
-        let (until, follows_a_break) = (now + order.patience, order.open_within < order.patience);
+        let until = now + order.patience;
+        let follows_a_break = order.open_within < order.patience;
         UnderWay { began: now, until, effort: order.effort, follows_a_break }
     }
 
@@ -167,7 +168,9 @@ mod tests {
 
     fn order(open_within: u32, round_trip: Duration, effort: Effort) -> ProbeOrder {
         let address = Address::new([127, 0, 0, 1].into(), 1);
-        let (life, wire, patience) = (Life(1), Wire::Native, 800 * MS);
+        let life = Life(1);
+        let wire = Wire::Native;
+        let patience = 800 * MS;
         ProbeOrder { address, life, wire, patience, open_within: open_within * MS, round_trip, effort }
     }
 

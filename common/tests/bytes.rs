@@ -170,7 +170,8 @@ fn status() -> SeedStatus {
 }
 
 fn sessions() -> Vec<SessionMessage> {
-    let (time, voters) = (Duration::from_millis(500), vec![BTreeSet::from([SeedId(1)])]);
+    let time = Duration::from_millis(500);
+    let voters = vec![BTreeSet::from([SeedId(1)])];
     let change = |event| Change { epoch: Epoch(9), event };
     vec![
         SessionMessage::Register(candidate()),

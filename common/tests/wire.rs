@@ -110,14 +110,16 @@ fn message() -> impl Strategy<Value = Message> {
         }),
         (address(), any::<u64>(), any::<bool>(), cluster()).prop_map(
             |(address, number, mending, cluster)| {
-                let (life, incarnation) = (Life(number), Incarnation(number / 2));
+                let life = Life(number);
+                let incarnation = Incarnation(number / 2);
                 Message::Link(LinkMessage::Hello { address, life, incarnation, mending, cluster })
             }
         ),
         cluster().prop_map(|cluster| Message::Session(SessionMessage::Cluster(cluster))),
         (any::<u64>(), any::<u64>(), prop::collection::vec(change(), 0..4)).prop_map(
             |(previous, epoch, changes)| {
-                let (previous, epoch) = (Epoch(previous), Epoch(epoch));
+                let previous = Epoch(previous);
+                let epoch = Epoch(epoch);
                 Message::Session(SessionMessage::Changes { previous, epoch, changes })
             }
         ),

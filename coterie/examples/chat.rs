@@ -6,7 +6,8 @@ use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let name = std::env::args().nth(1).ok_or("usage: chat NAME")?;
     let member = coterie::join("127.0.0.1:0").tag("name", &name).await?;
-    let (mut messages, mut changes) = (member.messages(), member.changes());
+    let mut messages = member.messages();
+    let mut changes = member.changes();
     println!("members online: {}", member.view().len());
     let mut lines = BufReader::new(stdin()).lines();
     loop {

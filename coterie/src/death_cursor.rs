@@ -90,7 +90,8 @@ impl DeathCursor {
                 self.pending.push_back(Pending::Death(ended.id));
             }
         }
-        (self.through, self.view) = (change.view.epoch, Arc::clone(&change.view));
+        self.through = change.view.epoch;
+        self.view = Arc::clone(&change.view);
         self.queued.clear();
     }
 }
@@ -172,7 +173,8 @@ mod tests {
         let members = [1, 2, 3].map(member);
         let [died, left, unknown] = [0, 1, 2].map(|index| members[index].id);
         let mut record = record([(11, 0, DIED), (12, 0, Ending::Left)]);
-        (record.past[0].ended[0].0.id, record.past[1].ended[0].0.id) = (died, left);
+        record.past[0].ended[0].0.id = died;
+        record.past[1].ended[0].0.id = left;
         let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(10), members)));
         cursor.catch_up(&change(12, ViewEvent::Missed), &record);
         for member in [died, left, unknown] {

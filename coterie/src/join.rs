@@ -128,7 +128,8 @@ impl Join {
     /// Use the same preset on all nodes. This method overwrites an earlier [`failure_timeout`](Self::failure_timeout).
     pub fn network(mut self, kind: NetworkKind) -> Self {
         self.core.patience = kind.patience();
-        (self.core.ping_interval, self.core.ping_misses) = (kind.ping_interval(), kind.ping_misses());
+        self.core.ping_interval = kind.ping_interval();
+        self.core.ping_misses = kind.ping_misses();
         self
     }
 

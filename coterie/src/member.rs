@@ -223,7 +223,8 @@ impl LocalMember {
     where
         F: Future<Output = Result<T, Failure>> + Send,
     {
-        let (handle, guard) = (self.handle.clone(), self.guard.clone());
+        let handle = self.handle.clone();
+        let guard = self.guard.clone();
         let asked = self.runtime.spawn(async move {
             let mut problem = "no seeds are known".to_owned();
             for seed in handle.seeds().await.ok_or(Error::Ended)? {

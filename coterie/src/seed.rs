@@ -126,7 +126,8 @@ impl StartSeed {
             let Found { own, address, listener, seeds: list, config, journal, guard } =
                 self.site.find().await?;
             if !self.lease.is_zero() && !LEASES.contains(&self.lease) {
-                let (least, most) = (LEASES.start(), LEASES.end());
+                let least = LEASES.start();
+                let most = LEASES.end();
                 return Err(Error::Usage(format!(
                     "invalid lease duration {:?}: use {least:?} to {most:?}, or zero for no leases",
                     self.lease

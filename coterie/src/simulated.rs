@@ -78,11 +78,14 @@ impl SimulatedCluster {
             .build();
         let logs = tempfile::tempdir();
         let logs = logs.unwrap_or_else(|error| panic!("cannot create a temporary directory: {error}"));
-        let (hosts, cuts, holding) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let hosts = Vec::new();
+        let cuts = BTreeSet::new();
+        let holding = BTreeSet::new();
         let addresses = (0..seeds).map(|place| format!("{}:{PORT}", ip(place))).collect();
         let mut cluster = SimulatedCluster { sim, seeds: addresses, hosts, cuts, holding, logs };
         for place in 0..seeds {
-            let (own, all) = (cluster.seeds[place].clone(), cluster.seeds.clone());
+            let own = cluster.seeds[place].clone();
+            let all = cluster.seeds.clone();
             let data = cluster.logs.path().join(place.to_string());
             cluster.add(&format!("seed{}", place + 1), move |_| {
                 let starts = seed(own.clone()).seeds(all.clone()).data_dir(&data);
@@ -109,18 +112,21 @@ impl SimulatedCluster {
     {
         assert!(self.hosts.iter().all(|host| host.name != name), "a host named {name} already exists");
         let ip = ip(self.hosts.len());
-        let (runs, pause) = (Rc::new(Cell::new(true)), Rc::new(Pause::default()));
+        let runs = Rc::new(Cell::new(true));
+        let pause = Rc::new(Pause::default());
         self.hosts.push(SimulatedHost {
             name: name.to_owned(),
             ip,
             runs: Rc::clone(&runs),
             pause: Rc::clone(&pause),
         });
-        let (name, seeds) = (name.to_owned(), self.seeds.clone());
+        let name = name.to_owned();
+        let seeds = self.seeds.clone();
         self.sim.host(ip, move || {
             let member = join(format!("{ip}:{PORT}")).seeds(&seeds);
             let program = runs.get().then(|| Box::pin(program(member)));
-            let (name, pause) = (name.clone(), Rc::clone(&pause));
+            let name = name.clone();
+            let pause = Rc::clone(&pause);
             async move {
                 if let Some(program) = program
                     && let Err(error) = (Paused { program, pause }).await
@@ -238,7 +244,8 @@ impl SimulatedCluster {
     }
 
     fn pair(&self, one: &str, other: &str) -> (usize, usize) {
-        let (one, other) = (self.place(one), self.place(other));
+        let one = self.place(one);
+        let other = self.place(other);
         assert_ne!(one, other, "cannot partition a host from itself");
         (one.min(other), one.max(other))
     }

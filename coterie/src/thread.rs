@@ -62,7 +62,8 @@ pub(crate) async fn spawn<T: Send + 'static>(
 async fn take_part(join: Join, mut started: Started<LocalMember>) {
     let begun = async {
         let (listener, options) = join.prepare().await?;
-        let (address, guard) = (options.address, options.guard.clone());
+        let address = options.address;
+        let guard = options.guard.clone();
         let (handle, running) = peer::start(listener, options).map_err(|e| Error::System(e.to_string()))?;
         Ok((address, guard, handle, running))
     };

@@ -24,7 +24,8 @@ async fn a_program_joins_a_closed_cluster_by_its_token() {
     assert!(matches!(&refused, Error::NotAdmitted(why) if why.contains("requires a token")), "{refused}");
     assert!(matches!(join().token("12").await.unwrap_err(), Error::Usage(_)));
     let token = Token::signed(&read_key(&key_file).unwrap().secret, 1, wall().after(DEADLINE), 2).to_string();
-    let (one, other) = (join().token(&token).await.unwrap(), join().token(token).await.unwrap());
+    let one = join().token(&token).await.unwrap();
+    let other = join().token(token).await.unwrap();
     assert!(one.confirm(other.id().unwrap()).await.unwrap());
     let mut changes = one.changes();
     other.leave().await;

@@ -138,7 +138,8 @@ async fn a_server_joins_in_three_lines() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name);
         std::fs::read_to_string(path).unwrap()
     };
-    let (alone, joined) = (source("words_alone.rs"), source("words.rs"));
+    let alone = source("words_alone.rs");
+    let joined = source("words.rs");
     let before: Vec<&str> = alone.lines().skip(1).collect();
     let added: Vec<&str> = joined.lines().skip(1).filter(|line| !before.contains(line)).collect();
     assert_eq!((added.len(), before.len() + 3), (3, joined.lines().count() - 1));
@@ -149,8 +150,10 @@ async fn a_server_joins_in_three_lines() {
         );
     }
     let site = Site::new().await;
-    let (one, other) = (site.run("words", &[]), site.run("words", &[]));
-    let (one, other) = (one.says("listening on "), other.says("listening on "));
+    let one = site.run("words", &[]);
+    let other = site.run("words", &[]);
+    let one = one.says("listening on ");
+    let other = other.says("listening on ");
     assert_eq!(ask(&one, "set a b\nget a\n"), "\nb\n");
     let deadline = Deadline::new();
     while !ask(&one, "servers\n").contains(&format!("endpoint={other}")) {
@@ -213,7 +216,8 @@ async fn a_store_refuses_whoever_led_before() {
 async fn what_one_writes_the_others_forget() {
     let site = Site::new().await;
     let directory = site.path().to_str().unwrap().to_owned();
-    let (mut one, mut other) = (site.run("cache", &[&directory]), site.run("cache", &[&directory]));
+    let mut one = site.run("cache", &[&directory]);
+    let mut other = site.run("cache", &[&directory]);
     one.says("get NAME");
     other.says("get NAME");
     one.told("set fruit pear");
@@ -245,7 +249,8 @@ async fn a_service_answers_only_while_it_is_a_member() {
 #[tokio::test]
 async fn what_is_drawn_at_one_page_is_seen_at_the_other() {
     let site = Site::new().await;
-    let (one, other) = (site.run("whiteboard", &[]), site.run("whiteboard", &[]));
+    let one = site.run("whiteboard", &[]);
+    let other = site.run("whiteboard", &[]);
     let (one, other) = (one.says("open http://"), other.says("open http://"));
     assert!(get(&one, "/").contains("<canvas"));
     let mut strokes = TcpStream::connect(&other).unwrap();

@@ -66,11 +66,13 @@ async fn join_at_the_same_address_waits_for_the_lease() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_waits_for_the_lease() {
     let place = tempfile::tempdir().unwrap();
-    let (key_file, list) = (place.path().join("seed.key"), place.path().join("seeds.csv"));
+    let key_file = place.path().join("seed.key");
+    let list = place.path().join("seeds.csv");
     let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0];
     let public = make_key(&key_file).unwrap();
     std::fs::write(&list, format!("{},{},{public}\n", address.ip(), address.port())).unwrap();
-    let (name, key) = (address.to_string(), read_key(&key_file).unwrap());
+    let name = address.to_string();
+    let key = read_key(&key_file).unwrap();
     let seed = coterie::seed(&name).seed_list(&list).key_file(&key_file).data_dir(place.path().join("data"));
     let _seed = seed.lease(LEASE).await.unwrap();
     let token = Token::signed(&key.secret, 1, wall().after(10 * DEADLINE), 1);

@@ -51,7 +51,8 @@ async fn who_leaves_has_left_and_who_is_dropped_is_dead() {
     let cluster = TestCluster::start(3).await.unwrap();
     let [one, two, three] = three(&cluster).await;
     assert_eq!(one.view().get(id(&one)).unwrap().tags["role"], "cache");
-    let (mut changes, ids) = (one.changes(), [id(&two), id(&three)]);
+    let mut changes = one.changes();
+    let ids = [id(&two), id(&three)];
     soon("leaving", two.leave()).await;
     let left = find(&mut changes, "a departure", |change| change.event == ViewEvent::Left(ids[0])).await;
     assert_eq!(left.view.len(), 2);
@@ -76,7 +77,8 @@ async fn who_leaves_has_left_and_who_is_dropped_is_dead() {
 async fn a_function_is_called_for_who_dies_with_the_evidence_and_not_for_who_leaves() {
     let cluster = TestCluster::start(3).await.unwrap();
     let [one, two, three] = three(&cluster).await;
-    let (dead, mut fenced) = (id(&three), Vec::new());
+    let dead = id(&three);
+    let mut fenced = Vec::new();
     let fencing = one.on_death(|life, evidence| {
         fenced.push((life, evidence.map(|evidence| evidence.dead)));
         one.clone().leave()
@@ -95,8 +97,11 @@ async fn a_death_whose_evidence_cannot_be_had_waits_until_the_seeds_are_back() {
         || soon("a seed", coterie::seed(&address).seeds([&address]).data_dir(data.path()).into_future());
     let join = || soon("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future());
     let seed = start().await.unwrap();
-    let (other, one) = (join().await.unwrap(), join().await.unwrap());
-    let (dead, mut changes, mut fenced) = (id(&other), one.changes(), Vec::new());
+    let other = join().await.unwrap();
+    let one = join().await.unwrap();
+    let dead = id(&other);
+    let mut changes = one.changes();
+    let mut fenced = Vec::new();
     let mut fencing = Box::pin(one.on_death(|life, evidence| {
         fenced.push((life, evidence.map(|evidence| evidence.dead)));
         one.clone().leave()
@@ -142,7 +147,8 @@ async fn messages_come_once_with_who_said_them_and_their_number() {
 async fn tags_change_for_everybody_under_one_epoch() {
     let cluster = TestCluster::start(3).await.unwrap();
     let [one, two, three] = three(&cluster).await;
-    let (mut changes, me) = (three.changes(), id(&one));
+    let mut changes = three.changes();
+    let me = id(&one);
     let epoch = soon("other tags", one.set_tags([("role", "store"), ("zone", "b")])).await.unwrap();
     let update = |change: &ViewChange| matches!(&change.event, ViewEvent::Updated(member) if member.id == me);
     let seen = find(&mut changes, "other tags", update).await;
@@ -237,7 +243,8 @@ async fn who_is_dropped_leaves_no_file_open() {
 async fn a_handler_that_blocks_harms_nobody() {
     let cluster = TestCluster::start(1).await.unwrap();
     let [one, two, three] = three(&cluster).await;
-    let (before, mut changes) = (id(&one), two.changes());
+    let before = id(&one);
+    let mut changes = two.changes();
     let (_silent, nothing) = std::sync::mpsc::channel::<()>();
     assert!(nothing.recv_timeout(Duration::from_secs(6)).is_err());
     three.leave().await;

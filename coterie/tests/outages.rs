@@ -28,7 +28,8 @@ async fn cancelled_leave_is_still_a_leave() {
     let cluster = TestCluster::start(1).await.unwrap();
     let observer = soon("joining", cluster.join().into_future()).await.unwrap();
     let member = soon("joining", cluster.join().into_future()).await.unwrap();
-    let (mut changes, left) = (observer.changes(), id(&member));
+    let mut changes = observer.changes();
+    let left = id(&member);
     // Polls the call once and drops it, together with the last clone of the member.
     futures_util::FutureExt::now_or_never(member.leave());
     let end = find(&mut changes, "its end", |change| {
@@ -54,7 +55,8 @@ async fn start_seed(address: &str, data: &Path) -> LocalSeed {
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_resets_epochs_and_later_deaths_are_delivered() {
     let place = tempfile::tempdir().unwrap();
-    let (data, copy) = (place.path().join("data"), place.path().join("copy"));
+    let data = place.path().join("data");
+    let copy = place.path().join("copy");
     let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
     let join =
         async || soon("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future()).await.unwrap();
@@ -66,7 +68,9 @@ async fn restore_resets_epochs_and_later_deaths_are_delivered() {
     for round in 0..10 {
         member.set_tags([("round", round.to_string())]).await.unwrap();
     }
-    let (before, mut changes, mut deaths) = (member.view().epoch, member.changes(), member.deaths());
+    let before = member.view().epoch;
+    let mut changes = member.changes();
+    let mut deaths = member.deaths();
     seed.stop().await;
     let _seed = start_seed(&address, &copy).await;
     let reset = find(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;

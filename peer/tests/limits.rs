@@ -136,7 +136,8 @@ fn one_probe_answers_so_many_askers_and_no_more() {
         let message = Message::Link(request);
         peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
     }
-    let (finding, host) = (Finding::Refused, HostEvidence::Unknown);
+    let finding = Finding::Refused;
+    let host = HostEvidence::Unknown;
     let effects = peer.step(Instant::START, Input::Probed { target: id(2), finding, host });
     let is_answer = |e: &&Effect| {
         matches!(
@@ -158,7 +159,8 @@ fn gossip(peer: &mut Peer, connection: u64, content: Bytes) -> Vec<Effect> {
         content,
         proof: None,
     };
-    let (connection, wire) = (ConnectionId(connection), Wire::Json);
+    let connection = ConnectionId(connection);
+    let wire = Wire::Json;
     let message = Message::Link(LinkMessage::Gossip(rumor));
     peer.step(Instant::START, Input::Frame { connection, wire, message })
 }

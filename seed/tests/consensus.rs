@@ -160,7 +160,8 @@ impl Seeds {
             if done(&registry, leader) {
                 return (registry, leader);
             }
-            let (applied, members) = (registry.applied(), registry.members().len());
+            let applied = registry.applied();
+            let members = registry.members().len();
             assert!(
                 clock.now() < Instant::START + DEADLINE,
                 "waited for {what} at seed {index}: applied {applied}, {members} members, leader {leader:?}"
@@ -221,7 +222,8 @@ impl Seeds {
 fn never_started() -> (Seeds, Options) {
     let mut addresses = ports::free(Ipv4Addr::LOCALHOST.into(), 2).unwrap();
     addresses.sort_by_key(ToString::to_string);
-    let (directory, running) = (tempfile::tempdir().unwrap(), vec![None, None]);
+    let directory = tempfile::tempdir().unwrap();
+    let running = vec![None, None];
     let seeds = Seeds { directory, addresses, running, snapshot_every: 5_000 };
     let alone = Options { list: vec![Seeds::entry(seeds.addresses[1])], ..seeds.options(1) };
     (seeds, alone)
@@ -280,7 +282,8 @@ async fn what_was_acknowledged_survives_the_loss_of_the_leader() {
         seeds.register(usize::from(port) % 3, port, 1).await;
     }
     seeds.kill(leader);
-    let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     seeds.wait(other, "twenty members", |registry, _| registry.members().len() == 20).await;
     seeds.register(other, 21, 1).await;
     seeds.wait(third, "the one registered since", |registry, _| registry.members().len() == 21).await;
@@ -311,7 +314,8 @@ async fn a_leader_that_stands_still_is_replaced_though_its_log_goes_on() {
 async fn a_leader_whose_sessions_keep_its_thread_busy_goes_on_leading() {
     let seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
-    let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let (_, leads) = seeds.registry(leader).await;
     seeds.wait(other, "the leader", |_, leader| leader == leads).await;
     seeds.wait(third, "the leader", |_, leader| leader == leads).await;
@@ -366,7 +370,8 @@ async fn a_lagging_seed_is_brought_up_to_date_by_a_snapshot() {
 async fn many_members_restart_from_a_snapshot() {
     const CLIENTS: u16 = 50;
     let members: u16 = if cfg!(feature = "benchmarks") { 10_000 } else { 500 };
-    let (per_client, all) = (members / CLIENTS, usize::from(members));
+    let per_client = members / CLIENTS;
+    let all = usize::from(members);
     let mut seeds = Seeds::start(u64::from(members / 5));
     seeds.leader(0).await;
     let mut registering = tokio::task::JoinSet::new();
@@ -428,7 +433,8 @@ async fn reason_of(ended: &mut Ended) -> String {
 async fn a_copy_that_is_started_beside_its_original_is_refused_while_that_one_answers() {
     let mut seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
-    let (original, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let original = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let copied = seeds.copy(original).await;
     let reason = reason_of(&mut seeds.start_copy(original, copied)).await;
     assert!(reason.contains("another running process uses the same data directory ID"), "{reason}");

@@ -74,7 +74,8 @@ impl redb::StorageBackend for CachedFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let (start, end) = (offset as usize, offset as usize + data.len());
+        let start = offset as usize;
+        let end = offset as usize + data.len();
         let mut pages = self.0.lock().unwrap();
         pages.cache[start..end].copy_from_slice(data);
         pages.dirty.extend(start / PAGE..end.div_ceil(PAGE));

@@ -26,7 +26,8 @@ const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Passes on what comes, each byte [`ONE_WAY`] later.
 async fn carry(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin) {
-    let (clock, (queue, mut under_way)) = (&Clock::start(), mpsc::unbounded_channel());
+    let clock = &Clock::start();
+    let (queue, mut under_way) = mpsc::unbounded_channel();
     let reads = async move {
         let mut bytes = [0; 16_384];
         while let Ok(many @ 1..) = from.read(&mut bytes).await {
@@ -50,7 +51,8 @@ async fn stand_between(listener: TcpListener, to: SocketAddr) {
     while let Ok((here, _)) = listener.accept().await {
         tokio::spawn(async move {
             let Ok(there) = TcpStream::connect(to).await else { return };
-            let ((from_here, to_here), (from_there, to_there)) = (here.into_split(), there.into_split());
+            let (from_here, to_here) = here.into_split();
+            let (from_there, to_there) = there.into_split();
             tokio::join!(carry(from_here, to_there), carry(from_there, to_here));
         });
     }

@@ -109,9 +109,11 @@ async fn other_leader(leaders: &mut mpsc::UnboundedReceiver<Option<SeedId>>, tha
 
 #[tokio::test]
 async fn a_leader_is_elected_and_stays_though_each_write_takes_half_a_second() {
-    let (connected, pace) = (Connected::default(), Arc::new(AtomicU64::new(0)));
+    let connected = Connected::default();
+    let pace = Arc::new(AtomicU64::new(0));
     let seeds: Vec<SeedId> = (0..3).map(SeedId).collect();
-    let (mut all_leaders, mut all_applied) = (BTreeMap::new(), BTreeMap::new());
+    let mut all_leaders = BTreeMap::new();
+    let mut all_applied = BTreeMap::new();
     for seed in &seeds {
         let store = Store::open_on(SlowDisk(InMemoryBackend::new(), Arc::clone(&pace))).unwrap();
         let (notices, noticed) = mpsc::channel(64);

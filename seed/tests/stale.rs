@@ -36,7 +36,9 @@ fn leader() -> Seed {
     let found = Body::Found { cluster: ClusterId([1; 16]), seeds: [record(0), record(1)].into() };
     registry.apply(1, &Entry::new(found));
     for number in 0..3 {
-        let (address, life, replaces) = (id(number).address, Life(1), Incarnation::NONE);
+        let address = id(number).address;
+        let life = Life(1);
+        let replaces = Incarnation::NONE;
         let ballot = BallotId { term: 1, number };
         let candidate = Candidate::new(address, life);
         let subject = Subject::admission(&candidate, replaces);

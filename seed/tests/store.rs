@@ -189,7 +189,9 @@ fn with_one_member() -> Registry {
     let record = Seat { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
     let found = Body::Found { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), record)].into() };
     registry.apply(1, &Entry::new(found));
-    let (address, life, replaces) = ("10.0.0.2:6001".parse().unwrap(), Life(1), Incarnation::NONE);
+    let address = "10.0.0.2:6001".parse().unwrap();
+    let life = Life(1);
+    let replaces = Incarnation::NONE;
     let ballot = BallotId { term: 1, number: 1 };
     let candidate = Candidate::new(address, life);
     let subject = Subject::admission(&candidate, replaces);

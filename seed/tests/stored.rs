@@ -47,7 +47,9 @@ fn entries() -> Vec<Entry> {
         host: HostEvidence::Unknown,
         signature: None,
     };
-    let (address, life, replaces) = (at(6001), Life(7), Incarnation(2));
+    let address = at(6001);
+    let life = Life(7);
+    let replaces = Incarnation(2);
     let tags = BTreeMap::from([("zone".to_owned(), "b".to_owned())]);
     let stages = Stages {
         suspected: Some(Timestamp::from_micros(1)),

@@ -20,7 +20,8 @@ impl Up {
         let seeds = self.cluster.of(Role::Seed);
         let peers: Vec<usize> = self.cluster.of(Role::Peer).into_iter().filter(waits_for).collect();
         let running: Vec<usize> = seeds.iter().copied().filter(|seed| self.cluster.is_alive(*seed)).collect();
-        let (led, joined) = (self.board.with_leader(&running), self.board.joined(&peers));
+        let led = self.board.with_leader(&running);
+        let joined = self.board.joined(&peers);
         let line = format!(
             "forming: {led} of {} seeds know a leader, {joined} of {} peers are members",
             seeds.len(),
@@ -65,7 +66,8 @@ impl Up {
     /// A node that ended while the cluster was forming: its own last words tell why.
     fn died_early(&self, index: usize) -> Failure {
         let record = &self.cluster.nodes[index].record;
-        let said = std::fs::read_to_string(crate::cluster::directory::stderr_of(record)).unwrap_or_default();
+        let said =
+            std::fs::read_to_string(coterie_local_cluster::directory::stderr_of(record)).unwrap_or_default();
         let last = said.lines().last().unwrap_or("no output on stderr");
         Failure::running(format!("{} {} exited: {last}", record.role, record.address))
     }

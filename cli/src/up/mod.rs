@@ -19,9 +19,9 @@ use coterie_common::{Instant, Role};
 use rand::seq::IndexedRandom;
 
 use crate::ask::print;
-use crate::cluster::{Cluster, Directory, Layout, LogEvent};
 use crate::screen::Screen;
 use command::Action;
+use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
 pub use options::UpArgs;
 use orders::Orders;
 use status::Board;
@@ -106,8 +106,8 @@ impl Up {
     fn greet(&mut self) -> Result<(), Failure> {
         let seeds = self.cluster.of(Role::Seed).len();
         let peers = self.cluster.of(Role::Peer).len();
-        let (what, path) =
-            (if self.resumed { "resuming" } else { "starting" }, self.cluster.directory.path().display());
+        let what = if self.resumed { "resuming" } else { "starting" };
+        let path = self.cluster.directory.path().display();
         let line = format!("{what} {seeds} seeds and {peers} peers in {path}");
         self.say(line)
     }

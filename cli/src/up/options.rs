@@ -8,7 +8,7 @@ use coterie_common::Role;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
-use crate::cluster::{Directory, TimesArgs};
+use coterie_local_cluster::{Directory, TimesArgs};
 
 /// Seeds and peers of a new cluster, where nothing else is wished.
 const SEEDS: u16 = 3;
@@ -84,7 +84,8 @@ impl UpArgs {
         ];
         for (option, asked, there) in asked.into_iter().filter(|_| first.is_some()) {
             if asked.is_some_and(|asked| usize::from(asked) != there) {
-                let (asked, path) = (asked.unwrap_or_default(), directory.path().display());
+                let asked = asked.unwrap_or_default();
+                let path = directory.path().display();
                 return Err(Failure::usage(format!(
                     "{option} {asked}: the cluster in {path} has {there} instead; omit the option, or add --fresh to \
                      delete that cluster"

@@ -45,7 +45,8 @@ impl Orders {
         let (orders, waiting) = mpsc::channel(WAITING_MAX);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (orders, names) = (orders.clone(), names.clone());
+                let orders = orders.clone();
+                let names = names.clone();
                 tokio::spawn(timeout(ORDER_TIME_MAX, converse(stream, orders, names)));
             }
         });

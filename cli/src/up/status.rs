@@ -2,7 +2,7 @@
 
 use coterie_common::Role;
 
-use crate::cluster::{Cluster, LogEvent, NodeRecord};
+use coterie_local_cluster::{Cluster, LogEvent, NodeRecord};
 
 /// How a node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,9 @@ impl Board {
         }
         match event.event.as_str() {
             "LISTENING" => {
-                (node.state, node.degree, node.leader) = (NodeState::Starting, 0, String::new());
+                node.state = NodeState::Starting;
+                node.degree = 0;
+                node.leader = String::new();
             }
             "LEADER" => {
                 node.leader = event.get("leader").to_owned();
@@ -111,7 +113,8 @@ impl Board {
 
     pub(super) fn restarted(&mut self, index: usize) {
         // What a new life catches up on is no second time.
-        (self.nodes[index].state, self.nodes[index].degree) = (NodeState::Starting, 0);
+        self.nodes[index].state = NodeState::Starting;
+        self.nodes[index].degree = 0;
         self.nodes[index].messages = 0;
     }
 

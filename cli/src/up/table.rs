@@ -3,8 +3,8 @@
 use coterie_common::{Role, majority};
 
 use super::status::{Board, NodeState};
-use crate::cluster::Cluster;
 use crate::screen::Picture;
+use coterie_local_cluster::Cluster;
 
 /// Narrow enough for a terminal of 80 columns, as long as addresses are those of loopback.
 pub(super) fn table(cluster: &mut Cluster, board: &Board) -> Picture {
@@ -22,7 +22,8 @@ pub(super) fn table(cluster: &mut Cluster, board: &Board) -> Picture {
     let mut rows = Vec::new();
     for index in 0..cluster.nodes.len() {
         let alive = cluster.is_alive(index);
-        let (node, status) = (&cluster.nodes[index], board.get(index));
+        let node = &cluster.nodes[index];
+        let status = board.get(index);
         let pid = node.record.pid.filter(|_| alive).map_or("-".to_owned(), |pid| pid.to_string());
         let leader = cluster.find(&status.leader).filter(|_| alive && decides);
         let leader = leader.map_or("-", |leader| &cluster.nodes[leader].name);

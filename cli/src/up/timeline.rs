@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coterie_common::{Address, Timestamp};
 
-use crate::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 
 /// What was done to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,8 @@ impl Timeline {
             "SUSPICION" => format!("suspicion: {}", event.get("cause")),
             "SUSPECT_RESPONSE" => {
                 let answer = if event.get("alive") == "true" { "alive" } else { "dead" };
-                let (votes, jury) = (event.get("dead_votes"), event.get("jury"));
+                let votes = event.get("dead_votes");
+                let jury = event.get("jury");
                 format!("juror {} votes {answer} (dead votes: {votes} of {jury})", event.get("from"))
             }
             "DEAD_REPORT" if event.get("reporter") == event.node => {
@@ -183,8 +184,10 @@ mod tests {
 
     #[test]
     fn a_short_timeline_has_each_vote_for_the_death_and_one_of_the_others() {
-        let (dead, leader) = ("10.0.0.9:6000", "10.0.0.1:5000");
-        let (at, who) = (Timestamp::from_micros(0), (dead.parse().unwrap(), 1));
+        let dead = "10.0.0.9:6000";
+        let leader = "10.0.0.1:5000";
+        let at = Timestamp::from_micros(0);
+        let who = (dead.parse().unwrap(), 1);
         let mut timeline = Timeline::new(Blow::Stop, at, who, Vec::new(), Some(leader.to_owned()));
         for vote in ["vote=no reason=promised", "vote=yes probe=silent"] {
             for voter in 1..=3 {

@@ -59,7 +59,8 @@ fn members_and_deaths_are_told_to_programs_too() {
 #[test]
 fn the_cluster_is_told_at_a_glance() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0", "--tag", "zone=a"]);
-    let (seed, other) = (cluster.address(0).to_string(), cluster.address(2).to_string());
+    let seed = cluster.address(0).to_string();
+    let other = cluster.address(2).to_string();
     let top = || stdout(&run(&["top", "--seed", &seed]));
     wait_until("all seeds", || top().contains("3 of 3 seeds answer, "));
     let said = top();
@@ -75,7 +76,8 @@ fn the_cluster_is_told_at_a_glance() {
 #[test]
 fn who_does_not_answer_is_listed() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
-    let (seed, other) = (cluster.address(0).to_string(), cluster.address(2).to_string());
+    let seed = cluster.address(0).to_string();
+    let other = cluster.address(2).to_string();
     cluster.kill(2);
     // The others may want a new leader first.
     let mut output = run(&["reach", "--seed", &seed]);

@@ -50,7 +50,8 @@ fn wrong_usage_is_named_and_exits_with_2() {
 #[test]
 fn failure_timeout_flag_overrides_new_then_old_variable() {
     // Each value is out of range, so the error shows which one was read.
-    let (old, new) = (("COTERIE_PATIENCE", "1ms"), ("COTERIE_FAILURE_TIMEOUT", "2ms"));
+    let old = ("COTERIE_PATIENCE", "1ms");
+    let new = ("COTERIE_FAILURE_TIMEOUT", "2ms");
     for (variables, args, expected) in [
         (&[old][..], &["peer"][..], "'1ms'"),
         (&[old, new], &["peer"], "'2ms'"),
@@ -156,7 +157,8 @@ fn seeds_with_different_lists_refuse_each_other_and_say_why() {
         std::fs::write(&file, ports.iter().map(|port| format!("{ip},{port}\n")).collect::<String>()).unwrap();
         file
     };
-    let (first, second) = (list("a.csv", &ports[..2]), list("b.csv", &ports));
+    let first = list("a.csv", &ports[..2]);
+    let second = list("b.csv", &ports);
     let mut children = Vec::new();
     for (index, file) in [(0, &first), (1, &second)] {
         let log = std::fs::File::create(directory.path().join(format!("stderr-{index}"))).unwrap();
@@ -186,7 +188,8 @@ fn seeds_with_different_lists_refuse_each_other_and_say_why() {
 fn a_health_check_tells_who_takes_part() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let check = |role: &str, address: String| run(&[role, "--check", &address]).status.code();
-    let (seed, peer) = (cluster.address(cluster.seeds()[0]), cluster.address(cluster.peers()[0]));
+    let seed = cluster.address(cluster.seeds()[0]);
+    let peer = cluster.address(cluster.peers()[0]);
     wait_for_success(&["seed", "--check", &seed.to_string()]);
     wait_for_success(&["peer", "--check", &peer.to_string()]);
     assert_eq!(check("peer", seed.to_string()), Some(1), "that is no peer");
@@ -232,7 +235,8 @@ fn ctrl_c_ends_a_node_in_order() {
 #[test]
 fn two_log_files_hold_the_same_lines() {
     let directory = tempfile::tempdir().unwrap();
-    let (one, two) = (directory.path().join("{role}_{ip}_{port}.log"), directory.path().join("output.txt"));
+    let one = directory.path().join("{role}_{ip}_{port}.log");
+    let two = directory.path().join("output.txt");
     let args = ["--messages", "0", "--log-file", one.to_str().unwrap(), "--log-file", two.to_str().unwrap()];
     let mut cluster = TestCluster::prepare(1, 1, &[], &args);
     cluster.cluster.start_all().unwrap();
@@ -241,7 +245,8 @@ fn two_log_files_hold_the_same_lines() {
     let address = cluster.address(peer);
     assert_eq!(cluster.stop(peer), Some(0));
     let own = directory.path().join(format!("peer_{}_{}.log", address.ip(), address.port()));
-    let (own, shared) = (std::fs::read_to_string(own).unwrap(), std::fs::read_to_string(two).unwrap());
+    let own = std::fs::read_to_string(own).unwrap();
+    let shared = std::fs::read_to_string(two).unwrap();
     assert!(own.contains(" JOINED ") && own.ends_with("SHUTTING_DOWN message=\"Shutting down.\"\n"), "{own}");
     assert_eq!(own, shared);
 }
@@ -250,7 +255,8 @@ fn two_log_files_hold_the_same_lines() {
 fn seeds_and_peers_may_be_named_by_host() {
     let directory = tempfile::tempdir().unwrap();
     let free = coterie_common::net::ports::free([127, 0, 0, 1].into(), 2).unwrap();
-    let (port, peer_port) = (free[0].port(), free[1].port());
+    let port = free[0].port();
+    let peer_port = free[1].port();
     std::fs::write(directory.path().join("config.csv"), format!("localhost,{port}\n")).unwrap();
     let spawn = |args: &[&str]| {
         command()
@@ -351,7 +357,8 @@ fn a_log_file_that_was_moved_away_is_made_again_at_sighup() {
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let peer = cluster.peers()[0];
     let node = &cluster.cluster.nodes[peer];
-    let (log, pid) = (node.record.log.clone(), node.process.as_ref().unwrap().id());
+    let log = node.record.log.clone();
+    let pid = node.process.as_ref().unwrap().id();
     let moved = log.with_extension("1");
     std::fs::rename(&log, &moved).unwrap();
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
@@ -391,7 +398,8 @@ fn a_node_leaves_in_order_when_its_terminal_is_closed() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let (mark, name) = (cluster.mark(), address.to_string());
+    let mark = cluster.mark();
+    let name = address.to_string();
     cluster.wait_for("its registration", 0, &[0], |_, e| e.event == "REGISTERED" && e.get("peer") == name);
     drop(keyboard);
     cluster.wait_for("its departure", mark, &[0], |_, e| e.event == "LEFT" && e.get("peer") == name);
@@ -402,7 +410,8 @@ fn a_node_leaves_in_order_when_its_terminal_is_closed() {
 fn at_a_terminal_a_node_asks_for_the_address_that_is_missing() {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
     let directory = tempfile::tempdir().unwrap();
-    let (ip, list) = (own_ip(), directory.path().join("config.csv"));
+    let ip = own_ip();
+    let list = directory.path().join("config.csv");
     std::fs::write(&list, format!("{ip},5011\n")).unwrap();
     let keyboard = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
     grantpt(&keyboard).unwrap();

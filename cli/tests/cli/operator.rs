@@ -98,7 +98,8 @@ fn a_running_cluster_answers_an_operator() {
 #[test]
 fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
-    let (seeds, victim) = (cluster.seeds(), cluster.peers()[0]);
+    let seeds = cluster.seeds();
+    let victim = cluster.peers()[0];
     let list = cluster.path().join("config.csv").display().to_string();
     let (mut watch, mut told, _problems) = watching(&["--config", &list]);
     next_ends_with(&mut told, "2 members");
@@ -128,7 +129,8 @@ fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
 #[test]
 fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
-    let (seeds, victim) = (cluster.seeds(), cluster.peers()[0]);
+    let seeds = cluster.seeds();
+    let victim = cluster.peers()[0];
     let list = cluster.path().join("config.csv").display().to_string();
     let (mut watch, mut told, mut problems) = watching(&["--for", "60s", "--config", &list]);
     next_ends_with(&mut told, "2 members");
@@ -168,7 +170,8 @@ fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
 #[test]
 fn watch_waits_for_its_seed_tells_what_it_missed_and_ends_when_it_is_told_to() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
-    let (seeds, victim) = (cluster.seeds(), cluster.peers()[0]);
+    let seeds = cluster.seeds();
+    let victim = cluster.peers()[0];
     let seed = cluster.address(seeds[0]).to_string();
     let (mut watch, mut told, mut problems) = watching(&["--seed", &seed]);
     next_ends_with(&mut told, "2 members");

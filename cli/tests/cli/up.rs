@@ -185,7 +185,8 @@ fn up_forms_beside_a_seed_that_ends_meanwhile() {
     let place = directory.path().join("run");
     run_until(&place, &["--peers", "2"], "formed in ");
     let records = records(&place);
-    let (data, port) = (records[0]["data"].as_str().unwrap(), records[0]["address"].as_str().unwrap());
+    let data = records[0]["data"].as_str().unwrap();
+    let port = records[0]["address"].as_str().unwrap();
     let port = port.rsplit_once(':').unwrap().1;
     std::fs::remove_dir_all(data).unwrap();
     let (up, _lines) = form(&place);

@@ -27,7 +27,8 @@ fn loopback_and_join_token_do_not_allow_changes() {
             "{read:?}: {said}"
         );
     }
-    let (token, other_key) = (cluster.path().join("join.token"), key_of(&cluster, 1));
+    let token = cluster.path().join("join.token");
+    let other_key = key_of(&cluster, 1);
     for credential in [["--token-file", token.to_str().unwrap()], ["--key-file", other_key.to_str().unwrap()]]
     {
         assert!(run(&[&["members", "--seed", &first], &credential[..]].concat()).0, "{credential:?}");
@@ -85,7 +86,8 @@ fn revoke_command_waits_for_leases() {
 #[test]
 fn http_writes_need_the_token_and_forwarded_reads_too() {
     let mut cluster = TestCluster::form_closed_with(1, 1, &["--http", "0"]);
-    let (seed, peer) = (http(&cluster, 0), http(&cluster, 1));
+    let seed = http(&cluster, 0);
+    let peer = http(&cluster, 1);
     for at in [seed, peer] {
         wait_until("a local read", || get(at, "/v1/members").0 == 200);
         assert_eq!(ask(at, "GET /v1/members HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").0, 403);

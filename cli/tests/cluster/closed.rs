@@ -14,7 +14,7 @@ use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, Epoch, Life, MemberId, Message, Role, SecretKey, Wire};
 use tokio::io::AsyncWriteExt;
 
-use coterie_cli::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 
 use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, command, is_open, run, wait_until};
 
@@ -247,7 +247,8 @@ fn whoever_begins_to_encrypt_and_says_no_more_keeps_nobody_out() {
 fn nobody_joins_a_closed_cluster_without_a_token_that_is_good() {
     let mut cluster = TestCluster::form_closed(1, 1);
     let joiner = cluster.cluster.add(Role::Peer).unwrap();
-    let (place, address) = (cluster.path().to_owned(), cluster.address(joiner).to_string());
+    let place = cluster.path().to_owned();
+    let address = cluster.address(joiner).to_string();
     let key = key_of(&cluster, 0);
     let token = |lasts: &str| {
         let output = run(&["token", "--key-file", key.to_str().unwrap(), "--for", lasts]);
@@ -297,7 +298,8 @@ fn a_seed_that_starts_again_knows_the_key_of_one_that_was_added_since() {
     let old = cluster.path().join("old.csv");
     std::fs::copy(&list, &old).unwrap();
     let new = cluster.cluster.add(Role::Seed).unwrap();
-    let (seed, added) = (cluster.address(0).to_string(), cluster.address(new).to_string());
+    let seed = cluster.address(0).to_string();
+    let added = cluster.address(new).to_string();
     let key = cluster.cluster.nodes[new].record.key.clone().unwrap();
     let ask = |args: &[&str], list: &Path| {
         let output = run(&[args, &["--config", list.to_str().unwrap()]].concat());
@@ -337,7 +339,8 @@ fn a_seeds_key_is_exchanged_while_another_is_away() {
     cluster.wait_for("it to catch up", mark, &[1], |_, event| event.event == "LEADER");
     // Nothing is decided now without both.
     cluster.kill(2);
-    let (mark, dead) = (cluster.mark(), cluster.address(3));
+    let mark = cluster.mark();
+    let dead = cluster.address(3);
     cluster.kill(3);
     cluster.wait_for_death(mark, dead, &[0, 1]);
 }
@@ -345,7 +348,8 @@ fn a_seeds_key_is_exchanged_while_another_is_away() {
 #[test]
 fn an_open_cluster_becomes_a_closed_one_and_goes_on_with_its_members() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
-    let (place, list) = (cluster.path().to_owned(), cluster.path().join("config.csv"));
+    let place = cluster.path().to_owned();
+    let list = cluster.path().join("config.csv");
     let ask = |args: &[&str]| {
         let output = run(&[args, &["--config", list.to_str().unwrap()]].concat());
         String::from_utf8_lossy(&output.stdout).into_owned() + &stderr(&output)
@@ -381,7 +385,9 @@ fn an_open_cluster_becomes_a_closed_one_and_goes_on_with_its_members() {
 #[test]
 fn whoever_is_revoked_is_gone_and_comes_back_by_another_token_alone() {
     let mut cluster = TestCluster::form_closed(3, 2);
-    let (list, revoked, other) = (cluster.path().join("config.csv"), 3, 4);
+    let list = cluster.path().join("config.csv");
+    let revoked = 3;
+    let other = 4;
     let address = cluster.address(revoked).to_string();
     let revoke = |args: &[&str]| {
         let output = run(&[&["revoke", &address, "--config", list.to_str().unwrap()], args].concat());

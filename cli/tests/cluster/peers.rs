@@ -163,7 +163,8 @@ fn the_overlay_is_connected_again_after_its_hub_died() {
     let mut round = 0;
     wait_until("one message to reach every peer", || {
         round += 1;
-        let (mark, message) = (cluster.mark(), format!("round {round}"));
+        let mark = cluster.mark();
+        let message = format!("round {round}");
         cluster.say(peers[0], &message);
         cluster.wait_for("the message at its origin", mark, &peers[..1], |_, e| e.get("content") == message);
         let received = |peer: usize, message: &str| {
@@ -200,7 +201,8 @@ fn a_cluster_runs_on_ipv6() {
     }
     let mut cluster = TestCluster::prepare_at(ip, 3, 4, &[], &["--messages", "0"]);
     cluster.start_all();
-    let (peers, victim) = (cluster.peers(), cluster.peers()[3]);
+    let peers = cluster.peers();
+    let victim = cluster.peers()[3];
     let dead = cluster.address(victim);
     assert!(dead.to_string().starts_with("[::1]:"), "{dead}");
     let mark = cluster.mark();

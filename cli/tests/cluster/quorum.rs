@@ -11,13 +11,14 @@ fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
     let mark = cluster.mark();
     lost.iter().for_each(|&seed| cluster.kill(seed));
     cluster.wait_for("the loss to be said", mark, &[left], |_, e| e.event == "QUORUM_LOST");
-    let (dead, others) = (cluster.peers()[0], cluster.peers()[1..].to_vec());
+    let dead = cluster.peers()[0];
+    let others = cluster.peers()[1..].to_vec();
     cluster.kill(dead);
     // Long enough for whoever asks again to ask less and less often.
     let name = cluster.address(dead).to_string();
     cluster.wait("a report that nobody decides, again and again", mark, |events| {
         let reports = |peer: &usize| {
-            let is_report = |(index, e): &&(usize, coterie_cli::cluster::LogEvent)| {
+            let is_report = |(index, e): &&(usize, coterie_local_cluster::LogEvent)| {
                 index == peer && e.event == "DEAD_REPORT" && e.get("dead") == name
             };
             events.iter().filter(is_report).count()

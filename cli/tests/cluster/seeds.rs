@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use coterie_cli::cluster::LogEvent;
-use coterie_cli::cluster::directory::stderr_of;
+use coterie_local_cluster::LogEvent;
+use coterie_local_cluster::directory::stderr_of;
 
 use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
 
@@ -110,7 +110,8 @@ fn advice_of_two(cluster: &TestCluster) -> String {
 #[test]
 fn a_cluster_begins_without_a_seed_at_the_operators_word_and_lets_it_in_when_it_comes() {
     let mut cluster = TestCluster::prepare(3, 2, &[], &["--messages", "0"]);
-    let (early, late) = (cluster.seeds()[..2].to_vec(), cluster.seeds()[2]);
+    let early = cluster.seeds()[..2].to_vec();
+    let late = cluster.seeds()[2];
     for index in early.iter().copied().chain(cluster.peers()) {
         cluster.start(index);
     }
@@ -191,13 +192,13 @@ fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let seed = cluster.seeds()[0];
     cluster.kill(seed);
-    let list = coterie_cli::cluster::directory::seeds_of(cluster.path());
+    let list = coterie_local_cluster::directory::seeds_of(cluster.path());
     let edited = format!("127.0.0.1,1\n{}", std::fs::read_to_string(&list).unwrap());
     let mark = cluster.mark();
     let mut process = {
         let record = cluster.cluster.nodes[seed].record.clone();
         std::fs::write(&list, edited).unwrap();
-        coterie_cli::cluster::Command::new(
+        coterie_local_cluster::Command::new(
             std::process::Command::new(crate::common::program()),
             &record,
             cluster.path(),
@@ -248,7 +249,8 @@ fn a_seed_whose_disk_takes_no_more_stops_with_the_reason_and_the_others_carry_on
 #[test]
 fn a_leader_that_stands_still_is_succeeded_and_learns_what_it_missed() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
-    let (leader, victim) = (cluster.leader(), cluster.peers()[1]);
+    let leader = cluster.leader();
+    let victim = cluster.peers()[1];
     let name = cluster.address(leader).to_string();
     let others: Vec<usize> = (0..6).filter(|&index| index != leader && cluster.peers()[1] != index).collect();
     let mark = cluster.mark();
@@ -277,7 +279,8 @@ fn a_leader_that_stands_still_is_succeeded_and_learns_what_it_missed() {
 #[test]
 fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
-    let (seeds, peers) = (cluster.seeds(), cluster.peers());
+    let seeds = cluster.seeds();
+    let peers = cluster.peers();
     seeds.iter().for_each(|&seed| cluster.kill(seed));
     for &seed in &seeds {
         let data = cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory");
@@ -308,8 +311,10 @@ fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
 #[test]
 fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
-    let (seeds, peers) = (cluster.seeds(), cluster.peers());
-    let (anew, old) = (&seeds[..2], seeds[2]);
+    let seeds = cluster.seeds();
+    let peers = cluster.peers();
+    let anew = &seeds[..2];
+    let old = seeds[2];
     seeds.iter().for_each(|&seed| cluster.kill(seed));
     for &seed in anew {
         let data = cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory");
@@ -361,7 +366,8 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
 fn a_seed_that_starts_alone_knows_no_leader() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let seeds = cluster.seeds();
-    let (first, second) = (seeds[0], seeds[1]);
+    let first = seeds[0];
+    let second = seeds[1];
     seeds.iter().for_each(|&seed| cluster.kill(seed));
     let mark = cluster.mark();
     cluster.start(first);
@@ -384,7 +390,8 @@ fn a_seed_that_starts_alone_knows_no_leader() {
 #[test]
 fn a_seed_that_missed_an_election_does_not_tell_of_the_leader_before_it() {
     let mut cluster = TestCluster::form(5, 1, &["--messages", "0"]);
-    let (seeds, old) = (cluster.seeds(), cluster.leader());
+    let seeds = cluster.seeds();
+    let old = cluster.leader();
     let late = seeds.iter().copied().find(|&seed| seed != old).unwrap();
     let name = cluster.address(old).to_string();
     cluster.wait_for_all("LEADER", &seeds);
@@ -407,7 +414,8 @@ fn a_seed_that_missed_an_election_does_not_tell_of_the_leader_before_it() {
 #[test]
 fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
-    let (seeds, peers) = (cluster.seeds(), cluster.peers());
+    let seeds = cluster.seeds();
+    let peers = cluster.peers();
     let mark = cluster.mark();
     seeds.iter().for_each(|&seed| cluster.kill(seed));
     cluster.start(seeds[0]);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use coterie_cli::cluster::LogEvent;
-use coterie_cli::cluster::directory::stderr_of;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
+use coterie_local_cluster::LogEvent;
+use coterie_local_cluster::directory::stderr_of;
 
 use crate::common::{DEADLINE, TestCluster, Watched};
 
@@ -15,11 +15,13 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
     const STANDSTILL: Duration = Duration::from_millis(100);
     const TURN: Duration = Duration::from_millis(5);
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
-    let (peer, clock) = (cluster.peers()[0], Clock::start());
+    let peer = cluster.peers()[0];
+    let clock = Clock::start();
     // On a busy machine one may be voted out before it notices: whoever leads is starved.
     let (starved, mark) = 'starving: loop {
         assert!(clock.now() < Instant::START + DEADLINE, "nobody has handed over: {}", cluster.stderr());
-        let (leader, mut mark) = (cluster.leader(), cluster.mark());
+        let leader = cluster.leader();
+        let mut mark = cluster.mark();
         // Something to be decided.
         cluster.kill(peer);
         cluster.start(peer);

@@ -12,9 +12,9 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use coterie_cli::cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 use coterie_common::clock::Clock;
 use coterie_common::{Address, Instant, Role};
+use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
 pub use watched::Watched;
 
@@ -36,7 +36,7 @@ pub fn program() -> PathBuf {
 /// The program, which ends with the thread of the test that starts it.
 pub fn command() -> Command {
     let mut command = Command::new(program());
-    command.env(coterie_cli::cluster::process::DIES_WITH, std::process::id().to_string());
+    command.env(coterie_local_cluster::process::DIES_WITH, std::process::id().to_string());
     command
 }
 
@@ -186,7 +186,8 @@ impl TestCluster {
         self.cluster.start_all().expect("the processes start");
         self.wait_for_all("JOINED", &self.peers());
         self.wait_for_all("LEADER", &self.seeds());
-        let (seeds, peers) = (self.seeds(), self.peers().len());
+        let seeds = self.seeds();
+        let peers = self.peers().len();
         self.wait("every seed to know all peers", 0, |events| {
             let known = |seed: &usize| {
                 let at = events.iter().filter(|(index, e)| index == seed && e.event == "REGISTERED");
@@ -281,8 +282,8 @@ impl Watched for TestCluster {
     }
 
     fn stderr(&self) -> String {
-        let read = |node: &coterie_cli::cluster::Node| {
-            let path = coterie_cli::cluster::directory::stderr_of(&node.record);
+        let read = |node: &coterie_local_cluster::Node| {
+            let path = coterie_local_cluster::directory::stderr_of(&node.record);
             let text = std::fs::read_to_string(path).unwrap_or_default();
             if text.is_empty() { String::new() } else { format!("{}: {text}", node.name) }
         };

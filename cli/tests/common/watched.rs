@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use coterie_cli::cluster::LogEvent;
 use coterie_common::clock::Clock;
 use coterie_common::{Address, Instant};
+use coterie_local_cluster::LogEvent;
 
 use super::{DEADLINE, LOOK_EVERY};
 

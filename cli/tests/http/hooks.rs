@@ -18,7 +18,8 @@ fn add_peer(cluster: &mut TestCluster, tags: &[&str]) -> usize {
 #[test]
 fn haproxy_template_serves_the_web_members_and_ignores_the_others() {
     let files = tempfile::tempdir().unwrap();
-    let (template, config) = (files.path().join("haproxy.j2"), files.path().join("haproxy.cfg"));
+    let template = files.path().join("haproxy.j2");
+    let config = files.path().join("haproxy.cfg");
     let front = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].socket();
     std::fs::write(
         &template,
@@ -53,7 +54,8 @@ fn haproxy_template_serves_the_web_members_and_ignores_the_others() {
         return eprintln!("haproxy is not installed; `.ci/run` installs it");
     };
     std::thread::spawn(move || {
-        let (mut client, mut head) = (backend.accept().unwrap().0, Vec::new());
+        let mut client = backend.accept().unwrap().0;
+        let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             let mut byte = [0];
             client.read_exact(&mut byte).unwrap();
@@ -74,7 +76,8 @@ fn failing_command_shows_in_metrics_and_warnings_until_it_succeeds() {
     let hook = format!("test -e {}", repaired.display());
     let mut cluster = TestCluster::prepare(1, 1, &["--http", "0", "--on-event", &hook], &[]);
     cluster.start_all();
-    let (at, seed) = (http(&cluster, 0), cluster.socket(0));
+    let at = http(&cluster, 0);
+    let seed = cluster.socket(0);
     wait_until("the metric", || get(at, "/metrics").2.contains("coterie_hooks_failing 1\n"));
     wait_until("the warning", || {
         status(seed).contains(&format!("--on-event {hook} is failing: exit status: 1"))

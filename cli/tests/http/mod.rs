@@ -76,7 +76,8 @@ fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
     assert_eq!(first, "event: changes", "not everything again");
     // A long poll ends with what it waited for.
     let waiting = std::thread::spawn({
-        let (at, path) = (http(&cluster, one), format!("/v1/view?epoch={}&wait=30s", epochs[0]));
+        let at = http(&cluster, one);
+        let path = format!("/v1/view?epoch={}&wait=30s", epochs[0]);
         move || json(at, &path)["epoch"].as_u64()
     });
     cluster.kill(two);
@@ -87,7 +88,8 @@ fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
 fn how_a_death_was_found_is_told_by_every_node() {
     let mut cluster = cluster(3, 3);
     let [one, _, dead] = [0, 1, 2].map(|number| cluster.peers()[number]);
-    let (seed, peer) = (http(&cluster, 0), http(&cluster, one));
+    let seed = http(&cluster, 0);
+    let peer = http(&cluster, one);
     wait_until("all members", || members(peer) == 3 && members(seed) == 3);
     let address = cluster.address(dead).to_string();
     let lives = format!("/v1/members/{address}");
@@ -154,7 +156,8 @@ fn files_and_a_command_follow_the_members() {
     let template = format!("{}:{}", file("in").display(), file("out").display());
     // The command sees the files as they are after the change.
     let command = format!("cat >> {} && cat {} >> {0}", file("events").display(), file("out").display());
-    let (hosts, seed_hosts) = (file("hosts"), file("seed_hosts"));
+    let hosts = file("hosts");
+    let seed_hosts = file("seed_hosts");
     let arguments = [
         "--hosts-file",
         hosts.to_str().unwrap(),
@@ -222,7 +225,8 @@ fn a_command_is_run_for_each_death_with_the_evidence() {
 #[test]
 fn what_changes_something_comes_from_this_host_and_from_no_page_of_another_site() {
     let mut cluster = cluster(1, 2);
-    let (peers, seed) = (cluster.peers(), http(&cluster, 0));
+    let peers = cluster.peers();
+    let seed = http(&cluster, 0);
     let peer = http(&cluster, peers[0]);
     assert_eq!(ask(peer, "POST /v1/broadcast HTTP/1.1", "hello").0, 202);
     cluster.wait_for("the words", 0, &peers[1..], |_, e| e.event == "GOSSIP" && e.get("content") == "hello");

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use coterie_cli::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 use serde_json::json;
 
 use super::program::{Connection, Habits, Heard, Kind, Program};
@@ -21,7 +21,8 @@ fn its_vote_counts_in_a_jury_and_it_is_told_the_verdict() {
     let mut cluster = patient(3, 2, "4s");
     let program = Program::joined(&cluster);
     wait_for_members(&mut cluster, 3);
-    let (survivor, victim) = (cluster.peers()[0], cluster.peers()[1]);
+    let survivor = cluster.peers()[0];
+    let victim = cluster.peers()[1];
     let dead = cluster.socket(victim);
     let victims_name = dead.to_string();
     cluster.wait_for("the link of the two", 0, &[survivor], |_, e| {
@@ -60,7 +61,8 @@ fn a_juror_that_is_busy_for_two_seconds_is_not_accused() {
     let program = Program::start_with(&cluster, Habits { busy: Duration::from_secs(2), strips: false });
     program.join(&cluster);
     wait_for_members(&mut cluster, 3);
-    let (survivor, victim) = (cluster.peers()[0], cluster.peers()[1]);
+    let survivor = cluster.peers()[0];
+    let victim = cluster.peers()[1];
     program.dial(cluster.socket(survivor));
     let name = program.name();
     cluster.wait_for("its link", 0, &[survivor], |_, e| e.event == "LINK_UP" && e.get("peer") == name);
@@ -95,7 +97,8 @@ fn it_reports_a_death_without_votes_and_the_seeds_find_out_for_themselves() {
     let mark = cluster.mark();
     cluster.kill(victim);
     program.report(cluster.socket(1), dead);
-    let (address, seeds) = (cluster.address(victim), cluster.seeds());
+    let address = cluster.address(victim);
+    let seeds = cluster.seeds();
     cluster.wait_for_death(mark, address, &seeds);
 
     let reports: Vec<&(usize, LogEvent)> =
@@ -131,10 +134,12 @@ fn it_reports_a_death_without_votes_and_the_seeds_find_out_for_themselves() {
 #[test]
 fn a_false_report_about_a_living_peer_is_refused_and_nobody_dies() {
     let mut cluster = native(3, 2);
-    let (program, watcher) = (Program::joined(&cluster), Program::joined(&cluster));
+    let program = Program::joined(&cluster);
+    let watcher = Program::joined(&cluster);
     wait_for_members(&mut cluster, 4);
     let mark = cluster.mark();
-    let (accused, victim) = (cluster.peers()[0], cluster.peers()[1]);
+    let accused = cluster.peers()[0];
+    let victim = cluster.peers()[1];
     let seeds = cluster.seeds();
     // About a native peer and about another program, at every seed.
     for wrongly in [cluster.socket(accused), watcher.me()] {
@@ -167,7 +172,8 @@ fn a_false_report_about_a_living_peer_is_refused_and_nobody_dies() {
 #[test]
 fn when_it_dies_everybody_confirms_it_and_when_it_registers_again_it_is_back() {
     let mut cluster = native(3, 3);
-    let (mut program, watcher) = (Program::joined(&cluster), Program::joined(&cluster));
+    let mut program = Program::joined(&cluster);
+    let watcher = Program::joined(&cluster);
     let me = program.me();
     wait_for_members(&mut cluster, 5);
     let peers = cluster.peers();
@@ -227,7 +233,8 @@ fn when_it_dies_everybody_confirms_it_and_when_it_registers_again_it_is_back() {
 #[test]
 fn when_it_stands_still_with_open_sockets_its_neighbours_have_it_confirmed_dead() {
     let mut cluster = native(3, 2);
-    let (program, watcher) = (Program::joined(&cluster), Program::joined(&cluster));
+    let program = Program::joined(&cluster);
+    let watcher = Program::joined(&cluster);
     wait_for_members(&mut cluster, 4);
     link_with_all(&mut cluster, &program);
     let name = program.name();
@@ -257,7 +264,8 @@ fn when_it_stands_still_with_open_sockets_its_neighbours_have_it_confirmed_dead(
 #[test]
 fn when_it_stands_still_without_a_neighbour_the_seeds_find_it_dead_by_themselves() {
     let mut cluster = native(3, 0);
-    let (program, watcher) = (Program::joined(&cluster), Program::joined(&cluster));
+    let program = Program::joined(&cluster);
+    let watcher = Program::joined(&cluster);
     let mark = cluster.mark();
     program.pause();
     let seeds = cluster.seeds();

@@ -62,7 +62,8 @@ fn what_the_document_says_is_what_our_nodes_do() {
     let mut cluster = native(1, 2);
     let listener = TcpListener::bind((cluster.ip, 0)).unwrap();
     let [peer, other] = [0, 1].map(|number| cluster.socket(cluster.peers()[number]));
-    let (seed, own) = (cluster.socket(0), listener.local_addr().unwrap());
+    let seed = cluster.socket(0);
+    let own = listener.local_addr().unwrap();
     let place = |at: std::net::SocketAddr| (at.ip().to_string(), at.port());
     let ports = BTreeMap::from([
         (5_011, place(seed)),
@@ -70,15 +71,18 @@ fn what_the_document_says_is_what_our_nodes_do() {
         (6_002, place(other)),
         (7_001, place(own)),
     ]);
-    let (with_seed, with_peer) = (connect(seed), connect(peer));
+    let with_seed = connect(seed);
+    let with_peer = connect(peer);
     let conversations = conversations();
     let answers = &conversations.iter().find(|(with, _)| *with == "listener").unwrap().1;
     let [(false, ping), (true, pong)] = &answers[..] else { panic!("a ping and its answer") };
-    let (ping, pong) = (ping.clone(), placed(pong.clone(), &ports));
+    let ping = ping.clone();
+    let pong = placed(pong.clone(), &ports);
     // Whoever asks is answered as the document says, for as long as the test runs.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            let (ping, mut pong) = (ping.clone(), pong.clone());
+            let ping = ping.clone();
+            let mut pong = pong.clone();
             std::thread::spawn(move || {
                 while let Ok(message) = read_message(&stream) {
                     if message["type"] == "PING" {

@@ -63,7 +63,8 @@ fn two_connections_of_one_pair_are_one_link_and_ours_closes_neither() {
 
 /// One of two connections ends, whichever: the link goes on with the other. Both end: it is lost.
 fn one_ends_and_then_the_other(cluster: &mut TestCluster, program: &Program, (older, newer): (u64, u64)) {
-    let (peer, mark) = (cluster.peers()[0], cluster.mark());
+    let peer = cluster.peers()[0];
+    let mark = cluster.mark();
     let third = program.dial(cluster.socket(peer));
     program.close(newer);
     program.say_on(third, &program.gossip("on a third"));
@@ -121,7 +122,8 @@ fn a_program_that_dials_nobody_is_dialled_and_hears_everything() {
 #[test]
 fn gossip_goes_both_ways_once_with_the_right_origin_and_hash() {
     let mut cluster = native(1, 4);
-    let (first, second) = (Program::joined(&cluster), Program::joined(&cluster));
+    let first = Program::joined(&cluster);
+    let second = Program::joined(&cluster);
     wait_for_members(&mut cluster, 6);
     let peers = cluster.peers();
     let links: Vec<u64> = [peers[0], peers[1]].map(|p| first.dial(cluster.socket(p))).to_vec();

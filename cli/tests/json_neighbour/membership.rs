@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_cli::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 use serde_json::json;
 
 use super::program::{Heard, Kind, Program};
@@ -13,7 +13,8 @@ use crate::common::{TestCluster, Watched, run, wait_for_success, wait_until};
 #[test]
 fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation() {
     let mut cluster = native(3, 3);
-    let (first, second) = (Program::start(&cluster), Program::start(&cluster));
+    let first = Program::start(&cluster);
+    let second = Program::start(&cluster);
     for seed in cluster.seeds() {
         let answer = first.register(cluster.socket(seed));
         assert_eq!(answer["status"], "ok", "{answer}");
@@ -58,7 +59,8 @@ fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation()
 #[test]
 fn a_member_is_listed_to_others_and_not_to_itself() {
     let mut cluster = native(3, 2);
-    let (first, second) = (Program::joined(&cluster), Program::joined(&cluster));
+    let first = Program::joined(&cluster);
+    let second = Program::joined(&cluster);
     wait_for_members(&mut cluster, 4);
     let own = &first;
     let request =

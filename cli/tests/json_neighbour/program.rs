@@ -115,7 +115,8 @@ impl Inside {
     }
 
     pub(crate) fn handle(&self, number: u64, stream: &TcpStream, message: Value) -> io::Result<()> {
-        let (ip, port) = (self.me.ip().to_string(), self.me.port());
+        let ip = self.me.ip().to_string();
+        let port = self.me.port();
         match text(&message, "type") {
             "HELLO" => {
                 let mut connections = self.connections.lock().expect("no thread panics with it");

@@ -3,7 +3,7 @@
 use std::io::{self};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use coterie_cli::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 use serde_json::json;
 
 use super::program::Program;
@@ -17,7 +17,8 @@ fn questions_are_answered_as_first_frames_and_after_unknown_ones() {
     let mut cluster = native(1, 2);
     let program = Program::joined(&cluster);
     wait_for_members(&mut cluster, 3);
-    let (asked, other) = (cluster.peers()[0], cluster.peers()[1]);
+    let asked = cluster.peers()[0];
+    let other = cluster.peers()[1];
     let ping = json!({"type": "PING", "from_ip": "192.0.2.7", "from_port": 9});
     let about = |who: SocketAddr| {
         json!({

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use coterie_cli::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 
 use super::program::Program;
 use crate::common::{TestCluster, Watched};
@@ -54,7 +54,8 @@ pub(crate) fn wait_for_members(cluster: &mut TestCluster, members: u64) {
 
 /// The program dials every peer, and each has the link.
 pub(crate) fn link_with_all(cluster: &mut TestCluster, program: &Program) {
-    let (peers, name) = (cluster.peers(), program.name());
+    let peers = cluster.peers();
+    let name = program.name();
     for peer in &peers {
         program.dial(cluster.socket(*peer));
     }

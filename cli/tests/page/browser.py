@@ -16,7 +16,7 @@ from selenium.webdriver.common.by import By
 
 DEADLINE = 20.0
 
-PAGE = Path(__file__).parents[3] / "outlets/src/page"
+PAGE = Path(__file__).parents[3] / "integrations/src/ui/page"
 
 
 def d3():
@@ -42,7 +42,7 @@ class Quiet(http.server.SimpleHTTPRequestHandler):
 
 @contextlib.contextmanager
 def serve(directory="target/page"):
-    """A directory of this tree, else the simulator's page, after `simulator/wasm/build target/page`: its address."""
+    """A directory of this tree, else the simulator's page, after `testing/simulator/wasm/build target/page`: its address."""
     handler = functools.partial(Quiet, directory=Path(__file__).parents[3] / directory)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

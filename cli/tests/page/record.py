@@ -1,5 +1,5 @@
 """Makes the pictures that move, of `up` on a terminal and of the simulator: record.py DIR, after `cargo build
---release` and `simulator/wasm/build target/page`. Wants `selenium`, `termtosvg` and `pillow`.
+--release` and `testing/simulator/wasm/build target/page`. Wants `selenium`, `termtosvg` and `pillow`.
 """
 
 from __future__ import annotations

@@ -140,7 +140,7 @@ import('/page/drawing.js').then(({ Drawing }) => {
 
 class ModulesTest(unittest.TestCase):
     def setUp(self):
-        address = self.enterContext(serve("outlets/src"))
+        address = self.enterContext(serve("integrations/src/ui"))
         self.browser = self.enterContext(Browser())
         self.browser.get(address)
 

@@ -1,4 +1,4 @@
-"""The simulator as a page, after `simulator/wasm/build target/page`."""
+"""The simulator as a page, after `testing/simulator/wasm/build target/page`."""
 
 from __future__ import annotations
 

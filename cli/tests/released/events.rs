@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use coterie_cli::bench::stub_peer::StubPeer;
+use coterie_bench::stub_peer::StubPeer;
 use coterie_common::Life;
 use coterie_common::message::{Candidate, Registration, SessionMessage};
 use coterie_common::net::Guard;

@@ -63,7 +63,8 @@ fn released_routes_and_keys_are_served() {
     let peer_arguments = ["--http", "0", "--messages", "0", "--tag", "role=web"];
     let mut cluster = TestCluster::prepare(3, 4, &["--http", "0"], &peer_arguments);
     cluster.start_all();
-    let (peer, victim) = (cluster.peers()[0], cluster.peers()[3]);
+    let peer = cluster.peers()[0];
+    let victim = cluster.peers()[3];
     let mut nodes = [0, peer].map(|node| (http(&cluster, node), Observed::default()));
     let death = kill_with_jury(&mut cluster, victim, nodes[0].0);
 

@@ -4,18 +4,31 @@
 //! produce the events that no script has.
 
 use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use coterie_cli::cluster::NodeProcess;
 use coterie_common::Why;
 use coterie_common::codec::from_bytes;
 use coterie_common::net::ports;
+use coterie_local_cluster::NodeProcess;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::common::{TestCluster, Watched, command, own_ip, status, wait_for_success, wait_until};
 use crate::observed::{Observed, manifest};
-use crate::tidy::sources::{name_of, read, scripts};
+
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Returns the golden scripts of a crate. They are grouped in one directory per feature.
+fn scripts(role: &str) -> Vec<PathBuf> {
+    let entries =
+        |directory: PathBuf| std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    entries(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(role).join("tests/scripts"))
+        .flat_map(entries)
+        .collect()
+}
 
 /// Records the keys of `EVENT key=value ...` as `ROLE EVENT key`, and again with their values.
 fn add_event(observed: &mut Observed, role: &str, text: &str) {
@@ -28,8 +41,8 @@ fn add_event(observed: &mut Observed, role: &str, text: &str) {
 }
 
 fn add_scripts(observed: &mut Observed) {
-    for script in scripts() {
-        let role = if name_of(&script).starts_with("seed/") { "seed" } else { "peer" };
+    let of_role = |role| scripts(role).into_iter().map(move |script| (role, script));
+    for (role, script) in of_role("seed").chain(of_role("peer")) {
         let text = read(&script);
         let effects = text.lines().filter(|line| !line.starts_with(['#', '>']));
         for (_, event) in effects.filter_map(|line| line.split_once("log ")) {

@@ -7,12 +7,12 @@ use super::http::kill_with_jury;
 use crate::common::{Watched, became_true, wait_until};
 use crate::http::asking::{ask, cluster, get, http};
 use crate::observed::{Observed, manifest};
-use crate::tidy::sources::{code_of, sources_of};
 
 #[test]
 fn released_metrics_are_exported() {
     let mut cluster = cluster(1, 4);
-    let (seed, peer) = (http(&cluster, 0), http(&cluster, 1));
+    let seed = http(&cluster, 0);
+    let peer = http(&cluster, 1);
     // A counter or histogram is exported only after its first sample.
     kill_with_jury(&mut cluster, 4, seed);
     TcpStream::connect(cluster.socket(0)).unwrap().write_all(b"not a frame").unwrap();
@@ -38,16 +38,18 @@ fn released_metrics_are_exported() {
     observed.assert_covers("metrics.txt", "");
 }
 
-/// Most counters stay at zero without a rare fault, so this looks for their names in the code. The test above checks
-/// how a counter's name becomes a metric's name.
+/// Most counters stay at zero without a rare fault, so this checks the lists of counters. A tidy test checks that the
+/// code increments each listed counter, and the test above checks how a counter's name becomes a metric's name.
 #[test]
 fn released_counter_names_are_in_the_code() {
-    for role in ["seed", "peer"] {
-        let files = sources_of(&[&format!("{role}/src")]);
-        let code: String = files.iter().map(|file| code_of(file)).collect();
+    let seed = coterie_seed::shell::metric_catalog();
+    let peer = coterie_peer::shell::metric_catalog();
+    for (role, catalog) in [("seed", seed), ("peer", peer)] {
+        let described = catalog.iter().map(coterie_integrations::Number::describe);
+        let names: Vec<String> = described.map(|metric| metric.alias.unwrap_or(metric.name)).collect();
         for entry in manifest::entries("counters.txt", role) {
-            let name = entry.split(' ').nth(1).unwrap();
-            assert!(code.contains(&format!("\"{name}\"")), "the {role} no longer has the counter {name}");
+            let name = format!("coterie_{}_total", entry.split(' ').nth(1).unwrap());
+            assert!(names.contains(&name), "the {role} no longer has the counter {name}");
         }
     }
 }

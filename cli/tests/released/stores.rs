@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use coterie_cli::cluster::{NodeProcess, Tail};
 use coterie_common::Address;
 use coterie_common::net::ports;
+use coterie_local_cluster::{NodeProcess, Tail};
 use coterie_seed::raft::Store;
 use serde_json::Value;
 use tempfile::TempDir;

@@ -28,7 +28,8 @@ fn strangers_that_say_nothing_take_no_descriptor_from_who_speaks() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let crowded = cluster.seeds().into_iter().find(|seed| *seed != leader).unwrap();
-    let (peer, victim) = (cluster.peers()[0], cluster.peers()[1]);
+    let peer = cluster.peers()[0];
+    let victim = cluster.peers()[1];
     for node in [crowded, peer] {
         leave_few_descriptors(&cluster, node);
     }

@@ -5,8 +5,8 @@ use std::net::{Shutdown, TcpStream};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use coterie_cli::cluster::LogEvent;
 use coterie_common::limits::{DESCRIPTORS_SET_ASIDE, GUESTS_MAX};
+use coterie_local_cluster::LogEvent;
 
 use super::descriptors::limit_descriptors;
 use super::one_host::connect_from;

@@ -42,7 +42,8 @@ struct Hostile {
 impl Hostile {
     /// Joins as anybody does who has a token.
     fn join(cluster: &TestCluster) -> Self {
-        let (runtime, key) = (Runtime::new().unwrap(), SecretKey::from_bytes(entropy()));
+        let runtime = Runtime::new().unwrap();
+        let key = SecretKey::from_bytes(entropy());
         let list = cluster.path().join("config.csv");
         let seeds = SeedList::parse(&list, &std::fs::read_to_string(&list).unwrap()).unwrap().seeds;
         let guard = Guard::of(&seeds).unwrap();
@@ -113,7 +114,8 @@ impl Hostile {
         self.runtime.block_on(async {
             let mut link = self.guard.dial(peer, Whom::Anybody(Wire::Native), DEADLINE).await.unwrap();
             let MemberId { address, incarnation } = self.id;
-            let (life, cluster) = (self.life, Some(self.cluster));
+            let life = self.life;
+            let cluster = Some(self.cluster);
             let hello = LinkMessage::Hello { address, life, incarnation, mending: true, cluster };
             link.say(&Message::Link(hello), Wire::Native, address).await.unwrap();
             let answer = |message| matches!(message, Message::Link(LinkMessage::Hello { .. })).then_some(());
@@ -135,9 +137,11 @@ async fn say(session: &mut Stream, me: Address, message: SessionMessage) {
 
 /// Answers pings, so that it is admitted, and nothing else.
 async fn answer(socket: TcpListener, guard: Guard, address: Address, life: Life) {
-    let ((arrivals, mut streams), (events, mut inbox)) = (mpsc::channel(16), mpsc::channel(64));
+    let (arrivals, mut streams) = mpsc::channel(16);
+    let (events, mut inbox) = mpsc::channel(64);
     tokio::spawn(listener::feed(socket, guard.clone(), arrivals, |stream| stream));
-    let (mut outboxes, mut last) = (BTreeMap::new(), 0);
+    let mut outboxes = BTreeMap::new();
+    let mut last = 0;
     loop {
         tokio::select! {
             Some(stream) = streams.recv() => {
@@ -146,7 +150,8 @@ async fn answer(socket: TcpListener, guard: Guard, address: Address, life: Life)
             }
             Some((key, event)) = inbox.recv() => {
                 if let ConnectionEvent::Message { message: Message::Ping { nonce }, wire } = event {
-                    let (life, incarnation) = (Some(life), Some(Incarnation::NONE));
+                    let life = Some(life);
+                    let incarnation = Some(Incarnation::NONE);
                     let pong = Message::Pong { nonce, address, life, incarnation, ready: true };
                     let _ = outboxes[&key].say(&pong, wire, address);
                 }
@@ -159,7 +164,8 @@ async fn answer(socket: TcpListener, guard: Guard, address: Address, life: Life)
 fn a_member_that_turns_against_the_others_ends_nobody_and_speaks_for_nobody() {
     let mut cluster = TestCluster::form_closed_with(3, 4, &LONG_TIMEOUTS);
     wait_for_links(&mut cluster);
-    let (peer, listens) = (cluster.peers()[0], cluster.peers()[1]);
+    let peer = cluster.peers()[0];
+    let listens = cluster.peers()[1];
     let usual = Usual::of(&mut cluster);
     let mut hostile = Hostile::join(&cluster);
     let mark = cluster.mark();
@@ -178,7 +184,8 @@ fn a_member_that_turns_against_the_others_ends_nobody_and_speaks_for_nobody() {
             let signed = forged.clone().signed(&hostile.key);
             let suspect =
                 MemberId { address: stranger.local_addr().unwrap().into(), incarnation: Incarnation::NONE };
-            let (cause, cluster) = (Cause::ConnectionLost, Some(hostile.cluster));
+            let cause = Cause::ConnectionLost;
+            let cluster = Some(hostile.cluster);
             let probe = LinkMessage::SuspectRequest { suspect, cause, requester: me, cluster };
             let vote = LinkMessage::SuspectResponse { suspect: other, alive: false, responder: near };
             for message in [LinkMessage::Gossip(forged), LinkMessage::Gossip(signed), probe, vote] {

@@ -64,7 +64,8 @@ impl Hostile {
             directory: DirectoryState::default(),
             key_changes: Vec::new(),
         };
-        let (mut others, mut told) = (Vec::new(), None);
+        let mut others = Vec::new();
+        let mut told = None;
         for other in cluster.seeds().into_iter().filter(|other| *other != seed) {
             let name = cluster.address(other).to_string();
             let mut stream = guard.dial_named(&name, Whom::Seed(&name), DEADLINE).await.unwrap();
@@ -72,7 +73,8 @@ impl Hostile {
             let answer = hello_of(&mut stream).await;
             let history = answer.history.clone().expect("it is of a cluster");
             let (id, seat) = history.seat_at(&hello.address).expect("it has a seat");
-            (hello.id, hello.directory_id) = (id, seat.directory_id.unwrap());
+            hello.id = id;
+            hello.directory_id = seat.directory_id.unwrap();
             hello.history = Some(history);
             hello.directory = DirectoryState { run: 1_000, process: 1, ..answer.directory };
             tell(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
@@ -126,7 +128,8 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
         })
         .collect();
     assert_eq!(members.len(), 4);
-    let (seed, honest) = (2, [0, 1]);
+    let seed = 2;
+    let honest = [0, 1];
     let usual = Usual::of(&mut cluster);
     cluster.kill(seed);
     let mark = cluster.mark();
@@ -135,7 +138,8 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
     runtime.block_on(async {
         for number in 1..=TIMES {
             for dead in &members {
-                let (lies, me) = (hostile.lies(*dead, number), hostile.me);
+                let lies = hostile.lies(*dead, number);
+                let me = hostile.me;
                 for (_, stream) in &mut hostile.others {
                     for lie in &lies {
                         tell(stream, me, lie.clone()).await;

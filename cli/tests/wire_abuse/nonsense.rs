@@ -67,7 +67,8 @@ pub(crate) fn nonsense() -> Vec<(&'static str, Vec<u8>)> {
 fn what_cannot_be_understood_closes_its_own_connection_and_nothing_else() {
     let mut cluster = native(3, 3);
     wait_for_links(&mut cluster);
-    let (seed, peer) = (0, cluster.peers()[0]);
+    let seed = 0;
+    let peer = cluster.peers()[0];
     let usual = Usual::of(&mut cluster);
     let cases = nonsense();
     let count = cases.len() as u64;

@@ -19,8 +19,8 @@ fn a_refused_registration_does_not_tell_what_a_seed_has_found() {
     let cluster = native(1, 0);
     let mute = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
     let gone = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
-    let (silent, refuses) =
-        (mute.local_addr().expect("it is bound"), gone.local_addr().expect("it is bound"));
+    let silent = mute.local_addr().expect("it is bound");
+    let refuses = gone.local_addr().expect("it is bound");
     drop(gone);
     let told = |address: SocketAddr| {
         let answer = ask(cluster.socket(0), &register_request(address));
@@ -135,7 +135,8 @@ fn reports_that_may_not_be_made_open_no_ballot() {
     let mut cluster = native(3, 3);
     let mark = cluster.mark();
     let peers = cluster.peers();
-    let (living, victim) = (cluster.socket(peers[0]), cluster.socket(peers[2]));
+    let living = cluster.socket(peers[0]);
+    let victim = cluster.socket(peers[2]);
     let nobody = "127.255.255.254:9".parse::<SocketAddr>().expect("an address");
     let member = Member::start(&cluster);
     // Kept to the end: nobody is missed, so no absence is put to the vote.
@@ -190,7 +191,8 @@ pub(crate) fn assert_nobody_else_ended(cluster: &mut TestCluster, killed: usize)
 fn a_hello_in_a_native_neighbours_name_does_not_take_its_link() {
     let mut cluster = native(1, 2);
     wait_for_links(&mut cluster);
-    let (first, second) = (cluster.peers()[0], cluster.peers()[1]);
+    let first = cluster.peers()[0];
+    let second = cluster.peers()[1];
     let mark = cluster.mark();
     let name = cluster.socket(second);
     let mut impostor = connect(cluster.socket(first));

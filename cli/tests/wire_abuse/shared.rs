@@ -70,7 +70,8 @@ pub(crate) fn register_request(address: SocketAddr) -> Value {
 
 pub(crate) fn native(seeds: usize, peers: usize) -> TestCluster {
     let mut cluster = TestCluster::form_with_long_timeouts(seeds, peers, &[]);
-    let (seeds, peers) = (cluster.seeds(), cluster.peers());
+    let seeds = cluster.seeds();
+    let peers = cluster.peers();
     cluster.wait_for_all("LEADER", &seeds);
     cluster.wait_for_all("NEIGHBOURS", &peers);
     // A peer may have joined before the last seed says so: what is logged from now on is the story's own.
@@ -116,7 +117,7 @@ pub(crate) fn peer_counter(cluster: &mut TestCluster, peer: usize, name: &str) -
 }
 
 pub(crate) fn stderr_of(cluster: &TestCluster, node: usize) -> String {
-    let path = coterie_cli::cluster::directory::stderr_of(&cluster.cluster.nodes[node].record);
+    let path = coterie_local_cluster::directory::stderr_of(&cluster.cluster.nodes[node].record);
     fs::read_to_string(path).unwrap_or_default()
 }
 
@@ -159,7 +160,8 @@ pub(crate) fn assert_serves(cluster: &mut TestCluster, word: &str) -> Member {
     let newcomer = Member::start(cluster);
     let answer = ask(cluster.socket(0), &newcomer.request());
     assert_eq!(answer["status"], "ok", "{answer}");
-    let (seeds, peers) = (cluster.seeds(), cluster.peers());
+    let seeds = cluster.seeds();
+    let peers = cluster.peers();
     let name = newcomer.me.to_string();
     cluster.wait_for("the newcomer at every seed", mark, &seeds, |_, e| {
         e.event == "REGISTERED" && e.get("peer") == name

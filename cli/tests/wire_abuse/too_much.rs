@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use coterie_cli::cluster::LogEvent;
+use coterie_local_cluster::LogEvent;
 
 use super::shared::{
     GROWTH_MAX, assert_bounded, assert_finds_a_death, assert_nobody_panicked, assert_serves, counter, native,
@@ -60,7 +60,8 @@ fn a_flood_of_questions_keeps_nobody_else_waiting() {
     let over = Arc::new(AtomicBool::new(false));
     let floods: Vec<JoinHandle<u64>> = [0, 0, cluster.peers()[0], cluster.peers()[0]]
         .map(|node| {
-            let (address, over) = (cluster.socket(node), Arc::clone(&over));
+            let address = cluster.socket(node);
+            let over = Arc::clone(&over);
             std::thread::spawn(move || {
                 let mut stream = connect(address);
                 let many: Vec<u8> = said(&ping()).repeat(200);

@@ -23,7 +23,8 @@ impl Usual {
 }
 
 fn assert_gossip_arrives(cluster: &mut TestCluster) {
-    let (mark, peers) = (cluster.mark(), cluster.peers());
+    let mark = cluster.mark();
+    let peers = cluster.peers();
     let message = format!("message {mark}");
     cluster.say(peers[0], &message);
     cluster.wait_for("the message at every peer", mark, &peers, |_, event| event.get("content") == message);

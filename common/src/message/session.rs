@@ -282,7 +282,9 @@ pub struct DeathReport {
 impl DeathReport {
     /// The line of the report about `dead`, at the peer that makes it and the seeds that hear it.
     pub fn line(&self, dead: MemberId, reporter: Address) -> Line {
-        let (ip, port, time) = (dead.address.ip(), dead.address.port(), self.timestamp.as_secs_f64());
+        let ip = dead.address.ip();
+        let port = dead.address.port();
+        let time = self.timestamp.as_secs_f64();
         Line::new("DEAD_REPORT")
             .with("dead", dead.address)
             .with("incarnation", dead.incarnation)

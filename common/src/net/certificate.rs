@@ -39,7 +39,8 @@ pub(super) fn key_in(shown: &[u8]) -> Option<PublicKey> {
 pub(super) fn certificate(key: &SecretKey) -> Vec<u8> {
     let name = part(0x0c, &[b"coterie"]);
     let name = part(SEQUENCE, &[&part(SET, &[&part(SEQUENCE, &[&COMMON_NAME, &name])])]);
-    let (from, until) = (part(0x17, &[b"700101000000Z"]), part(0x18, &[b"99991231235959Z"]));
+    let from = part(0x17, &[b"700101000000Z"]);
+    let until = part(0x18, &[b"99991231235959Z"]);
     let lasts = part(SEQUENCE, &[&from, &until]);
     let told = part(SEQUENCE, &[&SERIAL, &ED25519, &name, &lasts, &name, &written(key.public())]);
     part(SEQUENCE, &[&told, &ED25519, &SIGNATURE_HEAD, &key.sign(&told).to_bytes()])
@@ -62,7 +63,8 @@ mod tests {
     #[test]
     fn a_key_is_found_bare_and_in_its_certificate() {
         let key = SecretKey::from_bytes([7; 32]);
-        let (bare, certified) = (written(key.public()), certificate(&key));
+        let bare = written(key.public());
+        let certified = certificate(&key);
         assert_eq!([key_in(&bare), key_in(&certified)], [Some(key.public()); 2]);
         assert_eq!([key_in(&bare[..43]), key_in(&bare[1..]), key_in(b"")], [None; 3]);
     }

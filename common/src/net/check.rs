@@ -16,7 +16,8 @@ pub async fn check(guard: &Guard, role: Role, (text, whom): (&str, Whom<'_>)) ->
     };
     match ask_node(guard, (text, whom), &Message::Ping { nonce: 1 }, pong).await? {
         (met, _) if met != role => {
-            let (met, role) = (met.lower(), role.lower());
+            let met = met.lower();
+            let role = role.lower();
             Err(Failure::running(format!("{text}: is a {met}, not a {role}; use `{met} --check`")))
         }
         (_, true) => Ok(()),

@@ -111,7 +111,8 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// (RFC 8305 does so with the two families of addresses.)
 pub async fn dial_host(host: &str, port: u16, patience: Duration) -> Result<TcpStream, String> {
     let mut addresses = resolve::resolve_all(host, port).await?.into_iter();
-    let (mut dials, mut failed) = (JoinSet::new(), None);
+    let mut dials = JoinSet::new();
+    let mut failed = None;
     loop {
         match addresses.next() {
             Some(address) => drop(dials.spawn(dial(address, patience))),
@@ -179,7 +180,8 @@ where
     let (outbox, lanes) = Outbox::new(remote, is_from_this_host, Arc::clone(&closing));
     let proven = (guard, stream.remote());
     let (read, writer) = stream.into_split();
-    let (is_new, frames) = (begun.is_none(), begun.unwrap_or_default());
+    let is_new = begun.is_none();
+    let frames = begun.unwrap_or_default();
     let reader = Reader { key, read, is_new, frames, proven, inbox };
     tokio::spawn(reader.run(Arc::clone(&closing), outbox.recall()));
     tokio::spawn(async move {
@@ -340,14 +342,15 @@ mod tests {
 
     #[tokio::test]
     async fn what_seeds_say_does_not_wait_behind_a_full_inbox() {
-        let ((mut peer, of_peer), (mut seed, of_seed)) = (pair().await, pair().await);
-        let ((usual, waiting), (of_seeds, mut heard)) = (mpsc::channel(1), mpsc::channel(1));
+        let (mut peer, of_peer) = pair().await;
+        let (mut seed, of_seed) = pair().await;
+        let (usual, waiting) = mpsc::channel(1);
+        let (of_seeds, mut heard) = mpsc::channel(1);
         let handovers = mpsc::channel(1).0;
         let inbox = || Inbox::with_seeds_apart(usual.clone(), of_seeds.clone(), handovers.clone());
-        let (_outboxes, me) = (
-            [spawn(1, &Guard::default(), of_peer, inbox()), spawn(2, &Guard::default(), of_seed, inbox())],
-            ME.parse().unwrap(),
-        );
+        let _outboxes =
+            [spawn(1, &Guard::default(), of_peer, inbox()), spawn(2, &Guard::default(), of_seed, inbox())];
+        let me = ME.parse().unwrap();
         peer.write_all(&[ping(1), ping(2)].concat()).await.unwrap();
         while waiting.is_empty() {
             tokio::task::yield_now().await;
@@ -363,8 +366,9 @@ mod tests {
     #[tokio::test]
     async fn a_connection_for_a_log_goes_on_elsewhere_with_what_has_come_on_it() {
         let (mut remote, own) = pair().await;
-        let (usual, (of_seeds, mut heard), (handovers, mut handed_over)) =
-            (mpsc::channel(1).0, mpsc::channel(1), mpsc::channel(1));
+        let usual = mpsc::channel(1).0;
+        let (of_seeds, mut heard) = mpsc::channel(1);
+        let (handovers, mut handed_over) = mpsc::channel(1);
         let _outbox = spawn(1, &Guard::default(), own, Inbox::with_seeds_apart(usual, of_seeds, handovers));
         let hello = LogHello { from: SeedId(1), directory_id: 2, process: 3, has_history: true, to: 4 };
         let first = Message::Log(LogMessage::Hello(hello));

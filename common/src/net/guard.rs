@@ -331,7 +331,8 @@ mod tests {
         let listed = ("10.0.0.9:5011".to_owned(), seed);
         let guard = Guard::closed(&SecretKey::from_bytes([1; 32]).into(), [listed.clone()]).unwrap();
         let address: Address = "10.0.0.1:6001".parse().unwrap();
-        let (life, incarnation) = (member.life(address), Incarnation(7));
+        let life = member.life(address);
+        let incarnation = Incarnation(7);
         let id = MemberId { address, incarnation };
         let cluster = Some(ClusterId([1; 16]));
         let of_member = [

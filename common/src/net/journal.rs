@@ -117,7 +117,8 @@ pub(super) const PLACEHOLDERS: [&str; 3] = ["{role}", "{ip}", "{port}"];
 
 /// The file that `pattern` names for a node.
 pub fn file_name(pattern: &str, role: Role, own: Address) -> PathBuf {
-    let (ip, port) = (file_name_part(&own.ip().to_string()), own.port().to_string());
+    let ip = file_name_part(&own.ip().to_string());
+    let port = own.port().to_string();
     let named = PLACEHOLDERS.iter().zip([role.lower(), &ip, &port]);
     PathBuf::from(
         named.fold(pattern.to_owned(), |name, (placeholder, value)| name.replace(placeholder, value)),

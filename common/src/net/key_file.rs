@@ -49,7 +49,8 @@ pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure>
     match key.follows(listed) {
         true => Ok(Some(key)),
         false => {
-            let (file, public) = (file.display(), key.secret.public());
+            let file = file.display();
+            let public = key.secret.public();
             Err(Failure::usage(format!(
                 "{file}: contains the key {public}, but the seed list has {listed} for {own}"
             )))

@@ -71,7 +71,8 @@ pub async fn feed<A>(
     arrivals: mpsc::Sender<A>,
     arrival: fn(Stream) -> A,
 ) {
-    let (mut handshakes, mut in_order) = (JoinSet::new(), VecDeque::new());
+    let mut handshakes = JoinSet::new();
+    let mut in_order = VecDeque::new();
     while !arrivals.is_closed() {
         let arrived = tokio::select! {
             biased;
@@ -79,7 +80,8 @@ pub async fn feed<A>(
             stream = accept(&listener) => match guard.is_closed() {
                 false => Some(stream.into()),
                 true => {
-                    let (guard, host) = (guard.clone(), stream.peer_addr().map(|remote| remote.ip()).ok());
+                    let guard = guard.clone();
+                    let host = stream.peer_addr().map(|remote| remote.ip()).ok();
                     let handshake = handshakes.spawn(async move {
                         timeout(HANDSHAKE_TIME_MAX, guard.accepted(stream)).await.ok()?.ok()
                     });

@@ -87,8 +87,10 @@ impl Outbox {
         closing: Arc<Notify>,
     ) -> (Self, Lanes) {
         let (queue, sent) = mpsc::unbounded_channel();
-        let (unwritten, cut) = (Arc::new(Unwritten::default()), Arc::new(Notify::new()));
-        let (urgent, others) = (VecDeque::new(), VecDeque::new());
+        let unwritten = Arc::new(Unwritten::default());
+        let cut = Arc::new(Notify::new());
+        let urgent = VecDeque::new();
+        let others = VecDeque::new();
         let lanes = Lanes { sent, urgent, others, unwritten: Arc::clone(&unwritten), cut: Arc::clone(&cut) };
         (Outbox { queue, unwritten, closing, cut, remote, is_from_this_host }, lanes)
     }
@@ -241,7 +243,10 @@ async fn write_all<K: Copy>(
 ) {
     let mut gathered = BytesMut::new();
     while let Some(first) = lanes.next().await {
-        let (mut next, mut frames, mut marked, mut end) = (Some(first), 0, false, None);
+        let mut next = Some(first);
+        let mut frames = 0;
+        let mut marked = false;
+        let mut end = None;
         while let Some(out) = next {
             match out {
                 Out::Frames(more) | Out::Urgent(more) => {

@@ -116,7 +116,8 @@ impl Prober {
     ) -> Finding {
         let clock = Clock::start();
         let mut opens_at = order.opens_at().into_iter().peekable();
-        let (mut running, mut begun) = (JoinSet::new(), 0);
+        let mut running = JoinSet::new();
+        let mut begun = 0;
         while opens_at.next().is_some() {
             if opened.now.load(Ordering::Relaxed) < order.open_at_once() {
                 begun += 1;

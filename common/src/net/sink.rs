@@ -129,7 +129,8 @@ impl LineSink {
         is_said: bool,
         lost_line: impl Fn(u64) -> String + Send + 'static,
     ) -> io::Result<Arc<Self>> {
-        let (wake, done) = (Alarm::new()?, Condvar::new());
+        let wake = Alarm::new()?;
+        let done = Condvar::new();
         let sink =
             Arc::new(LineSink { name, path, state: Mutex::new(SinkState::default()), wake, done, is_said });
         let writer = Arc::clone(&sink);
@@ -206,7 +207,8 @@ impl LineSink {
     /// What is to be written next, and how many lines were lost before it; `None` at the end.
     fn next(&self) -> Option<(Vec<u8>, u64)> {
         let mut state = self.lock();
-        (state.is_writing, state.seen) = (false, None);
+        state.is_writing = false;
+        state.seen = None;
         loop {
             if let Some(time) = state.due_in() {
                 self.wake.set(time);
@@ -318,7 +320,8 @@ mod tests {
         let (mut reader, writer) = UnixStream::pair().unwrap();
         writer.set_nonblocking(true).unwrap();
         let sink = start(writer);
-        let (line, lines) = (format!("{}\n", "x".repeat(1_008)), 4_000);
+        let line = format!("{}\n", "x".repeat(1_008));
+        let lines = 4_000;
         (0..lines).for_each(|_| sink.take(line.as_bytes()));
         let comes_true = |is: fn(&SinkState) -> bool| {
             (0..10_000).any(|_| {

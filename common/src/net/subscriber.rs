@@ -30,6 +30,8 @@ pub(super) fn init() -> Result<(), Failure> {
 /// `LEVEL` or `TARGET=LEVEL`, separated by commas; warnings if there is no wish.
 fn filter(wish: &str) -> Result<Targets, Failure> {
     let filter = if wish.is_empty() { "warn,openraft=off" } else { wish };
+    // The released name of the integrations crate still selects it.
+    let filter = filter.replace("coterie_outlets", "coterie_integrations");
     filter.parse().map_err(|error| Failure::usage(format_args!("RUST_LOG={wish:?}: {error}")))
 }
 
@@ -62,6 +64,15 @@ mod tests {
         let wished = filter("info,coterie_peer=debug").unwrap();
         assert!(wished.would_enable("openraft::core", &Level::INFO));
         assert!(wished.would_enable("coterie_peer::shell", &Level::DEBUG));
+    }
+
+    #[test]
+    fn released_crate_name_selects_integrations() {
+        assert!(
+            filter("coterie_outlets=debug")
+                .unwrap()
+                .would_enable("coterie_integrations::http", &Level::DEBUG)
+        );
     }
 
     #[test]

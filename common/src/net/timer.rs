@@ -35,7 +35,8 @@ impl Timer {
 
     /// Sleeps until then. It may be given up at any time, and begun again.
     pub async fn until(&mut self, deadline: Instant) {
-        let (left, is_set) = (deadline.since(self.clock.now()), self.set_for == Some(deadline));
+        let left = deadline.since(self.clock.now());
+        let is_set = self.set_for == Some(deadline);
         let Some(alarm) = self.alarm.as_ref().filter(|_| left >= FAR || is_set && !left.is_zero()) else {
             return tokio::time::sleep_until(self.clock.timer(deadline)).await;
         };

@@ -123,10 +123,12 @@ impl Configs {
         let mut client = client.with_client_cert_resolver(as_client);
         // Nothing is kept of one connection for the next. Those of links and sessions last long; a question on one of
         // its own costs a whole handshake.
-        (client.enable_sni, client.resumption) = (false, Resumption::disabled());
+        client.enable_sni = false;
+        client.resumption = Resumption::disabled();
         let server = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
         let mut server = server.with_client_cert_verifier(any_key).with_cert_resolver(as_server);
-        (server.send_tls13_tickets, server.session_storage) = (0, Arc::new(NoServerSessionStorage {}));
+        server.send_tls13_tickets = 0;
+        server.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Configs { client: Arc::new(client), server: Arc::new(server) })
     }
 }

@@ -44,7 +44,8 @@ fn members(peer: &Peer) -> Vec<String> {
     let view = peer.view();
     let mut lines = vec![format!("epoch {}, {} members", view.epoch, view.len())];
     for member in view.members() {
-        let (id, tags) = (member.id, tags_in_words(&member.tags));
+        let id = member.id;
+        let tags = tags_in_words(&member.tags);
         lines.push(format!("{} incarnation {}{tags}", id.address, id.incarnation));
     }
     lines

@@ -42,7 +42,8 @@ impl Demo {
         // From now and not from when it was due: a peer that stood still does not make up for it with a burst.
         self.next = Some(next.max(cx.now) + interval);
         // Whoever reads the log sees from the words alone when they were said, by whom, and which they were.
-        let (time, number) = (cx.wall(cx.now).as_secs_f64(), self.said);
+        let time = cx.wall(cx.now).as_secs_f64();
+        let number = self.said;
         Some(Bytes::from(format!("{time:.6}:{}:{number}", cx.me.ip())))
     }
 

@@ -115,7 +115,8 @@ impl Peer {
     /// The earliest of what any room waits for. Each is told what decides whether it waits at all: a deadline
     /// that no step would meet makes the shell spin.
     fn reckon_deadline(&self) -> Instant {
-        let (now, is_member) = (self.cx.now, self.membership.is_member());
+        let now = self.cx.now;
+        let is_member = self.membership.is_member();
         // Reports that fall due while no seed can be told wait for a session, not for time.
         let may_report = self.seeds.may_report(now);
         let own = match self.membership.is_stopped() {

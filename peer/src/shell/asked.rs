@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_outlets::{KnownMembers, Later, Number};
+use coterie_integrations::{KnownMembers, Later, Number};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
@@ -14,9 +14,10 @@ use super::node::{Handle, PeerEvent};
 #[derive(Debug)]
 pub(super) struct AskedPeer(pub(super) Handle);
 
-impl coterie_outlets::AskedNode for AskedPeer {
+impl coterie_integrations::AskedNode for AskedPeer {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> Later<()> {
-        let (handle, mut events) = (self.0.clone(), self.0.subscribe());
+        let handle = self.0.clone();
+        let mut events = self.0.subscribe();
         Box::pin(async move {
             // What has changed before anybody listened; and again, whenever too much has.
             while let Some(look) = handle.look().await {

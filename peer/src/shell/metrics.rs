@@ -1,7 +1,7 @@
 //! The metrics that a peer exports.
 
 use coterie_common::Histogram;
-use coterie_outlets::Number;
+use coterie_integrations::Number;
 
 use super::node::Look;
 use crate::core::counters::{COUNTERS, explain};

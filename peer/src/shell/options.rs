@@ -15,7 +15,7 @@ use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Guard, Whom, check, connection, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList};
 use coterie_common::{Address, Backoff, Role, Tags, Token, Wire, tag_bytes};
-use coterie_outlets::OutletArgs;
+use coterie_integrations::OutletArgs;
 
 use super::asked::AskedPeer;
 use super::node::{Options, start};
@@ -91,7 +91,8 @@ impl PeerArgs {
             return check::check(&guard, Role::Peer, (address, Whom::Anybody(Wire::Native))).await;
         }
         let (place, list) = self.node.place(Role::Peer)?;
-        let (tags, token) = (self.tags()?, self.token(&list)?);
+        let tags = self.tags()?;
+        let token = self.token(&list)?;
         let address = find_address(&place, &list.seeds).await?;
         if list.seeds.iter().any(|seed| seed.to_string() == address.to_string()) {
             return Err(Failure::usage(format!(
@@ -103,7 +104,8 @@ impl PeerArgs {
             .await
             .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
         let guard = Guard::of(&list.seeds)?;
-        let (local, outlets) = (tcp::from_here(listener.local_addr()?), self.outlets.prepare(&guard)?);
+        let local = tcp::from_here(listener.local_addr()?);
+        let outlets = self.outlets.prepare(&guard)?;
         let network = self.node.network;
         let options = Options {
             address,

@@ -150,7 +150,8 @@ impl Player {
         self.pass_until(Instant::START + Duration::from_millis(200));
         self.lives = vec![self.core.life()];
         let neighbours: Vec<String> = self.core.neighbours().map(|n| n.address.to_string()).collect();
-        let (view, neighbours) = (self.core.view(), neighbours.join(","));
+        let view = self.core.view();
+        let neighbours = neighbours.join(",");
         vec![brief(&format!(
             "a member at 200ms: epoch {}, {} members, linked with {neighbours}",
             view.epoch,
@@ -178,13 +179,15 @@ impl Player {
                 mending: false,
                 cluster: cluster("abab").filter(|_| member.wire == Wire::Native),
             };
-            let (wire, message) = (member.wire, Message::Link(hello));
+            let wire = member.wire;
+            let message = Message::Link(hello);
             self.core.step(self.now, Input::Frame { connection, wire, message });
         }
         self.now = self.now + handshake;
         for connection in natives {
             // A native neighbour also tells what it heard lately.
-            let (wire, message) = (Wire::Native, Message::Link(LinkMessage::Recent(Vec::new())));
+            let wire = Wire::Native;
+            let message = Message::Link(LinkMessage::Recent(Vec::new()));
             self.core.step(self.now, Input::Frame { connection, wire, message });
         }
     }
@@ -208,7 +211,8 @@ impl Player {
 
     /// Gives one input, lets seeds and neighbours answer pings, and shows the rest of what the core wants done.
     fn step(&mut self, input: Input) -> Vec<String> {
-        let (mut lines, mut answers) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut answers = Vec::new();
         let effects = self.core.step(self.now, input);
         self.core.verify();
         for effect in effects {

@@ -83,13 +83,17 @@ fn diff(written: &str, played: &str) -> String {
             };
         }
     }
-    let (mut i, mut j, mut out, mut command) = (0, 0, String::new(), None);
+    let mut i = 0;
+    let mut j = 0;
+    let mut out = String::new();
+    let mut command = None;
     while i < old.len() || j < new.len() {
         if i < old.len() && j < new.len() && old[i] == new[j] {
             if old[i].starts_with("> ") {
                 command = Some(old[i]);
             }
-            (i, j) = (i + 1, j + 1);
+            i = i + 1;
+            j = j + 1;
             continue;
         }
         if let Some(command) = command.take() {

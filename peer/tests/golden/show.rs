@@ -35,7 +35,8 @@ impl Player {
             Effect::Tell { seed, message } => format!("tell s{} {}", seed.0, self.show_message(message)),
             Effect::CloseSession(SeedSlot(seed)) => format!("close s{seed}"),
             Effect::Probe { target, order } => {
-                let (wire, life) = (show_wire(order.wire), order.life);
+                let wire = show_wire(order.wire);
+                let life = order.life;
                 format!(
                     "probe {target} life={life} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
                     order.patience, order.open_within, order.round_trip, order.effort
@@ -50,7 +51,9 @@ impl Player {
             Effect::Print(text) => format!("print {text}"),
             Effect::Warn(text) => format!("warn {text}"),
             Effect::Deliver(rumor) => {
-                let (origin, incarnation, sequence) = (rumor.origin, rumor.incarnation, rumor.sequence);
+                let origin = rumor.origin;
+                let incarnation = rumor.incarnation;
+                let sequence = rumor.sequence;
                 format!(
                     "deliver {origin}#{incarnation} {sequence} {:?}",
                     String::from_utf8_lossy(&rumor.content)

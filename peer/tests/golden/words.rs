@@ -152,7 +152,8 @@ pub(crate) fn change(text: &str) -> Change {
         "died" => (ended(rest).1, Event::Died(ended(rest).0, Certainty::Silent)),
         "updated" => {
             let (who, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
-            let (epoch, member) = (Epoch(number(epoch)), Member::clone(&member(who)));
+            let epoch = Epoch(number(epoch));
+            let member = Member::clone(&member(who));
             (epoch, Event::Updated(Arc::new(Member { updated: epoch, ..member })))
         }
         other => panic!("{other:?} is no kind of change"),

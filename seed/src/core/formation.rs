@@ -171,8 +171,10 @@ fn unheard(history: &History, holder: SeedId, others: &BTreeMap<SeedId, SeedHell
 pub fn note_entry(history: &mut Option<History>, index: u64, entry: &Entry) {
     match (&entry.body, history) {
         (Body::Found { cluster, seeds }, history @ None) => {
-            let (cluster, seats) = (*cluster, seeds.clone());
-            let (removed, predecessors) = (BTreeMap::new(), Vec::new());
+            let cluster = *cluster;
+            let seats = seeds.clone();
+            let removed = BTreeMap::new();
+            let predecessors = Vec::new();
             *history = Some(History { cluster, seats, removed, predecessors });
         }
         // The registry refuses what is refused here, too. What is about members tells nothing of seeds.
@@ -279,7 +281,8 @@ mod tests {
     #[test]
     fn all_that_begin_a_cluster_give_it_the_same_name() {
         let seen_by_the_second = {
-            let (mut first, third) = (hello(0, None), hello(2, None));
+            let mut first = hello(0, None);
+            let third = hello(2, None);
             first.1.directory_id = 70;
             let all = [SeedId(0), SeedId(1), SeedId(2)];
             let others = [first, third].into_iter().collect();

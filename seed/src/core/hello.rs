@@ -47,7 +47,8 @@ fn seated(
                 return Err(parting(registry, other.id, &other.address));
             }
             None => {
-                let (cluster, address) = (history.cluster, &other.address);
+                let cluster = history.cluster;
+                let address = &other.address;
                 let reason =
                     format!("{address} is not a seed of cluster {cluster}; run coterie seed-add {address}");
                 return Err(CloseReason::Refused(reason));
@@ -88,7 +89,8 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
     // Ids follow from the lists: that the lists differ is the better reason, where they do.
     match (&own.history, &other.history) {
         (Some(a), Some(b)) if a.cluster != b.cluster => {
-            let (ours, theirs) = (a.cluster, b.cluster);
+            let ours = a.cluster;
+            let theirs = b.cluster;
             let empty = "empty its data directory and run coterie seed-add";
             return Err(match () {
                 () if b.predecessors.contains(&ours) => {
@@ -113,7 +115,8 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
             let only = |a: &SeedKeys, b: &SeedKeys| {
                 a.keys().filter(|seed| !b.contains_key(*seed)).cloned().collect::<Vec<_>>().join(",")
             };
-            let (ours, theirs) = (only(&own.list, &other.list), only(&other.list, &own.list));
+            let ours = only(&own.list, &other.list);
+            let theirs = only(&other.list, &own.list);
             return Err(match ours.is_empty() && theirs.is_empty() {
                 true => format!(
                     "the seed list of {} has different keys; give every seed the same list",
@@ -219,7 +222,8 @@ mod tests {
         assert_eq!(said(&hello(0, Some(1)), hello(1, Some(2))), refused(&text));
         let mut successor = hello(1, Some(2));
         successor.history.iter_mut().for_each(|history| history.predecessors.push(cluster(1)));
-        let (old, new) = (cluster(1), cluster(2));
+        let old = cluster(1);
+        let new = cluster(2);
         let empty = "empty its data directory and run coterie seed-add";
         let text =
             format!("cluster {new} has replaced cluster {old} and does not include s0:1; {empty} s0:1");

@@ -202,7 +202,8 @@ impl Leadership {
     pub(crate) fn take_id(&mut self, id: SeedId, list: BTreeMap<SeedId, String>) {
         assert!(!self.leads(), "a seed that leads takes the id {id}");
         assert!(list.contains_key(&id), "the seed takes the id {id}, which none of these has: {list:?}");
-        (self.me, self.list) = (id, list);
+        self.me = id;
+        self.list = list;
         // Who went by that id was given it by an entry that was never committed.
         self.others.remove(&id);
     }
@@ -228,7 +229,9 @@ impl Leadership {
             return None;
         }
         let is_new_term = self.term != term;
-        (self.leader, self.term, self.succession) = (leader, term, Succession::default());
+        self.leader = leader;
+        self.term = term;
+        self.succession = Succession::default();
         self.was_led |= leader.is_some();
         Some(Election { is_new_term })
     }

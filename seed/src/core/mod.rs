@@ -178,7 +178,8 @@ impl Seed {
         self.forwarding.verify(self.registry.applied());
         self.presence.verify();
         self.sessions.verify(&self.registry, self.leadership.cluster());
-        let (logged, known) = (self.registry.cluster(), self.leadership.cluster());
+        let logged = self.registry.cluster();
+        let known = self.leadership.cluster();
         assert!(logged.is_none() || logged == known, "the log is of {logged:?}, and this seed of {known:?}");
     }
 

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn what_was_decided_before_is_no_news_in_that_cluster() {
-        let (own, other) = (ClusterId([1; 16]), ClusterId([2; 16]));
+        let own = ClusterId([1; 16]);
+        let other = ClusterId([2; 16]);
         let mut progress = LogProgress::new(3);
         progress.learn_decided(own, 7);
         progress.learn_decided(own, 5);

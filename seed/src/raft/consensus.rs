@@ -244,7 +244,8 @@ impl Consensus {
 
     /// Whether this seed leads, and has heard of no later leader.
     pub(super) fn leads(&self) -> bool {
-        let (metrics, heard) = (self.raft.metrics(), *self.server.led_in().borrow());
+        let metrics = self.raft.metrics();
+        let heard = *self.server.led_in().borrow();
         let metrics = metrics.borrow_watched();
         metrics.current_leader == Some(self.me.0) && heard.is_none_or(|(term, _)| term < metrics.current_term)
     }
@@ -363,7 +364,8 @@ async fn follow(raft: Raft, mut entries: Vec<Entry>, mut written: Written, notic
     while let Ok(results) = written {
         // They end after the first entry that gets no answer, however many follow.
         let mut results = results.fuse();
-        let (mut refused, mut lost) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut lost = Vec::new();
         for entry in entries {
             match results.next().await {
                 Some(Ok(Ok(_))) => {}

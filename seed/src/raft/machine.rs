@@ -109,7 +109,8 @@ impl RaftStateMachine<Types> for Machine {
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut commits, mut responders) = (Vec::new(), Vec::new());
+        let mut commits = Vec::new();
+        let mut responders = Vec::new();
         while let Some((entry, responder)) = entries.try_next().await? {
             commits.push(self.commit(entry));
             responders.push(responder);
@@ -135,7 +136,8 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> Result<(), io::Error> {
         let registry = read_registry(&snapshot)?;
-        let (last, applied) = (meta.last_log_id.map_or(0, |last| last.index), registry.applied());
+        let last = meta.last_log_id.map_or(0, |last| last.index);
+        let applied = registry.applied();
         if last != applied {
             return Err(invalid(format!(
                 "the snapshot's metadata ends at entry {last}, but its data ends at entry {applied}"

@@ -82,7 +82,8 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(raft: Raft) -> Self {
-        let (led_in, followed) = (watch::Sender::new(None), watch::Sender::new(()));
+        let led_in = watch::Sender::new(None);
+        let followed = watch::Sender::new(());
         Server { raft, arriving: Arc::default(), led_in, followed, gone_in: Arc::default() }
     }
 
@@ -211,7 +212,8 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> Client {
-        let (to, carrier) = (SeedId(target), Arc::clone(&self.carrier));
+        let to = SeedId(target);
+        let carrier = Arc::clone(&self.carrier);
         Client { me: self.me, to, append_time: APPEND_TIME_MAX, carrier }
     }
 
@@ -303,7 +305,8 @@ impl RaftNetworkV2<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let (meta, data) = (snapshot.meta, Bytes::from(snapshot.snapshot));
+        let meta = snapshot.meta;
+        let data = Bytes::from(snapshot.snapshot);
         let mut cancel = std::pin::pin!(cancel);
         let mut offset = 0;
         loop {

@@ -34,8 +34,11 @@ pub(super) async fn watch(
     heartbeat: Duration,
     notices: mpsc::Sender<Notice>,
 ) {
-    let (clock, mut lenient, mut late_at) = (Clock::start(), 1, None::<Instant>);
-    let (mut looks, mut disk) = (interval(EVERY.max(2 * heartbeat)), HungDisk::default());
+    let clock = Clock::start();
+    let mut lenient = 1;
+    let mut late_at = None::<Instant>;
+    let mut looks = interval(EVERY.max(2 * heartbeat));
+    let mut disk = HungDisk::default();
     let mut starvation = Starvation::default();
     // So they are counted from the election, as heartbeats are, and one wake serves both.
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

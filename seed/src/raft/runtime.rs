@@ -36,7 +36,8 @@ mod real {
         /// Starts one.
         pub fn start() -> io::Result<Self> {
             let runtime = Builder::new_current_thread().enable_all().build()?;
-            let (tasks, (end, ended)) = (runtime.handle().clone(), oneshot::channel());
+            let tasks = runtime.handle().clone();
+            let (end, ended) = oneshot::channel();
             let thread = std::thread::Builder::new().name("log".to_owned()).spawn(move || {
                 let _ = runtime.block_on(ended);
                 // Not dropped, which would wait for look-ups of names.

@@ -70,7 +70,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_leader_with_work_that_oversleeps_each_time_hands_over_once_an_hour() {
-        let (starvation, clock) = (&mut Starvation::default(), &Clock::start());
+        let starvation = &mut Starvation::default();
+        let clock = &Clock::start();
         assert!(!look(starvation, clock, 1, NAPS - 1).await, "it was over");
         assert!(!look(starvation, clock, 1, NAPS).await, "nothing was to be decided");
         assert!(look(starvation, clock, 2, NAPS).await);

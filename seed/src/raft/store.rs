@@ -214,7 +214,8 @@ impl Store {
     }
 
     pub(super) async fn save_snapshot(&self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
-        let (last, meta) = (meta.last_log_id, to_bytes(meta));
+        let last = meta.last_log_id;
+        let meta = to_bytes(meta);
         self.ask(|done| Write::Snapshot { last, meta, data, done }).await
     }
 
@@ -240,14 +241,16 @@ impl Store {
 
     /// Reads what the snapshot and the whole log tell of the cluster's seeds.
     fn refresh_history(&self) -> io::Result<()> {
-        let (snapshot, entries) = (self.snapshot()?, self.entries(.., usize::MAX)?);
+        let snapshot = self.snapshot()?;
+        let entries = self.entries(.., usize::MAX)?;
         let mut history = snapshot.as_ref().and_then(history_of);
         entries.iter().for_each(|entry| note_history(&mut history, entry));
         let names_voters = |entry: &&LogEntry| matches!(entry.payload, EntryPayload::Membership(_));
         let voters_at = entries.iter().rev().find(names_voters).map_or(0, |entry| entry.log_id.index);
         // At once: other threads read it meanwhile, and would take a seed with a past for an empty one.
         let mut memory = lock(&self.shared.memory);
-        (memory.history, memory.voters_at) = (history, voters_at);
+        memory.history = history;
+        memory.voters_at = voters_at;
         Ok(())
     }
 

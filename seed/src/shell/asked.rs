@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, Guard};
-use coterie_outlets::{KnownMembers, Later, Number, follow_seed};
+use coterie_integrations::{KnownMembers, Later, Number, follow_seed};
 use tokio::sync::watch;
 
 use super::metrics::metrics;
@@ -25,13 +25,14 @@ pub(super) struct AskedSeed {
     pub(super) guard: Guard,
 }
 
-impl coterie_outlets::AskedNode for AskedSeed {
+impl coterie_integrations::AskedNode for AskedSeed {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> Later<()> {
         Box::pin(follow_seed(self.guard.clone(), self.local.to_string(), known))
     }
 
     fn numbers(&self) -> Later<Vec<Number>> {
-        let (guard, local) = (self.guard.clone(), self.local.to_string());
+        let guard = self.guard.clone();
+        let local = self.local.to_string();
         let status = async move { Observer::open(&guard, &local).await?.status().await };
         Box::pin(async move { status.await.map_or_else(|_: Failure| Vec::new(), |status| metrics(&status)) })
     }
@@ -42,7 +43,8 @@ impl coterie_outlets::AskedNode for AskedSeed {
     }
 
     fn say(&self, content: Bytes) -> Later<Result<(), String>> {
-        let (guard, local) = (self.guard.clone(), self.local.to_string());
+        let guard = self.guard.clone();
+        let local = self.local.to_string();
         Box::pin(async move {
             let is_answer = |message| match message {
                 SessionMessage::Said(said) => Some(said),

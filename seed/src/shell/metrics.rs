@@ -2,7 +2,7 @@
 
 use coterie_common::Histogram;
 use coterie_common::message::SeedStatus;
-use coterie_outlets::Number;
+use coterie_integrations::Number;
 
 use crate::core::counters::{COUNTERS, explain};
 

@@ -147,7 +147,8 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
     started: impl FnOnce(&Handle) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (store, mut shutdown) = (open(&options)?, std::pin::pin!(shutdown));
+    let store = open(&options)?;
+    let mut shutdown = std::pin::pin!(shutdown);
     options.force_new_cluster = tokio::select! {
         forced = successor::force(&store, &options) => forced?,
         () = &mut shutdown => return Ok(()),
@@ -321,7 +322,8 @@ impl Node {
         if let Some(history) = self.log.store.history() {
             // Nobody knows whether the last run had applied all that is on disk: what it may not have logged is told in
             // one line.
-            let (cluster, index) = (history.cluster, self.log.store.last_index());
+            let cluster = history.cluster;
+            let index = self.log.store.last_index();
             self.step(Input::DecidedBefore { cluster, index });
         }
         self.dial_others();

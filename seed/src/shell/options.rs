@@ -15,7 +15,7 @@ use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::{Guard, Whom, check, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::{Address, Role, Wire, majority};
-use coterie_outlets::OutletArgs;
+use coterie_integrations::OutletArgs;
 
 use super::asked::AskedSeed;
 use super::node::{ChangesFrom, Options, ProbeMode, clear_copy_mark, run};
@@ -190,7 +190,8 @@ impl SeedArgs {
         let (own, address) = find_own(&place, &list).await?;
         warn_of_loopback(&own, address, &list);
         let form_without = listed(&self.form_without, &list)?;
-        let (all, without) = (list.seeds.len(), form_without.len());
+        let all = list.seeds.len();
+        let without = form_without.len();
         if all - without < majority(all) {
             return Err(Failure::usage(format!(
                 "--bootstrap-without excludes {without} of {all} seeds, but a quorum needs {}; use a seed \
@@ -207,7 +208,8 @@ impl SeedArgs {
         let host = file_name_part(&own.host);
         let data = self.data_dir.replace("{ip}", &host).replace("{port}", &own.port.to_string());
         let guard = Guard::of(&list.seeds)?;
-        let (local, outlets) = (tcp::from_here(listener.local_addr()?), self.outlets.prepare(&guard)?);
+        let local = tcp::from_here(listener.local_addr()?);
+        let outlets = self.outlets.prepare(&guard)?;
         if let Some(key) = &key {
             guard.go_by(key);
         }

@@ -95,7 +95,8 @@ async fn carry(
     mut called: mpsc::Receiver<Call>,
     troubles: watch::Sender<Option<String>>,
 ) {
-    let (mut backoff, mut pause) = (Backoff::new(REDIAL.0, REDIAL.1), Duration::ZERO);
+    let mut backoff = Backoff::new(REDIAL.0, REDIAL.1);
+    let mut pause = Duration::ZERO;
     loop {
         let ended = match dial(&own.guard, seed.clone(), pause, &Notify::new()).await {
             Ok(stream) => ask_on(stream, &mut own, &mut called, &troubles).await,
@@ -187,7 +188,9 @@ async fn answer(mut own: OwnLog, handover: Handover, mut running: watch::Receive
                 LogMessage::Hello(hello) => theirs.has_history = hello.has_history,
                 LogMessage::Request { .. } if leads_nobody(theirs, &own.store) => {}
                 LogMessage::Request { number, request } => {
-                    let (consensus, own, outbox) = (consensus.clone(), own.clone(), outbox.clone());
+                    let consensus = consensus.clone();
+                    let own = own.clone();
+                    let outbox = outbox.clone();
                     tokio::spawn(async move {
                         let reply = consensus.answer(request).await;
                         if own.say(&outbox, LogMessage::Reply { number, reply }).is_err() {

@@ -57,7 +57,8 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     // With more patience an election takes longer.
     let asked_for = options.patience.scale(ASKED_FOR).max(ASKED_FOR);
     if !others.is_empty() {
-        let (asked, time) = (others.join(", "), asked_for.as_secs());
+        let asked = others.join(", ");
+        let time = asked_for.as_secs();
         tracing::warn!(
             "--force-new-cluster {name}: checking for {time} s whether the other seeds have a quorum: \
              {asked}"

@@ -179,7 +179,8 @@ impl Player {
     }
 
     pub(super) fn proposal(&mut self, words: Words<'_>) -> MeshMessage {
-        let (id, commit) = (ballot(words.at(1)), words.number("commit").unwrap_or(0));
+        let id = ballot(words.at(1));
+        let commit = words.number("commit").unwrap_or(0);
         match words.at(0) {
             "register" => MeshMessage::RegisterProposal(RegisterProposal {
                 ballot: id,

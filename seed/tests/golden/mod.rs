@@ -162,7 +162,8 @@ impl Player {
         }
         self.core.step(self.now, Input::Committed(log));
         for seed in [1, 2] {
-            let (directory_id, address) = (100 + seed, format!("{HOST}{}", 5000 + seed));
+            let directory_id = 100 + seed;
+            let address = format!("{HOST}{}", 5000 + seed);
             let up = Input::SeedUp { seed: SeedId(seed), directory_id, address, key_changes: Vec::new() };
             self.core.step(self.now, up);
             self.living.insert(SeedId(seed));
@@ -190,7 +191,9 @@ impl Player {
         self.pass_until(Instant::START + Duration::from_millis(200));
         let registry = self.core.registry();
         let leads = if leader == SeedId(0) { "leads" } else { "follows s1" };
-        let (applied, epoch, count) = (registry.applied(), registry.epoch(), registry.members().len());
+        let applied = registry.applied();
+        let epoch = registry.epoch();
+        let count = registry.members().len();
         vec![format!("a seed that {leads} at 200ms: applied {applied}, epoch {epoch}, {count} members")]
     }
 
@@ -246,7 +249,8 @@ impl Player {
         let mut lines = Vec::new();
         let mut wakes = 0;
         loop {
-            let (wake, say) = (self.core.next_deadline().max(self.now), self.said + SAID_EVERY);
+            let wake = self.core.next_deadline().max(self.now);
+            let say = self.said + SAID_EVERY;
             if wake.min(say) > end {
                 break;
             }
@@ -298,7 +302,9 @@ impl Player {
                 format!("propose p{} {}", self.proposed.len(), show_entry(entry))
             }
             Effect::Probe(order) => {
-                let (address, life, wire) = (order.address, order.life, show_wire(order.wire));
+                let address = order.address;
+                let life = order.life;
+                let wire = show_wire(order.wire);
                 format!(
                     "probe {address}/{life} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
                     order.patience, order.open_within, order.round_trip, order.effort

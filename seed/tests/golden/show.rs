@@ -49,7 +49,9 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::Said(said) => format!("said {said:?}"),
         SessionMessage::Status(status) => {
             let leader = status.leader.as_deref().unwrap_or("nobody");
-            let (term, applied, epoch) = (status.term, status.applied, status.epoch);
+            let term = status.term;
+            let applied = status.applied;
+            let epoch = status.epoch;
             let as_of = status.as_of.map(|age| format!(" as-of={age:?}")).unwrap_or_default();
             let troubles =
                 status.troubles.iter().map(|(what, lasts)| format!(" trouble={what:?} for {lasts:?}"));
@@ -149,7 +151,8 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
             let whole = if soft.whole { "whole " } else { "" };
             let cut_off = |means: Means| if means.is_cut_off { " cut-off" } else { "" };
             let means = soft.means.map(|means| format!(" probes={}{}", means.probes, cut_off(means)));
-            let (held, lost) = (ids(&soft.held), ids(&soft.lost));
+            let held = ids(&soft.held);
+            let lost = ids(&soft.lost);
             format!(
                 "soft {whole}held={held} lost={lost} links={}{}",
                 links.join(","),

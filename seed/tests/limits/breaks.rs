@@ -37,10 +37,12 @@ fn ballots_that_are_held_again_together_are_not_nested() {
     for DeathProposal { ballot, dead, .. } in ballots {
         let target = seed.registry().member(dead).map(|member| (dead.address, member.life)).unwrap();
         let target = coterie_common::ProbeTarget { address: target.0, life: target.1 };
-        let (finding, host) = (Finding::Refused, HostEvidence::Unknown);
+        let finding = Finding::Refused;
+        let host = HostEvidence::Unknown;
         seed.step(Instant::START, Input::Probed { target, finding, host });
         for other in [1, 2].map(SeedId) {
-            let (subject, finding) = (Subject::Death(dead), Finding::CannotProbe);
+            let subject = Subject::Death(dead);
+            let finding = Finding::CannotProbe;
             let vote = Vote { seed: other, ballot, subject, finding, host, signature: None };
             let reply = VoteReply { vote, refusal: Some(Why::CannotProbe.into()), age_ms: 0 };
             seed.step(Instant::START, Input::Mesh { from: other, message: MeshMessage::Vote(reply) });

@@ -69,7 +69,8 @@ fn admission(number: usize, tag_bytes: usize) -> Body {
     let ballot = BallotId { term: 1, number: number as u64 };
     let replaces = Incarnation::NONE;
     let subject = Subject::admission(&candidate, replaces);
-    let (finding, host) = (Finding::Alive, HostEvidence::Unknown);
+    let finding = Finding::Alive;
+    let host = HostEvidence::Unknown;
     let votes = vec![Vote { seed: SeedId(0), ballot, subject, finding, host, signature: None }];
     Body::Join { ballot, candidate, replaces, votes }
 }
@@ -173,7 +174,8 @@ fn report(seed: &mut Seed, session: u64, reporter: usize, dead: std::ops::Range<
     said.extend(dead.map(|number| SessionMessage::Report(broken(number))));
     let mut probed = Vec::new();
     for message in said {
-        let (session, wire) = (SessionId(session), Wire::Native);
+        let session = SessionId(session);
+        let wire = Wire::Native;
         let input = Input::Session { session, wire, message: Message::Session(message) };
         for effect in seed.step(seed.now(), input) {
             if let Effect::Probe(order) = effect {
@@ -200,7 +202,8 @@ fn many_deaths_are_shared_out_among_entries_that_fit_a_frame() {
         }
     };
     for target in targets {
-        let (finding, host) = (Finding::Refused, HostEvidence::Unknown);
+        let finding = Finding::Refused;
+        let host = HostEvidence::Unknown;
         take(seed.step(Instant::START, Input::Probed { target, finding, host }));
     }
     take(seed.step(Instant::START + Duration::from_millis(40), Input::Wake));
@@ -212,7 +215,8 @@ fn many_deaths_are_shared_out_among_entries_that_fit_a_frame() {
 /// that for each other.
 #[test]
 fn deaths_that_are_found_one_after_the_other_share_entries_in_a_large_cluster() {
-    let (usual, low) = (Patience::default(), Patience::new(Duration::from_millis(50)));
+    let usual = Patience::default();
+    let low = Patience::new(Duration::from_millis(50));
     for (members, patience, expected) in
         [(400, usual, vec![1, 9]), (2_000, low, vec![1, 7, 2]), (40, usual, vec![1; 10])]
     {
@@ -224,7 +228,8 @@ fn deaths_that_are_found_one_after_the_other_share_entries_in_a_large_cluster() 
             now = now + Duration::from_millis(1);
             sizes.extend(deaths(seed.step(now, Input::Wake)));
             for target in report(&mut seed, 1, members - 1, number..number + 1) {
-                let (finding, host) = (Finding::Refused, HostEvidence::Unknown);
+                let finding = Finding::Refused;
+                let host = HostEvidence::Unknown;
                 sizes.extend(deaths(seed.step(now, Input::Probed { target, finding, host })));
                 seed.verify();
             }
@@ -275,7 +280,8 @@ fn apply(seed: &mut Seed, now: Instant, body: Body) -> Vec<usize> {
 #[test]
 fn no_more_absences_are_voted_on_at_a_time_than_there_may_be_ballots_and_probes() {
     let mut seed = leader(registry(BALLOTS_MAX.get() + 2, 0));
-    let (mut probes, mut now) = (0, Instant::START);
+    let mut probes = 0;
+    let mut now = Instant::START;
     // Of so many members it is looked after a fifth of a second.
     while now < Instant::START + ABSENCE_GRACE.get() + Duration::from_millis(300) {
         now = now + Duration::from_millis(100);

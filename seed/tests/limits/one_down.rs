@@ -40,7 +40,8 @@ pub(super) fn registry(members: usize) -> Registry {
         let ballot = BallotId { term: 1, number: number as u64 };
         let replaces = Incarnation::NONE;
         let subject = Subject::admission(&candidate, replaces);
-        let (finding, host) = (Finding::Alive, HostEvidence::Unknown);
+        let finding = Finding::Alive;
+        let host = HostEvidence::Unknown;
         let votes = (0..2)
             .map(|seed| Vote {
                 seed: SeedId(seed),
@@ -105,7 +106,8 @@ impl Two {
                 self.to_do.push_back((to.0 as usize, Input::Mesh { from: SeedId(at as u64), message }));
             }
             Effect::Probe(order) => {
-                let (finding, host) = (Finding::Refused, HostEvidence::Unknown);
+                let finding = Finding::Refused;
+                let host = HostEvidence::Unknown;
                 self.to_do.push_back((at, Input::Probed { target: order.target(), finding, host }));
             }
             Effect::Propose(entry) => {
@@ -122,7 +124,8 @@ impl Two {
     }
 
     fn say(&mut self, at: usize, session: usize, message: SessionMessage) {
-        let (session, message) = (SessionId(session as u64), Message::Session(message));
+        let session = SessionId(session as u64);
+        let message = Message::Session(message);
         self.give(at, Input::Session { session, wire: Wire::Native, message });
     }
 }
@@ -134,7 +137,9 @@ fn two_of_three_seeds_serve_as_many_members_as_there_may_be_and_tell_each_of_a_d
     for at in 0..2 {
         for number in 0..MEMBERS {
             two.say(at, number, SessionMessage::Cluster(registry.cluster()));
-            let (member, life, epoch) = (member(number), Life(1), registry.epoch());
+            let member = member(number);
+            let life = Life(1);
+            let epoch = registry.epoch();
             two.say(at, number, SessionMessage::Open { member, life, epoch });
         }
     }

@@ -83,7 +83,9 @@ fn a_seed_that_probes_as_many_as_it_can_says_of_one_more_that_it_cannot_tell() {
     seed.step(Instant::START, Input::Leader { leader: Some(SeedId(1)), term: 2 });
     let mut ask = |number: usize| {
         let ballot = BallotId { term: 2, number: number as u64 };
-        let (dead, commit, cause) = (member(number), 0, Cause::ConnectionLost);
+        let dead = member(number);
+        let commit = 0;
+        let cause = Cause::ConnectionLost;
         let message = MeshMessage::DeathProposal(DeathProposal { ballot, dead, commit, cause });
         let effects = seed.step(Instant::START, Input::Mesh { from: SeedId(1), message });
         let told = effects.iter().find_map(|effect| match effect {
@@ -96,7 +98,8 @@ fn a_seed_that_probes_as_many_as_it_can_says_of_one_more_that_it_cannot_tell() {
         assert_eq!(ask(number), (true, None), "{number}");
     }
     assert_eq!(ask(most), (false, Some(Finding::CannotProbe)));
-    let (ballot, candidate) = (BallotId { term: 2, number: 1 << 32 }, candidate(most + 1, 0));
+    let ballot = BallotId { term: 2, number: 1 << 32 };
+    let candidate = candidate(most + 1, 0);
     let proposal = RegisterProposal { ballot, candidate, replaces: Incarnation::NONE, commit: 0 };
     let message = MeshMessage::RegisterProposal(proposal);
     let effects = seed.step(Instant::START, Input::Mesh { from: SeedId(1), message });

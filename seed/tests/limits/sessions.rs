@@ -152,6 +152,7 @@ fn a_ping_costs_no_more_where_thousands_of_ballots_are_open() {
         }
         clock.now().since(began)
     };
-    let (few, many) = (took(2), took(BALLOTS_MAX.get()));
+    let few = took(2);
+    let many = took(BALLOTS_MAX.get());
     assert!(many < few * 10, "{many:?} where many are open, {few:?} where few are");
 }

@@ -128,7 +128,9 @@ impl Detector {
 
     /// A ping is outstanding exactly while pings of this silence are counted, and no more of them than are allowed.
     fn assert_counted(&self) {
-        let (asked, times, most) = (self.asked, self.asked_times, self.misses_allowed);
+        let asked = self.asked;
+        let times = self.asked_times;
+        let most = self.misses_allowed;
         assert_eq!(
             asked.is_some(),
             times > 0,
@@ -224,7 +226,8 @@ impl Detector {
         }
         // Only once: if the jury acquits it, as many pings must be missed again.
         if self.asked_times >= self.misses_allowed {
-            (self.suspected, self.unanswered) = (true, None);
+            self.suspected = true;
+            self.unanswered = None;
             return Tick::Suspect(Cause::PingsMissed);
         }
         if now >= self.deaf_at(bounds) {

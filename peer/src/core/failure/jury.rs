@@ -209,7 +209,8 @@ impl Suspicion {
     /// A juror was asked, and has until then to answer.
     pub(super) fn asked(&mut self, id: MemberId, wire: Wire, until: Instant) {
         assert_ne!(id, self.suspect, "a suspect is asked about itself");
-        let (vote, voted) = (None, Instant::START);
+        let vote = None;
+        let voted = Instant::START;
         let juror = Juror { id, wire, until, vote, voted, is_undecided: false, replaced: false };
         let before = self.jurors.insert(id.address, juror);
         assert!(before.is_none(), "{id} is asked twice about {}", self.suspect);
@@ -261,7 +262,8 @@ impl Suspicion {
         self.asking = Asking::new(self.since);
         self.own = OwnVote::Probing;
         for juror in self.jurors.values_mut().filter(|juror| juror.vote == Some(false)) {
-            (juror.vote, juror.replaced) = (None, true);
+            juror.vote = None;
+            juror.replaced = true;
         }
         self.report_again(now);
         true
@@ -270,7 +272,8 @@ impl Suspicion {
     /// A juror cannot tell. Another is asked in its place after that pause, unless it votes all the same.
     pub(super) fn cannot_tell(&mut self, juror: Address, ask_another: Instant) {
         if let Some(juror) = self.jurors.get_mut(&juror).filter(|juror| juror.is_awaited()) {
-            (juror.is_undecided, juror.until) = (true, ask_another);
+            juror.is_undecided = true;
+            juror.until = ask_another;
         }
     }
 
@@ -279,7 +282,8 @@ impl Suspicion {
     pub(super) fn vote(&mut self, now: Instant, juror: Address, dead: bool) -> bool {
         match self.jurors.get_mut(&juror) {
             Some(juror) if juror.vote.is_none() => {
-                (juror.vote, juror.voted) = (Some(dead), now);
+                juror.vote = Some(dead);
+                juror.voted = now;
                 // It has its seat again, so no more are asked than are wanted.
                 juror.replaced = false;
                 true
@@ -473,7 +477,8 @@ mod tests {
 
     #[test]
     fn a_report_is_repeated_less_and_less_often() {
-        let (mut suspicion, mut rng) = (suspicion(1, Wire::Native), ChaCha8Rng::seed_from_u64(7));
+        let mut suspicion = suspicion(1, Wire::Native);
+        let mut rng = ChaCha8Rng::seed_from_u64(7);
         let mut due = Vec::new();
         let mut now = at(0);
         while due.len() < 5 {

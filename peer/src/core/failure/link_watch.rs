@@ -89,7 +89,8 @@ impl LinkWatch {
     pub(super) fn begin(&mut self, cx: &Context, linked: &Linked) {
         // One ping serves both ends: the lower address asks. A JSON program may never ask.
         let pings_first = linked.wire == Wire::Json || cx.me < linked.id.address;
-        let (interval, misses) = (cx.config.ping_interval, cx.config.ping_misses);
+        let interval = cx.config.ping_interval;
+        let misses = cx.config.ping_misses;
         let detector = Detector::new(cx.now, interval, misses, linked.wire, pings_first);
         let before = self.detectors.insert(linked.id, detector);
         assert!(before.is_none(), "the link with {} is new and has a detector", linked.id);
@@ -173,7 +174,8 @@ impl LinkWatch {
         if self.local_health.saw_silence(cx.now, silent, self.detectors.len(), borne) {
             cx.count("links_silent_together");
         }
-        let (bounds, doubts_itself) = (self.bounds(cx.now, cx.config.patience), self.doubts_itself(cx.now));
+        let bounds = self.bounds(cx.now, cx.config.patience);
+        let doubts_itself = self.doubts_itself(cx.now);
         let mut suspects = Vec::new();
         for link in overlay.links() {
             let detector = self.detector(link.id);

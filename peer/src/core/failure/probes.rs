@@ -161,7 +161,8 @@ impl Probes {
         let Some(member) = member else { panic!("{id} is probed, and no member") };
         let broke = self.broke_lately(cx.now, id) || cause.is_break();
         let health = links.local_health();
-        let (loss, unwell) = (health.loss(), health.is_unwell(cx.now));
+        let loss = health.loss();
+        let unwell = health.is_unwell(cx.now);
         let (patience, open_within) = cx.config.patience.of_probe(broke, loss, unwell);
         let mut order = ProbeOrder {
             address: id.address,

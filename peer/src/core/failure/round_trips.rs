@@ -116,7 +116,8 @@ impl RoundTrips {
                 .min(most)
                 .min((TOGETHER_UNWELL.get() / self.pings).max(first));
         }
-        let ((least, most), doubled) = (TOGETHER.get(), 2_u32.pow(self.pings.min(16)) - 1);
+        let (least, most) = TOGETHER.get();
+        let doubled = 2_u32.pow(self.pings.min(16)) - 1;
         let least = least.min(bounds.together);
         let first = learnt.unwrap_or(most / doubled).max(LEAST.get()).max(bounds.least);
         let is_doubled = first.max(least / doubled) <= most / doubled;

@@ -30,16 +30,22 @@ pub(super) fn early_ping(
     detectors: &BTreeMap<MemberId, Detector>,
     interval: Duration,
 ) -> Option<(Instant, MemberId)> {
-    let (mut resting, mut latest) = (0, Instant::START);
-    let (mut quietest, mut earliest, mut second) = (None, Instant::NEVER, Instant::NEVER);
-    let (mut missed, mut is_awaited) = (None, false);
+    let mut resting = 0;
+    let mut latest = Instant::START;
+    let mut quietest = None;
+    let mut earliest = Instant::NEVER;
+    let mut second = Instant::NEVER;
+    let mut missed = None;
+    let mut is_awaited = false;
     for (id, detector) in detectors {
         match detector.traffic() {
             Some(LinkTraffic::RestsSince(since)) => {
-                (resting, latest) = (resting + 1, latest.max(since));
+                resting += 1;
+                latest = latest.max(since);
                 second = second.min(since.max(earliest));
                 if since < earliest {
-                    (quietest, earliest) = (Some(*id), since);
+                    quietest = Some(*id);
+                    earliest = since;
                 }
             }
             Some(LinkTraffic::MissedSince(since)) => missed = missed.max(Some(since)),
@@ -72,7 +78,8 @@ mod tests {
 
     /// When a link is pinged early, where they were last heard at these times: milliseconds, of an interval of 1,000.
     fn due(heard: &[u64]) -> Option<u128> {
-        let (address, interval) = ("10.0.0.1:6000".parse().unwrap(), Duration::from_secs(1));
+        let address = "10.0.0.1:6000".parse().unwrap();
+        let interval = Duration::from_secs(1);
         let link = |at: &u64| {
             let detector =
                 Detector::new(Instant::START + Duration::from_millis(*at), interval, 3, Wire::Native, true);

@@ -88,7 +88,9 @@ impl Gossip {
         }
         // The same words said twice are two messages, by their numbers.
         self.sequence += 1;
-        let (origin, incarnation, sequence) = (me.address, me.incarnation, self.sequence);
+        let origin = me.address;
+        let incarnation = me.incarnation;
+        let sequence = self.sequence;
         let id = RumorId::of(origin, incarnation, sequence, &content);
         let rumor = Rumor { id, origin, incarnation, sequence, via, content, proof: None };
         let rumor = if cx.config.signs { rumor.signed(members.key()) } else { rumor };

@@ -254,7 +254,8 @@ mod tests {
     #[test]
     fn a_message_crosses_a_link_once_in_each_direction() {
         let mut rumors = Rumors::default();
-        let (from, to) = (LinkNumber(1), LinkNumber(2));
+        let from = LinkNumber(1);
+        let to = LinkNumber(2);
         rumors.hear(Instant::START, &rumor(1, 5), Some(from));
         assert!(!rumors.cross(rumor(1, 5).id, from), "it came from there");
         assert!(rumors.cross(rumor(1, 5).id, to));

@@ -361,7 +361,8 @@ impl Membership {
 
     /// Discards the view, because the seeds have another history. The peer must not be a member.
     pub(crate) fn forget_view(&mut self, cx: &mut Context) {
-        (self.view, self.degrees) = (View::default(), BTreeMap::new());
+        self.view = View::default();
+        self.degrees = BTreeMap::new();
         self.former = FormerLives::default();
         cx.want(Effect::EpochsReset);
     }

@@ -107,7 +107,8 @@ impl Phase {
             Phase::Leaving { until, .. } if now >= *until => LeaveDue::GiveUp,
             Phase::Leaving { again, tries, .. } if now >= *again => {
                 let turn = *tries;
-                (*again, *tries) = (now + LEAVE_AGAIN.get(), turn + 1);
+                *again = now + LEAVE_AGAIN.get();
+                *tries = turn + 1;
                 LeaveDue::Ask { turn }
             }
             Phase::Leaving { .. } | Phase::Joining | Phase::Member { .. } | Phase::Stopped => {

@@ -34,7 +34,8 @@ impl WishedTags {
 
     /// It is to carry these, and asks at once.
     pub(super) fn wish(&mut self, now: Instant, tags: Tags) {
-        (self.tags, self.again) = (tags, now);
+        self.tags = tags;
+        self.again = now;
     }
 
     /// There is no room for these among the tags of all members. There may be later. Returns whether they are still
@@ -54,7 +55,8 @@ impl WishedTags {
             return None;
         }
         let turn = self.tries;
-        (self.again, self.tries) = (now + UPDATE_AGAIN.get(), turn + 1);
+        self.again = now + UPDATE_AGAIN.get();
+        self.tries = turn + 1;
         Some((turn, TagUpdate { member: own.id, after: own.updated, tags: self.tags.clone() }))
     }
 

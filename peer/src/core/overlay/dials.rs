@@ -88,7 +88,8 @@ impl Dials {
 
     /// Somebody has become a neighbour: there is room somewhere.
     pub(super) fn welcomed(&mut self) {
-        (self.in_a_row, self.rests) = (0, None);
+        self.in_a_row = 0;
+        self.rests = None;
     }
 
     /// A link broke.
@@ -167,7 +168,8 @@ mod tests {
     #[test]
     fn who_is_refused_by_many_rests_longer_each_time_until_somebody_takes_it() {
         let at = |ms| Instant::START + Duration::from_millis(ms);
-        let (mut dials, mut rng) = (Dials::default(), ChaCha8Rng::seed_from_u64(1));
+        let mut dials = Dials::default();
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
         let mut refuse = |dials: &mut Dials, now| {
             for port in 1..=REFUSALS_IN_A_ROW.get() {
                 assert!(!dials.rests(now, &mut rng), "{port}");

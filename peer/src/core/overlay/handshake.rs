@@ -68,7 +68,8 @@ impl Overlay {
                 None
             }
             Wire::Json => {
-                let (id, life) = (member.id, member.life);
+                let id = member.id;
+                let life = member.life;
                 let hello = Hello { id, life, wire: Wire::Json, is_repair, cluster: None };
                 self.link_up(cx, hello, to, true)
             }
@@ -86,7 +87,8 @@ impl Overlay {
     ) -> Option<Linked> {
         match self.connections.get(&connection) {
             Some(Purpose::Greeting(id, greeted)) => {
-                let (id, greeted) = (*id, *greeted);
+                let id = *id;
+                let greeted = *greeted;
                 self.hello_answered(cx, members, connection, (id, greeted), hello)
             }
             Some(Purpose::Link(_)) => hello_out_of_place(cx),
@@ -299,7 +301,8 @@ impl Overlay {
     ) -> Option<Released> {
         // Letting another one in may have ended this one: both were of one neighbour.
         let held = self.greeters.get(connection)?;
-        let (hello, until) = (held.hello, held.until());
+        let hello = held.hello;
+        let until = held.until();
         match judge(members, hello, cx.me) {
             Judgement::Welcome(hello) if members.id().is_some() => {
                 let HeldHello { rumors, .. } = self.greeters.remove(connection)?;
@@ -340,7 +343,8 @@ fn hello_out_of_place(cx: &mut Context) -> Option<Linked> {
 /// Whether somebody who says HELLO may be linked with, by this peer's view. An incarnation is the index of an entry,
 /// and an epoch too: one above the view's epoch cannot be known yet, one below it that is not there has ended.
 fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
-    let (view, present) = (members.view(), members.view().at(hello.id.address));
+    let view = members.view();
+    let present = members.view().at(hello.id.address);
     let protocol = |what: &str| Judgement::Refused(CloseReason::Protocol(what.to_owned()));
     match hello.wire {
         _ if members.is_of_another(hello.cluster) => Judgement::Refused(other_cluster(members)),
@@ -372,7 +376,8 @@ fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
 /// Our own HELLO. `mending`: the seeds have told this peer to dial.
 fn hello(members: &Membership, me: MemberId, mending: bool) -> Message {
     let MemberId { address, incarnation } = me;
-    let (life, cluster) = (members.life(), members.cluster());
+    let life = members.life();
+    let cluster = members.cluster();
     Message::Link(LinkMessage::Hello { address, life, incarnation, mending, cluster })
 }
 
@@ -393,8 +398,8 @@ mod tests {
     fn nothing_is_kept_of_a_stranger_that_has_gone() {
         let address = |port| Address::new([127, 0, 0, 1].into(), port);
         let mut cx = Context::new(address(1), Config::default(), [1; 32]);
-        let (mut overlay, members) =
-            (Overlay::default(), Membership::new(address(1), cx.draw_key(), Tags::new()));
+        let mut overlay = Overlay::default();
+        let members = Membership::new(address(1), cx.draw_key(), Tags::new());
         let id = MemberId { address: address(2), incarnation: Incarnation(9) };
         let hello = Hello { id, life: Life(1), wire: Wire::Native, is_repair: false, cluster: None };
         overlay.note_question(ConnectionId(1));

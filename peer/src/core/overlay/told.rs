@@ -45,7 +45,9 @@ impl LinksTold {
 
     /// All seeds are told these.
     pub(super) fn told(&mut self, now: Instant, links: &Links) {
-        (self.links, self.is_one_ahead, self.is_put_off) = (links.to.clone(), false, false);
+        self.links = links.to.clone();
+        self.is_one_ahead = false;
+        self.is_put_off = false;
         self.next = now + SOFT_STATE_EVERY.get();
     }
 }

@@ -100,7 +100,8 @@ mod tests {
     /// The exponent that makes `samples` likeliest, by golden-section search over the log-likelihood.
     fn likeliest(samples: &[usize], log_p: impl Fn(f64, usize) -> f64) -> f64 {
         let likelihood = |a: f64| samples.iter().map(|&k| log_p(a, k)).sum::<f64>();
-        let (mut low, mut high) = (1.2_f64, 6.0_f64);
+        let mut low = 1.2_f64;
+        let mut high = 6.0_f64;
         for _ in 0..60 {
             let third = (high - low) / 3.0;
             match likelihood(low + third) < likelihood(high - third) {

@@ -92,7 +92,8 @@ impl Peer {
     /// Discards everything that came from the former history. A member rejoins with a new incarnation. `seeds_epoch` is
     /// the epoch that the seeds reported.
     pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
-        let (own_epoch, members) = (self.membership.view().epoch, self.membership.view().len());
+        let own_epoch = self.membership.view().epoch;
+        let members = self.membership.view().len();
         self.cx.count("epoch_resets");
         self.cx.log(Line::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
         self.cx.warn(format!(

@@ -115,7 +115,8 @@ impl Peer {
             return self.cx.want(Effect::Exit(Err(reason)));
         }
         if self.membership.says_waiting(self.cx.now) {
-            let (open, wanted) = (self.seeds.open().count(), self.seeds.quorum());
+            let open = self.seeds.open().count();
+            let wanted = self.seeds.quorum();
             let text =
                 format!("waiting for the seeds: {open} of {wanted} sessions are open, not registered yet");
             let text = self.with_reasons(text);
@@ -145,7 +146,8 @@ impl Peer {
     fn introduce(&mut self) {
         let Some(member) = self.membership.id() else { panic!("who is no member introduces itself") };
         for seed in self.seeds.strangers() {
-            let (life, epoch) = (self.membership.life(), self.membership.view().epoch);
+            let life = self.membership.life();
+            let epoch = self.membership.view().epoch;
             let open = SessionMessage::Open { member, life, epoch };
             self.show_pass(seed);
             self.seeds.tell(&mut self.cx, seed, Message::Session(open));

@@ -127,7 +127,8 @@ impl Peer {
     fn settle_suspicions(&mut self) {
         let may_report = self.seeds.may_report(self.cx.now);
         for id in self.failure.suspects(self.cx.now) {
-            let (members, overlay) = (&self.membership, &self.overlay);
+            let members = &self.membership;
+            let overlay = &self.overlay;
             while let Some(told) = self.failure.pursue(&mut self.cx, members, overlay, may_report, id) {
                 match told {
                     ForSeeds::Hint(cause) => {

@@ -66,7 +66,8 @@ impl Peer {
             Message::Link(message) => self.on_link_message(Channel::Connection(connection), message),
             Message::ConfirmedRequest(dead) => {
                 self.overlay.note_question(connection);
-                let (at, clock) = (self.cx.confirmed.when(dead), self.cx.wall(self.cx.now));
+                let at = self.cx.confirmed.when(dead);
+                let clock = self.cx.wall(self.cx.now);
                 self.cx.send(connection, Message::ConfirmedAt { at, clock });
             }
             Message::ConfirmedAt { .. } => self.cx.count("frames_out_of_place"),
@@ -169,7 +170,8 @@ impl Peer {
             (LinkMessage::RoundTripRequest(to), _) => {
                 if let Some(connection) = connection {
                     self.overlay.note_question(connection);
-                    let (members, overlay) = (&self.membership, &self.overlay);
+                    let members = &self.membership;
+                    let overlay = &self.overlay;
                     self.failure.round_trip_asked(&mut self.cx, (members, overlay), connection, to);
                 }
             }

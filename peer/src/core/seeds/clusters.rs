@@ -69,7 +69,8 @@ impl Followed {
 impl Clusters {
     /// Nobody has said anything.
     pub(super) fn new(own_unheard: Duration) -> Self {
-        let (named, reported) = (BTreeMap::new(), BTreeSet::new());
+        let named = BTreeMap::new();
+        let reported = BTreeSet::new();
         Clusters { named, reported, first: None, own_heard: Instant::START, own_unheard }
     }
 

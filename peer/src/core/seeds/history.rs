@@ -99,7 +99,8 @@ impl HistoryCheck {
     }
 
     fn retry(&mut self, now: Instant) {
-        (self.step, self.not_before) = (Step::Idle, now + RETRY_AFTER);
+        self.step = Step::Idle;
+        self.not_before = now + RETRY_AFTER;
     }
 
     pub(super) fn deadline(&self) -> Instant {

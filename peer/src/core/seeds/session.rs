@@ -115,12 +115,18 @@ impl Slot {
 
     /// It is open.
     pub(super) fn opened(&mut self, now: Instant) {
-        let (claimed, greeted, introduced) = (None, false, false);
+        let claimed = None;
+        let greeted = false;
+        let introduced = false;
         self.state = SessionState::Up { since: now, heard: now, pinged: None, claimed, greeted, introduced };
         // Another run of that seed may have few sessions, and bears no more than usual.
-        (self.ping_every, self.lease) = (Duration::ZERO, Duration::ZERO);
-        (self.leads, self.unwell_told) = (false, LocalHealth::WELL);
-        (self.is_ready, self.is_verified, self.names_unverified_incarnation) = (false, false, false);
+        self.ping_every = Duration::ZERO;
+        self.lease = Duration::ZERO;
+        self.leads = false;
+        self.unwell_told = LocalHealth::WELL;
+        self.is_ready = false;
+        self.is_verified = false;
+        self.names_unverified_incarnation = false;
     }
 
     /// This peer did not listen for so long.

@@ -67,7 +67,8 @@ impl SeedSlots {
         let names = config.seeds.clone();
         let mut order: Vec<SeedSlot> = (0..names.len()).map(SeedSlot).collect();
         order.shuffle(rng);
-        let (listed, slots) = (names.len(), vec![Slot::new(); names.len()]);
+        let listed = names.len();
+        let slots = vec![Slot::new(); names.len()];
         SeedSlots { names, listed, since: 0, slots, order, silence, moves_at: None }
     }
 
@@ -75,7 +76,8 @@ impl SeedSlots {
     pub(super) fn bears(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
         self.get_mut(seed).bears = limit;
         if limit != self.silence && !std::mem::replace(&mut self.get_mut(seed).has_differed, true) {
-            let (name, own) = (&self.names[seed.0], self.silence);
+            let name = &self.names[seed.0];
+            let own = self.silence;
             cx.warn(format!(
                 "seed {name} has a session timeout of {limit:?}, but this peer has {own:?}; \
                  start all nodes with the same --network and --failure-timeout"
@@ -210,7 +212,8 @@ impl SeedSlots {
         let is_former = |place: &usize| !seeds.contains(&self.names[*place]) && self.slots[*place].is_down();
         let is_full = self.slots.len() >= NAMES_MAX;
         if let Some(place) = (self.listed..self.slots.len()).find(|place| is_full && is_former(place)) {
-            (self.names[place], self.slots[place]) = (name.to_owned(), Slot::new());
+            self.names[place] = name.to_owned();
+            self.slots[place] = Slot::new();
             return;
         }
         let slot = SeedSlot(self.slots.len());
@@ -331,7 +334,8 @@ impl SeedSlots {
         let mut overdue = Vec::new();
         for place in 0..self.slots.len() {
             let slot = &self.slots[place];
-            let (silence, ping_interval) = (self.silence(slot), self.pings_every(slot));
+            let silence = self.silence(slot);
+            let ping_interval = self.pings_every(slot);
             if let SessionState::Up { heard, pinged, .. } = &mut self.slots[place].state {
                 // A session that is given up needs no ping any more.
                 if now >= *heard + silence {

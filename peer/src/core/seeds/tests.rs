@@ -89,7 +89,8 @@ fn former_seeds_are_asked_while_none_of_those_in_force_answers() {
     let (mut sessions, mut cx) = five_seeds();
     let first = opened(&settle(&mut sessions, &mut cx, 0));
     first.iter().for_each(|seed| sessions.opened(&cx, *seed));
-    let (former, in_force) = (first[0], [first[1], first[2]]);
+    let former = first[0];
+    let in_force = [first[1], first[2]];
     let list: Vec<String> = in_force.iter().map(|seed| sessions.name_of(*seed).to_owned()).collect();
     sessions.follow_list(&mut cx, 7, &list);
     cx.take_effects();
@@ -139,7 +140,8 @@ fn a_quiet_session_is_pinged_and_a_silent_one_closed() {
 #[test]
 fn a_peer_follows_its_own_list_where_those_in_force_are_away() {
     let (mut sessions, mut cx) = five_seeds();
-    let (own, other) = (ClusterId([1; 16]), ClusterId([2; 16]));
+    let own = ClusterId([1; 16]);
+    let other = ClusterId([2; 16]);
     sessions.follow_list(&mut cx, 9, &["10.0.9.1:1".to_owned()]);
     for place in 0..3 {
         sessions.opened(&cx, SeedSlot(place));

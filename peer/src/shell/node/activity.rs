@@ -71,7 +71,8 @@ impl ActivityClock {
         let Some(Activity { incarnation, asked, until }) = activity else { return self.shared.end() };
         let (ahead, now) = ahead_of(clock);
         if ahead > self.ahead + SLEPT {
-            (self.ahead, self.since) = (ahead, now);
+            self.ahead = ahead;
+            self.since = now;
         }
         if asked >= self.since {
             self.shared.set(incarnation, ahead + until.since(Instant::START));
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn it_is_over_in_time_though_nobody_says_so() {
-        let (shared, clock) = (ActiveUntil::default(), Clock::start());
+        let shared = ActiveUntil::default();
+        let clock = Clock::start();
         let mut writer = ActivityClock::new(shared.clone(), &clock);
         assert_eq!(shared.get(), None);
         let asked = clock.now();
@@ -120,7 +122,8 @@ mod tests {
     /// The machine slept between the ping and its answer: its own clock does not know for how long.
     #[test]
     fn what_was_asked_before_the_machine_slept_is_passed_over() {
-        let (shared, clock) = (ActiveUntil::default(), Clock::start());
+        let shared = ActiveUntil::default();
+        let clock = Clock::start();
         let mut writer = ActivityClock::new(shared.clone(), &clock);
         let asked = clock.now();
         writer.ahead = writer.ahead.saturating_sub(2 * SLEPT);

@@ -133,7 +133,8 @@ impl Node {
     // ---- what takes time, and reports ----
 
     pub(super) fn dial(&self, address: Address, wire: Wire) {
-        let (arrivals, guard) = (self.arrivals.0.clone(), self.options.guard.clone());
+        let arrivals = self.arrivals.0.clone();
+        let guard = self.options.guard.clone();
         let whom = self.whom(address, wire);
         let work =
             async move { Arrival::Dialled(address, wire, guard.dial(address, whom, DIAL_TIME_MAX).await) };
@@ -148,8 +149,10 @@ impl Node {
 
     pub(super) fn open_session(&mut self, seed: SeedSlot, address: &str) {
         self.last_number += 1;
-        let (number, arrivals) = (self.last_number, self.arrivals.0.clone());
-        let (address, guard) = (address.to_owned(), self.options.guard.clone());
+        let number = self.last_number;
+        let arrivals = self.arrivals.0.clone();
+        let address = address.to_owned();
+        let guard = self.options.guard.clone();
         self.sessions.insert(seed, SeedConnection { dialling: number, outbox: None });
         let dialled = async move { guard.dial_named(&address, Whom::Seed(&address), DIAL_TIME_MAX).await };
         let work = async move { Arrival::SessionDialled(seed, number, dialled.await) };
@@ -157,7 +160,8 @@ impl Node {
     }
 
     pub(super) fn probe(&mut self, target: MemberId, order: ProbeOrder) {
-        let (prober, arrivals) = (self.probing.prober.clone(), self.arrivals.0.clone());
+        let prober = self.probing.prober.clone();
+        let arrivals = self.arrivals.0.clone();
         let work = async move {
             let (finding, host) = prober.probe(order).await;
             Arrival::Probed(target, finding, host)
@@ -167,8 +171,10 @@ impl Node {
     }
 
     pub(super) fn ask(&self, juror: Address, wire: Wire, message: LinkMessage, patience: Duration) {
-        let (arrivals, me) = (self.arrivals.0.clone(), self.options.address);
-        let (guard, whom) = (self.options.guard.clone(), self.whom(juror, wire));
+        let arrivals = self.arrivals.0.clone();
+        let me = self.options.address;
+        let guard = self.options.guard.clone();
+        let whom = self.whom(juror, wire);
         tokio::spawn(async move {
             let question = async {
                 let mut stream = guard.dial(juror, whom, patience).await.ok()?;

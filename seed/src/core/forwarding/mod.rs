@@ -197,7 +197,8 @@ impl Forwarding {
     /// # Panics
     /// If it does not.
     pub(crate) fn verify(&self, applied: u64) {
-        let (pending, early) = (self.pending.len(), self.early.len());
+        let pending = self.pending.len();
+        let early = self.early.len();
         assert!(pending <= FORWARDED_MAX.get(), "{pending} requests, {FORWARDED_MAX} are the most");
         assert!(early <= BALLOTS_MAX.get(), "{early} requests that came early, {BALLOTS_MAX} are the most");
         let late = self.answered.keys().find(|(index, _)| *index <= applied);

@@ -68,10 +68,12 @@ impl DeathBallot {
         let is_break = accusation.report.cause.is_break() && !self.cause.is_break();
         match self.state {
             BallotState::Waiting(_) if is_break => {
-                (self.cause, self.state) = (accusation.report.cause, BallotState::Waiting(now));
+                self.cause = accusation.report.cause;
+                self.state = BallotState::Waiting(now);
             }
             BallotState::Voting if is_break => {
-                (self.cause, self.broke_since) = (accusation.report.cause, true);
+                self.cause = accusation.report.cause;
+                self.broke_since = true;
             }
             BallotState::Waiting(_)
             | BallotState::Voting
@@ -80,8 +82,10 @@ impl DeathBallot {
         }
         if self.reporter.is_none() {
             let DeathReport { suspected, timestamp, votes, .. } = accusation.report;
-            (self.reporter, self.jurors) = (Some(accusation.reporter.address), votes);
-            (self.stages.suspected, self.stages.reported) = (suspected, Some(timestamp));
+            self.reporter = Some(accusation.reporter.address);
+            self.jurors = votes;
+            self.stages.suspected = suspected;
+            self.stages.reported = Some(timestamp);
         }
         // A ballot that nobody can decide is held again for as long as that lasts, and reports are repeated meanwhile
         // under other numbers. Whoever still waits asks again each second.

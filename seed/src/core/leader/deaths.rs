@@ -139,7 +139,8 @@ impl Deaths {
     #[must_use]
     pub(super) fn due(&mut self, cx: &Context, pace: Pace) -> Vec<MemberId> {
         self.looked = cx.now;
-        let (mut due, mut silent) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
+        let mut silent = Vec::new();
         for (dead, open) in &self.open {
             match open.state {
                 BallotState::Waiting(until) if until > cx.now => {}
@@ -179,7 +180,8 @@ impl Deaths {
         registry: &Registry,
         dead: MemberId,
     ) -> DeathProposal {
-        let (id, ballot) = (numbers.next(), new_ballot(cx, registry));
+        let id = numbers.next();
+        let ballot = new_ballot(cx, registry);
         let open = self.open.get_mut(&dead);
         let Some(open) = open else { panic!("a ballot about {dead} is held again, and none was open") };
         assert_ne!(
@@ -187,7 +189,10 @@ impl Deaths {
             BallotState::Voting,
             "a ballot about {dead} is held again while it is under way"
         );
-        (open.id, open.ballot, open.state, open.asked) = (id, ballot, BallotState::Voting, cx.now);
+        open.id = id;
+        open.ballot = ballot;
+        open.state = BallotState::Voting;
+        open.asked = cx.now;
         open.broke_since = false;
         if std::mem::replace(&mut open.was_held, true) {
             cx.count("ballots_held_again");

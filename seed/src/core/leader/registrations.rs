@@ -73,7 +73,8 @@ enum Stage {
 impl RegistrationBallot {
     fn proposal(&self, registry: &Registry, ballot: BallotId) -> RegisterProposal {
         let RegistrationBallot { joiner, replaces, .. } = self;
-        let (candidate, commit) = (joiner.clone(), registry.applied());
+        let candidate = joiner.clone();
+        let commit = registry.applied();
         RegisterProposal { ballot, candidate, replaces: *replaces, commit }
     }
 }
@@ -238,7 +239,9 @@ impl Registrations {
             Verdict::Carried => {
                 open.stage = Stage::Proposed;
                 self.asked -= 1;
-                let (candidate, replaces, votes) = (open.joiner.clone(), open.replaces, open.ballot.votes());
+                let candidate = open.joiner.clone();
+                let replaces = open.replaces;
+                let votes = open.ballot.votes();
                 if replaces != Incarnation::NONE {
                     on_their_way.sets_out(MemberId { address: candidate.address, incarnation: replaces }, id);
                 }
@@ -317,7 +320,8 @@ impl Registrations {
     /// # Panics
     /// If it does not.
     pub(super) fn verify(&self) {
-        let (open, lives) = (self.open.len(), self.by_life.len());
+        let open = self.open.len();
+        let lives = self.by_life.len();
         assert_eq!(open, lives, "ballots, and the lives they are about");
         for (life, id) in &self.by_life {
             let joiner = self.open.get(id).map(|open| (open.joiner.address, open.joiner.life));

@@ -284,7 +284,8 @@ fn check_majority_without(
         return Ok(());
     }
     let there = left.iter().filter(|id| is_available(**id)).count();
-    let (all, needed) = (left.len(), majority(left.len()));
+    let all = left.len();
+    let needed = majority(left.len());
     let detail =
         format!("only {there} of the {all} remaining seeds are available, but a quorum needs {needed}");
     Err(Refusal::new(Why::NoQuorum, detail))
@@ -297,7 +298,8 @@ fn check_majority_now(registry: &Registry, is_available: impl Fn(SeedId) -> bool
         return Ok(());
     };
     let there = set.iter().filter(|id| is_available(**id)).count();
-    let (all, needed) = (set.len(), majority(set.len()));
+    let all = set.len();
+    let needed = majority(set.len());
     let detail =
         format!("only {there} of the {all} seeds are available, but a change needs a quorum of {needed}");
     Err(Refusal::new(Why::NoQuorum, detail))

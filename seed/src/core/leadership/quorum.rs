@@ -45,11 +45,13 @@ impl Leadership {
 
     /// What these voters lack to decide anything; none if they can.
     fn lacks(&self, now: Instant, registry: &Registry, voters: &BTreeSet<SeedId>) -> Option<String> {
-        let (available, needed) = (self.available(now, registry, voters), majority(voters.len()));
+        let available = self.available(now, registry, voters);
+        let needed = majority(voters.len());
         let away = voters.iter().filter(|seed| !self.is_available(now, registry, **seed));
         let away: Vec<String> = away.map(|seed| self.name(registry, *seed)).collect();
         (available < needed).then(|| {
-            let (away, all) = (away.join(", "), voters.len());
+            let away = away.join(", ");
+            let all = voters.len();
             format!("{available} of {all} voters are available, but a quorum needs {needed}; missing {away}")
         })
     }

@@ -168,7 +168,8 @@ mod tests {
     fn an_absence_that_would_be_voted_on_before_it_began_is_found() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut absences = Absences::default();
-        let (at, time) = (Instant::START + Duration::from_secs(5), Duration::from_secs(2));
+        let at = Instant::START + Duration::from_secs(5);
+        let time = Duration::from_secs(2);
         absences.over(at, [id].into_iter(), time, |_| true);
         absences.verify();
         absences.rejected(Instant::START, id, 1.0);

@@ -17,7 +17,8 @@ pub fn components(links: &BTreeMap<Address, Vec<Address>>) -> Vec<Vec<Address>> 
     for (from, to) in links.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to))) {
         // A member may tell of a link with one that has ended.
         if let (Some(&a), Some(&b)) = (number.get(from), number.get(to)) {
-            let (a, b) = (root(&mut parent, a), root(&mut parent, b));
+            let a = root(&mut parent, a);
+            let b = root(&mut parent, b);
             parent[a.max(b)] = a.min(b);
         }
     }

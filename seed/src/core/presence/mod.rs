@@ -303,7 +303,8 @@ impl Presence {
 fn in_pieces(state: SoftState) -> Vec<SoftState> {
     let SoftState { whole, held, lost, links, term, at, means } = state;
     let piece = SoftState { whole: false, held: Vec::new(), lost, links: Vec::new(), term, at, means: None };
-    let (mut pieces, mut bytes) = (vec![SoftState { whole, means, ..piece }], 0);
+    let mut pieces = vec![SoftState { whole, means, ..piece }];
+    let mut bytes = 0;
     let mut room_for = |pieces: &mut Vec<SoftState>, more: usize| {
         bytes += more;
         if bytes > PIECE_BYTES_MAX {
@@ -340,7 +341,8 @@ mod tests {
     fn only_changes_are_told_and_everything_to_a_new_leader() {
         let mut presence = Presence::default();
         presence.topology.told(id(1), links(1, &[2]));
-        let (well, ill) = (Means { probes: 64, is_cut_off: false }, Means { probes: 8, is_cut_off: true });
+        let well = Means { probes: 64, is_cut_off: false };
+        let ill = Means { probes: 8, is_cut_off: true };
         let told = |presence: &mut Presence, held: &[u16], means| {
             let held = held.iter().map(|port| id(*port)).collect();
             let mut pieces = presence.news(held, means, (1, Timestamp::default()));
@@ -409,7 +411,8 @@ mod tests {
     fn old_news_of_a_seed_that_comes_late_undoes_nothing() {
         let mut leader = Presence::default();
         let tell = |leader: &mut Presence, at, whole, held: &[u16]| {
-            let (at, held) = (Timestamp::from_micros(at), held.iter().map(|port| id(*port)).collect());
+            let at = Timestamp::from_micros(at);
+            let held = held.iter().map(|port| id(*port)).collect();
             leader.take_own(SeedId(1), SoftState { whole, held, at, ..SoftState::default() });
         };
         tell(&mut leader, 5, true, &[1]);

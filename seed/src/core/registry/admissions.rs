@@ -161,7 +161,8 @@ mod tests {
         let until = |micros| {
             Token::signed(&SecretKey::from_bytes([1; 32]), 1, Timestamp::from_micros(micros), u32::MAX)
         };
-        let (first, second) = (until(1), until(2));
+        let first = until(1);
+        let second = until(2);
         let address = |number: usize| {
             let [.., high, middle, low] = number.to_be_bytes();
             Address::new([10, high, middle, low].into(), 1)

@@ -44,7 +44,8 @@ fn relabel(
     if member.updated != update.after {
         return refused(Why::Superseded, "the member's tags changed after this update was made");
     }
-    let (new, old) = (tag_bytes(&update.tags), tag_bytes(&member.tags));
+    let new = tag_bytes(&update.tags);
+    let old = tag_bytes(&member.tags);
     if let Err(refusal) = registry.check_all_tags(new.saturating_sub(old)) {
         return Applied::Refused(refusal);
     }

@@ -16,7 +16,8 @@ pub(super) fn hear(
     revocation: &Revocation,
     changes: &mut Vec<Change>,
 ) -> Applied {
-    let (seed, revoked) = (revocation.seed, revocation.revoked);
+    let seed = revocation.seed;
+    let revoked = revocation.revoked;
     let key = registry.seeds.get(&seed).and_then(|seat| seat.key);
     let is_signed = |(cluster, key)| revocation.is_signed_by(cluster, key);
     if !registry.cluster.zip(key).is_some_and(is_signed) {

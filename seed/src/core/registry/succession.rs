@@ -35,7 +35,9 @@ pub fn succeed(mut registry: Registry, seed: Seat, index: u64) -> Registry {
     let id = added_seed(index);
     registry.seeds.insert(id, seed);
     registry.voters.set(vec![BTreeSet::from([id])]);
-    (registry.applied, registry.voters.changed_at, registry.epoch) = (index, index, Epoch(index));
+    registry.applied = index;
+    registry.voters.changed_at = index;
+    registry.epoch = Epoch(index);
     registry.verify();
     registry
 }

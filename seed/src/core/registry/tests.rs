@@ -304,12 +304,14 @@ fn in_a_closed_cluster_no_vote_counts_that_its_seed_has_not_signed_about_that_ve
     let (mut registry, keys) = closed();
     let Body::Join { candidate, .. } = join(1, 10, 0, &[]).body else { unreachable!() };
     let subject = Subject::admission(&candidate, Incarnation::NONE);
-    let (ours, other) = (ClusterId([7; 16]), ClusterId([8; 16]));
+    let ours = ClusterId([7; 16]);
+    let other = ClusterId([8; 16]);
     let cast = |subject: &Subject| votes(subject, Finding::Alive, &[0, 1]);
     let signed = |votes: Vec<Vote>, cluster, keys: [&SecretKey; 2]| -> Vec<Vote> {
         votes.into_iter().zip(keys).map(|(vote, key)| vote.signed(cluster, key)).collect()
     };
-    let (own, honest) = (&keys[0], [&keys[0], &keys[1]]);
+    let own = &keys[0];
+    let honest = [&keys[0], &keys[1]];
     let again = |vote: Vote| Vote { ballot: BallotId { number: 2, ..BALLOT }, ..vote };
     let mut entry = |candidate: &Candidate, votes: Vec<Vote>| {
         let ballot = votes[0].ballot;
@@ -445,7 +447,8 @@ fn an_open_cluster_is_closed_by_the_keys_of_all_its_seeds() {
 #[test]
 fn a_member_may_ask_and_whoever_has_a_token() {
     let (mut registry, keys) = closed();
-    let (member, stranger) = (admit(&mut registry, &keys).public(), SecretKey::from_bytes([8; 32]).public());
+    let member = admit(&mut registry, &keys).public();
+    let stranger = SecretKey::from_bytes([8; 32]).public();
     let until = Timestamp::from_micros(9);
     let token = |key, uses| Some(Token::signed(key, 1, until, uses));
     let may = |key, at: Option<u16>, token: Option<Token>, now| {

@@ -82,7 +82,8 @@ impl Seed {
                 }
             }
             ForwardedRequest::Seeds { change, seat } => {
-                let (now, registry) = (self.cx.now, &self.registry);
+                let now = self.cx.now;
+                let registry = &self.registry;
                 let is_available = |seed| self.leadership.is_available(now, registry, seed);
                 match self.leader.change_seeds(
                     &mut self.cx,
@@ -283,8 +284,8 @@ impl Seed {
             *seed != self.leadership.me() && self.leadership.is_available(self.cx.now, &self.registry, *seed)
         };
         let others: Vec<SeedId> = voters.iter().copied().filter(is_other).collect();
-        let (members, patience) =
-            (self.registry.members().len(), self.cx.config.patience.for_probe(0.0, false));
+        let members = self.registry.members().len();
+        let patience = self.cx.config.patience.for_probe(0.0, false);
         let pace = Pace::new(own, &self.presence.means_of(&others), voters.len(), members, patience);
         match self.leader.are_many_back(self.cx.now) {
             true => pace.where_many_are_back(members),

@@ -38,7 +38,8 @@ impl Seed {
 
     /// A PING came on a session: with the answer goes a promise, where members have leases.
     pub(super) fn promise(&mut self, to: SessionId, wire: Wire, nonce: u64) {
-        let (time, me) = (self.lease(), self.leadership.me());
+        let time = self.lease();
+        let me = self.leadership.me();
         if time.is_zero() || wire != Wire::Native {
             return;
         }

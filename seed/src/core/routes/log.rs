@@ -50,7 +50,8 @@ impl Seed {
         for change in &outcome.changes {
             self.end_lives(change);
         }
-        let (registry, presence) = (&self.registry, &self.presence);
+        let registry = &self.registry;
+        let presence = &self.presence;
         self.sessions.close_ended_json(&mut self.cx, registry, presence, &outcome.changes);
         match &entry.body {
             Body::Join { ballot, candidate, .. } => {
@@ -182,7 +183,8 @@ impl Seed {
         self.sessions.tell_json_difference(&mut self.cx, &self.registry, &changes);
         self.tell_shell_of_seeds();
         self.catch_up();
-        let (registry, presence) = (&self.registry, &self.presence);
+        let registry = &self.registry;
+        let presence = &self.presence;
         self.sessions.close_ended_json(&mut self.cx, registry, presence, &changes);
     }
 

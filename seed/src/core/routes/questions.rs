@@ -43,7 +43,8 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Refused(why.to_owned()));
         }
         if !linearizable {
-            let (registry, presence) = (&self.registry, &self.presence);
+            let registry = &self.registry;
+            let presence = &self.presence;
             return self.sessions.send_whole(&mut self.cx, registry, presence, id);
         }
         self.begin_read(id, None);
@@ -69,7 +70,8 @@ impl Seed {
         match self.nothing_to_tell() {
             Some(why) => self.sessions.close(&mut self.cx, id, CloseReason::Refused(why.to_owned())),
             None => {
-                let (registry, presence) = (&self.registry, &self.presence);
+                let registry = &self.registry;
+                let presence = &self.presence;
                 self.sessions.send_list(&mut self.cx, registry, presence, (id, asker));
             }
         }
@@ -147,7 +149,8 @@ impl Seed {
         if is_too_often || !self.leadership.was_led() {
             return self.cx.count("requests_dropped");
         }
-        let (registry, presence) = (&self.registry, &self.presence);
+        let registry = &self.registry;
+        let presence = &self.presence;
         self.sessions.send_changes_since(&mut self.cx, registry, presence, (id, epoch));
     }
 
@@ -203,7 +206,9 @@ impl Seed {
     }
 
     fn status(&self) -> SeedStatus {
-        let (now, registry, leadership) = (self.cx.now, &self.registry, &self.leadership);
+        let now = self.cx.now;
+        let registry = &self.registry;
+        let leadership = &self.leadership;
         let takes_part = leadership.takes_part(now, registry);
         let doubted: BTreeSet<Address> =
             self.leader.doubted().map(|dead| dead.address).chain(self.voter.doubted()).collect();

@@ -25,7 +25,8 @@ impl Seed {
         self.sessions.heard(self.cx.now, id, wire);
         match message {
             Message::Ping { nonce } => {
-                let (leads, registry) = (self.leadership.leads(), &self.registry);
+                let leads = self.leadership.leads();
+                let registry = &self.registry;
                 self.sessions.pinged(&mut self.cx, registry, &self.presence, (id, leads));
                 self.cx.want(Effect::Send { to: id, message: self.pong(nonce) });
                 self.promise(id, wire, nonce);
@@ -34,7 +35,8 @@ impl Seed {
             Message::Close(_) => self.sessions.close(&mut self.cx, id, CloseReason::ShuttingDown),
             Message::Session(message) => self.on_session_message(id, message),
             Message::ConfirmedRequest(dead) => {
-                let (at, clock) = (self.cx.confirmed.when(dead), self.cx.wall(self.cx.now));
+                let at = self.cx.confirmed.when(dead);
+                let clock = self.cx.wall(self.cx.now);
                 self.cx.want(Effect::Send { to: id, message: Message::ConfirmedAt { at, clock } });
             }
             Message::Link(_) | Message::Mesh(_) | Message::Log(_) | Message::ConfirmedAt { .. } => {
@@ -47,7 +49,8 @@ impl Seed {
 
     /// Ready means that it can have something decided, not merely that it listens.
     fn pong(&self, nonce: u64) -> Message {
-        let (address, ready) = (self.cx.config.address, self.takes_part());
+        let address = self.cx.config.address;
+        let ready = self.takes_part();
         Message::Pong { nonce, address, life: None, incarnation: None, ready }
     }
 
@@ -154,7 +157,8 @@ impl Seed {
                 Err(Refusal::new(Why::TooOften, detail))
             }
         };
-        let (forwarded, caller) = (ForwardedRequest::Register(joiner), Caller::Session(id));
+        let forwarded = ForwardedRequest::Register(joiner);
+        let caller = Caller::Session(id);
         match checked {
             Ok(()) => self.forward(forwarded, caller),
             Err(refusal) => self.answer(PendingRequest { forwarded, caller }, Answer::Refused(refusal)),
@@ -169,7 +173,8 @@ impl Seed {
 
     fn on_open(&mut self, id: SessionId, (member, life): (MemberId, Life), epoch: Epoch) {
         if self.sessions.may_open(&mut self.cx, &self.registry, id, (member, life)) {
-            let (registry, presence) = (&self.registry, &self.presence);
+            let registry = &self.registry;
+            let presence = &self.presence;
             self.sessions.opened(&mut self.cx, registry, presence, (id, member, epoch));
         }
     }
@@ -186,7 +191,8 @@ impl Seed {
 
     fn on_report(&mut self, id: SessionId, mut report: DeathReport) {
         if report.votes.len() > JURY_MAX.get() {
-            let (dead, refusal) = (report.dead, too_many_votes(&report));
+            let dead = report.dead;
+            let refusal = too_many_votes(&report);
             return self.sessions.send(&mut self.cx, id, SessionMessage::Rejected { dead, refusal });
         }
         // A JSON program knows addresses only: it means the life that is there now.
@@ -199,7 +205,8 @@ impl Seed {
         // everybody a stranger. The leader, which has every entry, asks again.
         let reporter = self.sessions.member_on(id).filter(|m| self.registry.may_be_member(*m));
         let Some(reporter) = reporter else {
-            let (dead, why) = (report.dead, Why::Stranger);
+            let dead = report.dead;
+            let why = Why::Stranger;
             self.cx.log(Line::new("DEAD_REJECTED").with("dead", dead.address).with("reason", why.as_str()));
             let rejected = SessionMessage::Rejected { dead, refusal: why.into() };
             return self.sessions.send(&mut self.cx, id, rejected);

@@ -52,7 +52,8 @@ impl Seed {
             self.leadership.record_directories(&mut self.cx, &self.registry);
             self.leadership.record_keys(&mut self.cx, &self.registry);
             self.leadership.record_lease(&mut self.cx, &self.registry);
-            let (now, registry) = (self.cx.now, &self.registry);
+            let now = self.cx.now;
+            let registry = &self.registry;
             let is_available = |seed| self.leadership.is_available(now, registry, seed);
             self.leader.settle_voters(&mut self.cx, registry, is_available);
         }
@@ -139,7 +140,8 @@ impl Seed {
         };
         let held = self.sessions.held(&self.registry);
         let means = self.voter.means(&self.cx, &self.registry);
-        let (term, now) = (self.leadership.term(), self.cx.wall(self.cx.now));
+        let term = self.leadership.term();
+        let now = self.cx.wall(self.cx.now);
         for news in self.presence.news(held, means, (term, now)) {
             match self.leadership.leads() {
                 true => self.presence.take_own(leader, news),
@@ -173,7 +175,8 @@ impl Seed {
     /// Where that has ended within the last 200 ms, in a large cluster within the last second, the order is dropped,
     /// and repeated after 2 s.
     fn repair_overlay(&mut self) {
-        let (now, me) = (self.cx.now, self.leadership.me());
+        let now = self.cx.now;
+        let me = self.leadership.me();
         let can_tell = |seed| self.leadership.is_available(now, &self.registry, seed);
         for order in self.presence.dial_orders(&mut self.cx, &self.registry, can_tell) {
             if order.via == me {

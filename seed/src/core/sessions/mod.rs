@@ -138,7 +138,8 @@ impl Sessions {
     /// Any peer that holds a session here, and that session; no JSON program. Drawn, so that what observers say does
     /// not burden one peer: the first after a random number, for a few words are not worth going through all sessions.
     pub(crate) fn any_peer(&self, cx: &mut Context, registry: &Registry) -> Option<(SessionId, Address)> {
-        let (first, last) = (self.all.keys().next()?, self.all.keys().next_back()?);
+        let first = self.all.keys().next()?;
+        let last = self.all.keys().next_back()?;
         let from = SessionId(cx.rng.random_range(first.0..=last.0));
         let alive = |(id, session): (&SessionId, &Session)| {
             let member = session.member.filter(|member| registry.member(*member).is_some())?;
@@ -336,7 +337,8 @@ impl Sessions {
                 _ if !self.is_there(id) => {}
                 None => self.send_whole(cx, registry, presence, id),
                 Some(member) => {
-                    let (epoch, is_member) = (registry.epoch(), registry.member(member).is_some());
+                    let epoch = registry.epoch();
+                    let is_member = registry.member(member).is_some();
                     self.send(cx, id, SessionMessage::Confirmed { member, epoch, is_member });
                 }
             }

@@ -32,10 +32,12 @@ mod tests {
     #[test]
     fn thousands_of_sessions_ping_less_often_and_hear_of_it_now_and_then() {
         assert_eq!([9, 1_999, 2_000, 9_000].map(|n| every(n).as_millis()), [0, 0, 1_000, 4_500]);
-        let (mut told, mut times) = (Duration::ZERO, 0);
+        let mut told = Duration::ZERO;
+        let mut times = 0;
         for sessions in 0..10_000 {
             if is_news(told, every(sessions)) {
-                (told, times) = (every(sessions), times + 1);
+                told = every(sessions);
+                times += 1;
             }
         }
         assert_eq!(times, 8);

@@ -196,7 +196,8 @@ impl Sessions {
     ) {
         let session = self.session(id);
         // A JSON program names itself in its request; a peer is known by its session.
-        let (wire, member) = (session.wire, session.member);
+        let wire = session.wire;
+        let member = session.member;
         let asker = asker.or(member.map(|member| member.address));
         self.flush(cx, registry, presence, id);
         let mut roster = self.rosters.of(cx, registry, presence, wire);
@@ -231,7 +232,8 @@ impl Sessions {
     pub(crate) fn progress(&self) -> impl Iterator<Item = MemberProgress> {
         let settled = self.all.values().filter(|session| !session.in_flight);
         settled.filter_map(|session| {
-            let (address, epoch) = (session.member?.address, session.told?);
+            let address = session.member?.address;
+            let epoch = session.told?;
             Some(MemberProgress { address, epoch, unwell: session.unwell })
         })
     }

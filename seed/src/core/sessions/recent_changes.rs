@@ -121,7 +121,8 @@ fn succession(registry: &Registry, changes: &[Change]) -> Epoch {
 /// The change by which a life ended. The life that replaced it is removed from `joined`. If that one has ended,
 /// too, the old life is reported as dead, so that whoever still knows it drops it.
 fn end_of(ended: &Ended, joined: &mut BTreeMap<MemberId, &Arc<Member>>) -> Change {
-    let (old, epoch) = (ended.id, ended.epoch);
+    let old = ended.id;
+    let epoch = ended.epoch;
     let new = MemberId { address: old.address, incarnation: Incarnation(epoch.0) };
     let event = match (ended.how, joined.remove(&new)) {
         (Ending::Replaced, Some(new)) => Event::Replaced { old, new: Arc::clone(new) },

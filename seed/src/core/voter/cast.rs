@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_vote_is_kept_for_as_long_as_its_ballot_lasts_and_grows_older() {
-        let (time, leader) = (Duration::from_secs(2), SeedId(1));
+        let time = Duration::from_secs(2);
+        let leader = SeedId(1);
         let mut cast = CastVotes::default();
         cast.keep(Instant::START, leader, reply(1));
         cast.keep(Instant::START, SeedId(3), reply(2));

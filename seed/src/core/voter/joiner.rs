@@ -24,7 +24,8 @@ pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
 
 /// Whether a proposal to admit somebody makes sense, by this seed's registry.
 pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterProposal) -> Result<(), Refusal> {
-    let (joiner, me) = (&proposal.candidate, cx.config.address);
+    let joiner = &proposal.candidate;
+    let me = cx.config.address;
     if !joiner.address.is_reachable_in_principle() {
         return Err(Refusal::new(
             Why::BadRequest,

@@ -30,7 +30,8 @@ impl Voter {
     pub(crate) fn hint(&mut self, cx: &mut Context, registry: &Registry, suspect: MemberId, cause: Cause) {
         // It has ended, or is not admitted here yet: the ballot will tell.
         let Some(member) = registry.member(suspect) else { return cx.count("hints_dropped") };
-        let (target, wire) = (target_of(member), member.wire);
+        let target = target_of(member);
+        let wire = member.wire;
         let is_known = |found| serves(cx.now, found, cause.is_break());
         if self.probes.is_running(target) || self.probes.recent(cx.now, target).is_some_and(is_known) {
             return;
@@ -69,7 +70,8 @@ impl Voter {
         let usual = if self.health.is_unwell(cx.now) { usual.careful() } else { usual };
         let (patience, open_within) = usual.of_probe(broke, 0.0, is_joiner);
         let ProbeTarget { address, life } = target;
-        let (round_trip, effort) = (Duration::ZERO, Effort::Whole);
+        let round_trip = Duration::ZERO;
+        let effort = Effort::Whole;
         let order = ProbeOrder { address, life, wire, patience, open_within, round_trip, effort };
         self.order(cx, registry, order, purpose)
     }

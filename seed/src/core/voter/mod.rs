@@ -184,7 +184,8 @@ impl Voter {
             let refusal = Some(Why::NotMember.into());
             return Some(vote(cx.now, me, (proposal.ballot, subject), nothing_found(cx.now), refusal));
         };
-        let (target, wire) = (target_of(member), member.wire);
+        let target = target_of(member);
+        let wire = member.wire;
         if heard.is_some_and(|at| cx.now.since(at) <= HEARD_LATELY.get()) {
             cx.count("votes_by_what_was_heard");
             let found = ProbeResult { finding: Finding::Alive, ..nothing_found(cx.now) };

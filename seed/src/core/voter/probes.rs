@@ -190,7 +190,8 @@ impl SeedProbes {
         if !running.is_of_joiner {
             self.budget.end(running.probe.effort());
         }
-        let (began, ended) = (running.probe.began(), running.probe.found_at(now));
+        let began = running.probe.began();
+        let ended = running.probe.found_at(now);
         assert!(
             began <= ended,
             "a probe of {target:?} found at {ended:?} what it began to look for at {began:?}"
@@ -229,7 +230,8 @@ impl SeedProbes {
         let is_whole = |running: &&Running| !running.is_of_joiner && running.probe.effort() == Effort::Whole;
         let whole = self.running.values().filter(is_whole).count();
         assert_eq!(whole, self.budget.under_way(), "probes with all connections, and what the budget counts");
-        let (waiting, probed) = (self.joiners.len(), self.joiners_probed());
+        let waiting = self.joiners.len();
+        let probed = self.joiners_probed();
         assert!(
             waiting == 0 || probed >= JOINERS_PROBED_MAX.get(),
             "{waiting} joiners wait, and {probed} are probed"

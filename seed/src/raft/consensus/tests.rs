@@ -29,7 +29,8 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
             }
         }
     });
-    let (store, options) = (Store::open(directory).unwrap(), Options::new(crate::raft::HEARTBEAT));
+    let store = Store::open(directory).unwrap();
+    let options = Options::new(crate::raft::HEARTBEAT);
     let form = Some(vec![SeedId(0)]);
     let log = Consensus::start((SeedId(0), &options), store, owner, Arc::new(Unreachable), form, notices)
         .await

@@ -24,7 +24,8 @@ impl Store {
     /// term are above those of every seed of the former cluster, so none of their messages can change it. All this
     /// is one commit: a seed that is killed meanwhile has either cluster, whole.
     pub fn go_on_alone(&self, address: &str, directory_id: u64) -> io::Result<ClusterId> {
-        let (snapshot, vote) = (self.snapshot()?, lock(&self.shared.memory).vote);
+        let snapshot = self.snapshot()?;
+        let vote = lock(&self.shared.memory).vote;
         let mut term = vote.map_or(0, |vote| vote.leader_id.term);
         // The first entry of a log, the founders' votes, is number 0.
         let from = snapshot.as_ref().map_or(0, |registry| registry.applied() + 1);

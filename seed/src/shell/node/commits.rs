@@ -49,7 +49,8 @@ impl Node {
     /// Tells the core if the log cannot commit, so that the seed reports not ready.
     pub(super) fn watch_commits(&mut self) {
         let Some(consensus) = self.log.consensus() else { return };
-        let (now, registry) = (self.clock.now(), self.core.registry());
+        let now = self.clock.now();
+        let registry = self.core.registry();
         if now >= self.log.commits.next_removal && self.core.takes_part() {
             self.log.commits.next_removal = now + REMOVE_LEARNERS_EVERY;
             let stale = consensus.stale_learners(|seed| registry.seeds().contains_key(&seed));
@@ -63,7 +64,8 @@ impl Node {
             }
         }
         let limit = self.options.patience.scale(SEED_SILENCE_MAX.get()).max(SEED_SILENCE_MAX.get());
-        let (applied, last) = (registry.applied(), self.log.store.last_index());
+        let applied = registry.applied();
+        let last = self.log.store.last_index();
         let stall = self.log.commits.observe(now, applied, last, consensus.is_transferring(), limit);
         self.core.set_commit_stall(stall);
     }

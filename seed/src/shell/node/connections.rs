@@ -127,9 +127,11 @@ impl Connections {
 
     fn open(&mut self, stream: Stream, kind: ConnectionKind) -> u64 {
         self.last += 1;
-        let (usual, of_seeds) = (self.inbox.0.clone(), self.of_seeds.0.clone());
+        let usual = self.inbox.0.clone();
+        let of_seeds = self.of_seeds.0.clone();
         let inbox = Inbox::with_seeds_apart(usual, of_seeds, self.for_logs.0.clone());
-        let (key, pass) = (stream.remote(), Pass::default());
+        let key = stream.remote();
+        let pass = Pass::default();
         let outbox = connection::spawn(self.last, &self.guard, stream, inbox);
         self.open.insert(self.last, OpenConnection { outbox, kind, key, pass, was_told: false });
         self.last

@@ -86,8 +86,9 @@ impl Node {
     }
 
     pub(super) fn probe(&self, order: ProbeOrder) {
-        let (prober, arrivals, probing) =
-            (self.prober.clone(), self.arrivals.0.clone(), self.options.probe_mode);
+        let prober = self.prober.clone();
+        let arrivals = self.arrivals.0.clone();
+        let probing = self.options.probe_mode;
         let otherwise = move |_| Arrival::Probed(order, Finding::CannotProbe, HostEvidence::Unknown);
         let work = async move {
             let (finding, host) = match probing {
@@ -100,8 +101,9 @@ impl Node {
     }
 
     pub(super) fn read_index(&self, read: u64) {
-        let (consensus, leader, arrivals) =
-            (self.log.consensus(), self.core.leader(), self.arrivals.0.clone());
+        let consensus = self.log.consensus();
+        let leader = self.core.leader();
+        let arrivals = self.arrivals.0.clone();
         let work = async move {
             let index = match consensus {
                 Some(consensus) => consensus.read_index(leader).await,

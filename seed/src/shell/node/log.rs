@@ -69,7 +69,8 @@ impl Node {
     /// An error where the log gives this seed's seat to another directory. The cluster may have begun with the one that
     /// this seed had before it was emptied.
     fn check_own_directory(&self) -> Result<(), Failure> {
-        let (registry, Identity { id, directory_id }) = (self.core.registry(), self.identity);
+        let registry = self.core.registry();
+        let Identity { id, directory_id } = self.identity;
         let recorded = registry.seeds().get(&id).and_then(|seat| seat.directory_id);
         match registry.cluster() {
             Some(cluster) if recorded.is_some_and(|recorded| recorded != directory_id) => {
@@ -142,9 +143,12 @@ impl Node {
         };
         self.core.trouble(WAITING, None);
         self.log.is_starting = true;
-        let (me, options, store) = (self.identity.id, self.options.raft.clone(), self.log.store.clone());
-        let (owner, notices, arrivals) =
-            (self.log.states.0.clone(), self.log.notices.0.clone(), self.arrivals.0.clone());
+        let me = self.identity.id;
+        let options = self.options.raft.clone();
+        let store = self.log.store.clone();
+        let owner = self.log.states.0.clone();
+        let notices = self.log.notices.0.clone();
+        let arrivals = self.arrivals.0.clone();
         let mesh = Arc::clone(&self.mesh);
         let started =
             self.log.thread.tasks().spawn(async move {
@@ -165,7 +169,8 @@ impl Node {
         let Identity { id, directory_id } = self.identity;
         let process = self.directory().process;
         let hello = LogHello { from: id, directory_id, process, has_history: false, to };
-        let (me, guard) = (self.options.address, self.options.guard.clone());
+        let me = self.options.address;
+        let guard = self.options.guard.clone();
         OwnLog { me, hello, store: self.log.store.clone(), guard }
     }
 
@@ -178,7 +183,8 @@ impl Node {
         let Some(id) = stands_for_it.filter(|_| theirs.to == self.directory().process) else {
             return self.core.count("log_connections_refused");
         };
-        let (own, running) = (self.own_log(theirs.process), self.log.consensus.subscribe());
+        let own = self.own_log(theirs.process);
+        let running = self.log.consensus.subscribe();
         let answering = answering(self.log.thread.tasks(), own, handover, running);
         self.connections.stand_for_log(id, answering);
     }
@@ -215,7 +221,8 @@ impl Node {
             (false, false) => {
                 let heard = self.greetings.hellos.values().map(|hello| hello.directory_id);
                 let mut there: Vec<u64> = heard.chain([self.identity.directory_id]).collect();
-                let (all, needed) = (self.greetings.listed.len(), majority(self.greetings.listed.len()));
+                let all = self.greetings.listed.len();
+                let needed = majority(self.greetings.listed.len());
                 let rule = format!(
                     "the first bootstrap needs all {all} listed seeds; after that, a quorum of {needed} is enough"
                 );

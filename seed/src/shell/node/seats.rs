@@ -218,7 +218,8 @@ impl Node {
     }
 
     pub(super) fn change_voters(&self, voters: BTreeSet<SeedId>) {
-        let (consensus, arrivals) = (self.log.consensus(), self.arrivals.0.clone());
+        let consensus = self.log.consensus();
+        let arrivals = self.arrivals.0.clone();
         tokio::spawn(async move {
             let changed = match consensus {
                 Some(consensus) => consensus.change_voters(voters).await,

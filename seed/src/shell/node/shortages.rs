@@ -25,7 +25,8 @@ impl Node {
 
     /// Says what it lacks.
     fn note_shortages(&mut self) {
-        let (open, most) = (self.connections.len(), connections_max());
+        let open = self.connections.len();
+        let most = connections_max();
         let full = (open >= most).then(|| format!("{open} connections are open, and the limit is {most}"));
         self.core.trouble("connection limit reached", full);
         self.core

@@ -122,7 +122,8 @@ impl Node {
     pub(super) fn stop(&mut self, reason: Reason) {
         self.ending.begin(reason);
         self.step(Input::Stop);
-        let (consensus, arrivals) = (self.log.consensus(), self.arrivals.0.clone());
+        let consensus = self.log.consensus();
+        let arrivals = self.arrivals.0.clone();
         let work = async move {
             if let Some(consensus) = consensus {
                 consensus.stop().await;
@@ -264,7 +265,8 @@ impl Node {
     /// The hello of a seed that can be of one cluster with this one. Of any other the connection is closed with the
     /// reason: at whichever end, and whenever one of them has changed.
     fn welcome(&mut self, id: u64, hello: SeedHello) -> Option<SeedHello> {
-        let (own, address) = (self.hello(), hello.address.clone());
+        let own = self.hello();
+        let address = hello.address.clone();
         let checked = welcome(&own, self.core.registry(), hello).and_then(|hello| {
             self.check_directory(&hello)?;
             Ok(hello)
@@ -276,7 +278,8 @@ impl Node {
                 if let Some(history) = &hello.history {
                     // One that was added while this seed was away may lead, and be the only one that could tell.
                     self.options.guard.hear_of(keys_of(history.seats.values()));
-                    let (cluster, index) = (history.cluster, hello.directory.committed.index);
+                    let cluster = history.cluster;
+                    let index = hello.directory.committed.index;
                     self.step(Input::DecidedBefore { cluster, index });
                 }
                 Some(hello)
@@ -332,7 +335,8 @@ impl Node {
 
     /// The seed that was dialled says who it is.
     fn on_greeted(&mut self, id: u64, seed: SeedId, hello: SeedHello) -> Result<(), Failure> {
-        let (directory_id, address) = (hello.directory_id, hello.address.clone());
+        let directory_id = hello.directory_id;
+        let address = hello.address.clone();
         let key_changes = hello.key_changes.clone();
         if let (Some(connection), Some(entry)) = (self.connections.get(id), self.greetings.entry(seed)) {
             let log =

@@ -1,0 +1,146 @@
+//! What the cores do most often, each so many times.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use clap::ValueEnum;
+use coterie_common::codec::{decode, encode};
+use coterie_common::message::{
+    BallotId, Candidate, ClusterId, LinkMessage, Registration, Roster, Rumor, RumorId, Seat, SeedId,
+    SessionMessage, Subject, Vote,
+};
+use coterie_common::{
+    Address, Epoch, Finding, Incarnation, Instant, Life, Member, MemberId, Message, Tags, Wire,
+};
+use coterie_peer::core::{Config, ConnectionId, Input, Peer, SeedSlot};
+use coterie_seed::core::entry::Body;
+use coterie_seed::core::{Entry, Registry};
+
+/// Members of the view of whom is asked, and of the one that is written and read.
+const MEMBERS: u32 = 100;
+
+/// Neighbours of whom is asked.
+const NEIGHBOURS: u32 = 5;
+
+/// An operation whose instructions are counted.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum Chore {
+    /// A peer answers a neighbour's ping.
+    Ping,
+    /// A peer receives a new message and forwards it to its neighbours.
+    Gossip,
+    /// The registry applies one join.
+    Join,
+    /// A view is encoded. Its members are encoded once and reused for all recipients.
+    Encode,
+    /// A view is decoded.
+    Decode,
+}
+
+impl Chore {
+    /// Does it.
+    pub(super) fn run(self, times: usize) {
+        match self {
+            Chore::Ping => {
+                let mut peer = linked_peer();
+                (0..times as u64).for_each(|nonce| hear(&mut peer, Message::Ping { nonce }));
+            }
+            Chore::Gossip => {
+                let mut peer = linked_peer();
+                (1..=times as u64).for_each(|number| hear(&mut peer, rumor(number)));
+            }
+            Chore::Join => join(times),
+            Chore::Encode => {
+                let view = view(Life::NONE);
+                (0..times).for_each(|_| drop(encode(&view, Wire::Native, id(0).address)));
+            }
+            Chore::Decode => {
+                let frame = encode(&view(Life::NONE), Wire::Native, id(0).address);
+                (0..times).for_each(|_| drop(decode(&frame[4..])));
+            }
+        }
+    }
+}
+
+fn id(number: u32) -> MemberId {
+    let [_, high, middle, low] = number.to_be_bytes();
+    let address = Address::new([10, high, middle, low].into(), 7_000);
+    MemberId { address, incarnation: Incarnation(u64::from(number) + 1) }
+}
+
+/// What a seed tells member 0, who is of that life, when it is admitted.
+fn view(life: Life) -> Message {
+    let member = |number| Member {
+        id: id(number),
+        life: if number == 0 { life } else { Life(u64::from(number)) },
+        wire: Wire::Native,
+        tags: Tags::new(),
+        updated: Epoch(id(number).incarnation.0),
+    };
+    let members = (0..MEMBERS).map(|number| (Arc::new(member(number)), 0)).collect();
+    let roster = Roster { epoch: Epoch(u64::from(MEMBERS)), members };
+    let admitted = Registration::Admitted { incarnation: id(0).incarnation, roster: roster.into() };
+    Message::Session(SessionMessage::Registered(admitted))
+}
+
+/// Member 0, with its neighbours.
+fn linked_peer() -> Peer {
+    let config =
+        Config { seeds: vec!["seed".to_owned()], max_neighbours: NEIGHBOURS as usize, ..Config::default() };
+    let mut peer = Peer::new(id(0).address, config, [7; 32]);
+    let seed = SeedSlot(0);
+    let greeting = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
+    let admitted = view(peer.life());
+    let inputs = [
+        Input::Start,
+        Input::SessionUp { seed },
+        Input::Session { seed, message: greeting },
+        Input::Session { seed, message: admitted },
+    ];
+    inputs.into_iter().for_each(|input| drop(peer.step(Instant::START, input)));
+    for number in 1..=NEIGHBOURS {
+        let MemberId { address, incarnation } = id(number);
+        let life = Life(u64::from(number));
+        let cluster = Some(ClusterId([1; 16]));
+        let hello = LinkMessage::Hello { address, life, incarnation, mending: false, cluster };
+        let connection = ConnectionId(u64::from(number));
+        let message = Message::Link(hello);
+        peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
+    }
+    assert_eq!(peer.neighbours().len(), NEIGHBOURS as usize, "the peer did not accept every link");
+    peer
+}
+
+/// Its first neighbour says something, which it answers or passes on.
+fn hear(peer: &mut Peer, message: Message) {
+    let input = Input::Frame { connection: ConnectionId(1), wire: Wire::Native, message };
+    let effects = peer.step(Instant::START, input);
+    assert!(!effects.is_empty(), "the message had no effect");
+}
+
+fn rumor(sequence: u64) -> Message {
+    let MemberId { address: origin, incarnation } = id(1);
+    let content = Bytes::from_static(b"something that is said");
+    let id = RumorId::of(origin, incarnation, sequence, &content);
+    let rumor = Rumor { id, origin, incarnation, sequence, via: None, content, proof: None };
+    Message::Link(LinkMessage::Gossip(rumor))
+}
+
+/// One after the other joins a cluster of one seed.
+fn join(times: usize) {
+    let mut registry = Registry::default();
+    registry.set_seeds(0, vec![[SeedId(0)].into()]);
+    let seat = Seat { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
+    let found = Body::Found { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), seat)].into() };
+    registry.apply(1, &Entry::new(found));
+    for number in 1..=times {
+        let ballot = BallotId { term: 1, number: number as u64 };
+        let replaces = Incarnation::NONE;
+        let candidate = Candidate::new(id(number as u32).address, Life(number as u64));
+        let subject = Subject::admission(&candidate, replaces);
+        let votes = vec![Vote::new(SeedId(0), ballot, subject, Finding::Alive)];
+        let entry = Entry::new(Body::Join { ballot, candidate, replaces, votes });
+        registry.apply(number as u64 + 1, &entry);
+    }
+    assert_eq!(registry.members().len(), times, "the registry did not apply every join");
+}

@@ -1,0 +1,214 @@
+//! How long a death takes to be known by all.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::Role;
+use coterie_common::clock::wall;
+use coterie_common::net::Failure;
+use coterie_common::net::options::parse_duration;
+use coterie_common::net::platform::give_way;
+use rand::seq::IndexedRandom;
+
+use super::floor::Floor;
+use super::others::{OthersArgs, serf};
+use super::{Figures, Results, ResultsArgs, in_directory, logs};
+use coterie_local_cluster::process::STOP_TIME_MAX;
+use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, TimesArgs};
+
+/// The pause is so much longer where peers are stopped, in milliseconds. Silence is found by pings, which a quiet link
+/// has from time to time: none of them is to come at the same time after each return.
+const SETTLE_MS: std::ops::Range<u64> = 700..1_700;
+
+/// Command-line options of `coterie bench detect`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct DetectArgs {
+    /// Number of seeds
+    #[arg(long, default_value_t = 3)]
+    seeds: usize,
+    /// Number of peers, at least 2
+    #[arg(long, default_value_t = 9)]
+    peers: usize,
+    /// Number of rounds; each kills and restarts one peer
+    #[arg(long, default_value_t = 50)]
+    rounds: usize,
+    /// Time between a peer's restart and the next kill
+    #[arg(long, value_name = "TIME", default_value = "300ms", value_parser = parse_duration)]
+    pause: Duration,
+    /// Number of HTTP clients that stream the seeds' events during the run
+    #[arg(long, default_value_t = 0)]
+    readers: usize,
+    /// Pause peers with SIGSTOP instead of killing them, so that only timeouts can detect the failure
+    #[arg(long)]
+    stop: bool,
+    #[command(flatten)]
+    times: TimesArgs,
+    /// Measure a secure cluster, with TLS and signed votes
+    #[arg(long = "secure", alias = "closed", help_heading = "Security")]
+    closed: bool,
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    others: OthersArgs,
+    #[command(flatten)]
+    results: ResultsArgs,
+}
+
+pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
+    if args.peers < 2 || args.rounds < 1 {
+        let problem = format!("--peers {} --rounds {}", args.peers, args.rounds);
+        return Err(Failure::usage(format!("{problem}: needs at least two peers and one round")));
+    }
+    let rounds = in_directory(args.dir.as_deref(), |directory| {
+        let mut seed_args = args.times.for_seeds();
+        let peer_args = args.times.for_quiet_peers();
+        if args.readers > 0 {
+            seed_args.extend(["--http".to_owned(), "0".to_owned()]);
+        }
+        let layout = Layout::of_this_program(args.seeds, args.peers)?;
+        let layout = Layout { seed_args, peer_args, closed: args.closed, ..layout };
+        let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let floor = Floor::prepare(directory).map_err(Failure::running)?;
+        let mut bench = Bench { cluster, floor, stops: args.stop, pause: args.pause };
+        let result = bench.measure(args.rounds, args.readers);
+        bench.cluster.stop_all();
+        result
+    })?;
+    let what = if args.stop { "SIGSTOP" } else { "kill -9" };
+    let title = format!(
+        "{what} -> DEAD_CONFIRMED, {} seeds, {} peers, {} rounds{}",
+        args.seeds,
+        args.peers,
+        rounds.len(),
+        args.times
+    );
+    let mut results = Results::of(title, args.results);
+    let series = |pick: fn(&Round) -> Duration| Figures::new(rounds.iter().map(pick).collect());
+    results.add_series("last survivor", &series(|round| round.last_peer));
+    results.add_series("last seed", &series(|round| round.last_seed));
+    let both = series(|round| round.last_peer.max(round.last_seed));
+    results.add_series("both", &both);
+    let floor = series(|round| round.floor);
+    results.add_series("floor", &floor);
+    // In medians of the floor.
+    let [median, p99] =
+        [0.5, 0.99].map(|share| both.quantile(share).as_secs_f64() / floor.quantile(0.5).as_secs_f64());
+    let line = format_args!("both / floor   median {median:5.1}   p99 {p99:5.1}");
+    results.add("in floors", line, &[("median", median), ("p99", p99)]);
+    results.say("both: the time until every surviving peer and every seed has confirmed the death");
+    results.say(
+        "floor: a kill -9, six loopback round trips and two disk syncs on this machine, without Coterie",
+    );
+    let of_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, args.stop, rounds);
+    args.others.compare(&mut results, "serf", &both, of_serf)?;
+    results.end();
+    Ok(())
+}
+
+/// Reads a node's events for as long as it tells any.
+fn read_events(address: &str) -> io::Result<()> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.write_all(b"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+    std::thread::spawn(move || {
+        // It stands for a program of another host.
+        give_way();
+        io::copy(&mut stream, &mut io::sink())
+    });
+    Ok(())
+}
+
+struct Bench {
+    cluster: Cluster,
+    floor: Floor,
+    /// Whether peers are stopped instead of killed.
+    stops: bool,
+    pause: Duration,
+}
+
+/// When the last of each kind knew, and the floor just before.
+struct Round {
+    floor: Duration,
+    last_peer: Duration,
+    last_seed: Duration,
+}
+
+impl Bench {
+    fn measure(&mut self, rounds: usize, readers: usize) -> Result<Vec<Round>, Failure> {
+        self.cluster.start_all()?;
+        let peers = self.cluster.of(Role::Peer);
+        let mut joining: BTreeSet<usize> = peers.iter().copied().collect();
+        let mut serving = Vec::new();
+        self.wait("all peers to join", |index, event| {
+            match event.event.as_str() {
+                "JOINED" => drop(joining.remove(&index)),
+                "LISTENING" if event.get("http") != "off" => serving.push(event.get("http").to_owned()),
+                _ => {}
+            }
+            joining.is_empty()
+        })?;
+        serving.iter().cycle().take(readers).try_for_each(|address| read_events(address))?;
+        let mut results = Vec::new();
+        for _ in 0..rounds {
+            // One death must not run into another's repair.
+            let settled = match self.stops {
+                true => self.pause + Duration::from_millis(rand::random_range(SETTLE_MS)),
+                false => self.pause,
+            };
+            logs::settle(settled, || self.cluster.events());
+            let floor = self.floor.measure().map_err(Failure::running)?;
+            let victim = peers.choose(&mut rand::rng()).copied().unwrap_or_default();
+            results.push(self.kill(victim, floor)?);
+            self.restart(victim)?;
+        }
+        Ok(results)
+    }
+
+    fn kill(&mut self, victim: usize, floor: Duration) -> Result<Round, Failure> {
+        let dead = self.cluster.nodes[victim].record.address;
+        let mut unaware: BTreeSet<usize> =
+            (0..self.cluster.nodes.len()).filter(|&index| index != victim).collect();
+        let seeds: BTreeSet<usize> = self.cluster.of(Role::Seed).into_iter().collect();
+        let killed = wall();
+        if let Some(process) = &mut self.cluster.nodes[victim].process {
+            if self.stops { process.pause() } else { process.kill() }
+        }
+        let mut last_peer = Duration::ZERO;
+        let mut last_seed = Duration::ZERO;
+        self.wait(&format!("all nodes to confirm the death of {dead}"), |index, event| {
+            if logs::confirms(event, dead) && unaware.remove(&index) {
+                let last = if seeds.contains(&index) { &mut last_seed } else { &mut last_peer };
+                *last = event.after(killed).max(*last);
+            }
+            unaware.is_empty()
+        })?;
+        Ok(Round { floor, last_peer, last_seed })
+    }
+
+    fn restart(&mut self, victim: usize) -> Result<(), Failure> {
+        if let Some(mut process) = self.cluster.nodes[victim].process.take() {
+            // One that was stopped would not end by itself.
+            process.kill();
+            process.wait_or_kill(STOP_TIME_MAX);
+        }
+        self.cluster.start(victim)?;
+        let mut joined = false;
+        let mut linked = false;
+        self.wait("the killed peer to rejoin", |index, event| {
+            joined |= index == victim && event.event == "JOINED";
+            linked |= index == victim && event.event == "LINK_UP";
+            joined && linked
+        })
+    }
+
+    fn wait(&mut self, what: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
+        logs::wait(what, || self.cluster.events(), done).map_err(|problem| {
+            let place = self.cluster.directory.path().display();
+            Failure::running(format!("{problem}; the logs are in {place}"))
+        })
+    }
+}

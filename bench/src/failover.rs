@@ -1,0 +1,171 @@
+//! How long nothing can be decided when the leading seed ends: from its end to the next registration that is committed.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::clock::{Clock, entropy};
+use coterie_common::message::{Candidate, Registration, SessionMessage};
+use coterie_common::net::probe::read_message;
+use coterie_common::net::{Failure, Guard, Stream, Whom};
+use coterie_common::{Address, Life, Message, Role, Wire};
+use tokio::time::timeout;
+
+use super::others::{OthersArgs, etcd};
+use super::stub_peer::StubPeer;
+use super::{Figures, Results, ResultsArgs, in_directory, logs};
+use coterie_local_cluster::process::STOP_TIME_MAX;
+use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
+
+/// Between the return of a seed and the next end of one.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// How long a registration may take.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Command-line options of `coterie bench failover`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct FailoverArgs {
+    /// Number of seeds, at least 3
+    #[arg(long, default_value_t = 3)]
+    seeds: usize,
+    /// Number of rounds; each kills and restarts the leader
+    #[arg(long, default_value_t = 30)]
+    rounds: usize,
+    /// Pause the leader with SIGSTOP instead of killing it, so that only timeouts can detect the failure
+    #[arg(long)]
+    stop: bool,
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    others: OthersArgs,
+    #[command(flatten)]
+    results: ResultsArgs,
+}
+
+pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
+    if args.seeds < 3 || args.rounds < 1 {
+        let problem = format!("--seeds {} --rounds {}", args.seeds, args.rounds);
+        return Err(Failure::usage(format!(
+            "{problem}: needs at least one round and three seeds, so that a quorum survives the leader"
+        )));
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let times = in_directory(args.dir.as_deref(), |directory| {
+        let layout = Layout::of_this_program(args.seeds, 0)?;
+        let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let mut bench = Failover { cluster, leader: None };
+        let result = runtime.block_on(bench.measure(args));
+        bench.cluster.stop_all();
+        result
+    })?;
+    let ends = if args.stop { "SIGSTOP" } else { "kill -9" };
+    let title =
+        format!("{ends} of the leader -> next registration, {} seeds, {} rounds", args.seeds, times.len());
+    let mut results = Results::of(title, args.results);
+    let times = Figures::new(times);
+    results.add_series("registered", &times);
+    let of_etcd = |directory: &Path, rounds| etcd::failover(directory, args.seeds, args.stop, rounds);
+    args.others.compare(&mut results, "etcd", &times, of_etcd)?;
+    results.end();
+    Ok(())
+}
+
+struct Failover {
+    cluster: Cluster,
+    /// The address of the last that was said to lead.
+    leader: Option<String>,
+}
+
+impl Failover {
+    async fn measure(&mut self, args: &FailoverArgs) -> Result<Vec<Duration>, Failure> {
+        self.cluster.start_all()?;
+        let mut following = self.cluster.of(Role::Seed);
+        let mut times = Vec::new();
+        for _ in 0..args.rounds {
+            self.wait("all seeds to follow a leader", |index, event| {
+                following.retain(|seed| *seed != index || event.event != "LEADER");
+                following.is_empty()
+            })?;
+            logs::settle(SETTLE_TIME, || self.events());
+            let leader = self.leading()?;
+            times.push(self.replace(leader, args.stop).await?);
+            if let Some(mut process) = self.cluster.nodes[leader].process.take() {
+                process.kill();
+                process.wait_or_kill(STOP_TIME_MAX);
+            }
+            self.cluster.start(leader)?;
+            following = vec![leader];
+        }
+        Ok(times)
+    }
+
+    fn leading(&self) -> Result<usize, Failure> {
+        let is_it =
+            |index: &usize| Some(self.cluster.nodes[*index].record.address.to_string()) == self.leader;
+        let leading = (0..self.cluster.nodes.len()).find(is_it);
+        leading.ok_or_else(|| {
+            Failure::running(format!(
+                "cannot find the leader among the seeds (last reported: {:?})",
+                self.leader
+            ))
+        })
+    }
+
+    /// Ends the leader while somebody is about to register with another seed.
+    async fn replace(&mut self, leader: usize, stop: bool) -> Result<Duration, Failure> {
+        let other = self.cluster.of(Role::Seed).into_iter().find(|seed| *seed != leader);
+        let Some(other) = other else { return Err(Failure::usage("failover needs more than one seed")) };
+        let stub = StubPeer::at(([127, 0, 0, 1], 0).into())?;
+        let life = Life(entropy().first_chunk().copied().map_or(1, u64::from_be_bytes).max(1));
+        stub.live(life);
+        let seed = self.cluster.nodes[other].record.address;
+        let mut session = Guard::default().dial(seed, Whom::Anybody(Wire::Native), ANSWER_TIME_MAX).await?;
+        let clock = Clock::start();
+        let began = clock.now();
+        match &mut self.cluster.nodes[leader].process {
+            Some(process) if stop => process.pause(),
+            Some(process) => process.kill(),
+            None => {}
+        }
+        let registered = register(&mut session, stub.address(), life);
+        timeout(ANSWER_TIME_MAX, registered).await.map_err(Failure::running)??;
+        Ok(clock.now().since(began))
+    }
+
+    fn events(&mut self) -> Vec<(usize, LogEvent)> {
+        let events = self.cluster.events();
+        if let Some((_, event)) = events.iter().rev().find(|(_, event)| event.event == "LEADER") {
+            self.leader = Some(event.get("leader").to_owned());
+        }
+        events
+    }
+
+    fn wait(&mut self, what: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
+        logs::wait(what, || self.events(), done).map_err(|problem| {
+            let place = self.cluster.directory.path().display();
+            Failure::running(format!("{problem}; the logs are in {place}"))
+        })
+    }
+}
+
+/// Until it is admitted: who is refused for want of a leader asks again.
+async fn register(session: &mut Stream, me: Address, life: Life) -> Result<(), Failure> {
+    let greeting = Message::Session(SessionMessage::Cluster(None));
+    session.say(&greeting, Wire::Native, me).await?;
+    loop {
+        let candidate = Message::Session(SessionMessage::Register(Candidate::new(me, life)));
+        session.say(&candidate, Wire::Native, me).await?;
+        let answer = |message| match message {
+            Message::Session(SessionMessage::Registered(answer)) => Some(answer),
+            _ => None,
+        };
+        match read_message(session, answer).await? {
+            Some(Registration::Admitted { .. }) => return Ok(()),
+            Some(Registration::Refused(refusal)) if refusal.why.may_retry() => {}
+            Some(Registration::Refused(refusal)) => return Err(Failure::running(refusal)),
+            None => return Err(Failure::running("the seed closed the session")),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Other systems, measured in the same run where they are installed, with the settings that they come with.
+
+pub(super) mod etcd;
+pub(super) mod serf;
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::net::Failure;
+
+use super::{Figures, Results, in_directory};
+use coterie_local_cluster::NodeProcess;
+
+/// Command-line options for the comparison with another system.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct OthersArgs {
+    /// Rounds to run against the other system if it is on the PATH; each takes seconds, and 0 skips the comparison
+    #[arg(long, value_name = "ROUNDS", default_value_t = 5)]
+    compare: usize,
+}
+
+impl OthersArgs {
+    /// Adds what `measure` finds of that program, in a directory and so many times, and how that compares with `ours`.
+    pub(super) fn compare(
+        self,
+        results: &mut Results,
+        program: &str,
+        ours: &Figures,
+        measure: impl FnOnce(&Path, usize) -> Result<Vec<Duration>, Failure>,
+    ) -> Result<(), Failure> {
+        if self.compare == 0 {
+            return Ok(());
+        }
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
+            results.say(format_args!("{program} is not on the PATH; skipping the comparison"));
+            return Ok(());
+        }
+        let theirs = Figures::new(in_directory(None, |directory| {
+            std::fs::create_dir_all(directory)?;
+            measure(directory, self.compare).map_err(|problem| {
+                Failure::running(format!("{program}: {problem}; its logs are in {}", directory.display()))
+            })
+        })?);
+        results.add_series(program, &theirs);
+        let ratio = theirs.quantile(0.5).div_duration_f64(ours.quantile(0.5));
+        let line =
+            format_args!("{program} takes {ratio:.1} times as long (median of {} rounds)", self.compare);
+        results.add("compared", line, &[("times_as_long", ratio)]);
+        Ok(())
+    }
+}
+
+/// Starts a program, all of whose output is appended to that file.
+fn start(command: &mut Command, log: &Path) -> io::Result<NodeProcess> {
+    let log = File::options().create(true).append(true).open(log)?;
+    NodeProcess::spawn(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
+}

@@ -1,0 +1,193 @@
+//! Thousands of members whose seeds all go and come back: how soon each is served again, and that nobody is taken for
+//! dead.
+//!
+//! The members are stubs: each has an address of loopback, sessions with two seeds, a ping now and then, and an answer
+//! to whoever asks whether it lives. What is measured is what a crowd costs the seeds.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::clock::Clock;
+use coterie_common::message::SeedStatus;
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Failure, Guard};
+use coterie_common::{Address, Role};
+use tokio::time::{sleep, timeout};
+
+use super::processes::ProcessorTime;
+use super::stub_members::{RETURN_WITHIN, StubMembers};
+use super::stub_peer::StubPeers;
+use super::{Figures, Results, ResultsArgs, in_directory};
+use coterie_local_cluster::{Cluster, Directory, Layout};
+
+const SEEDS: usize = 3;
+
+/// How long anything that is waited for may take.
+pub(super) const TIME_MAX: Duration = Duration::from_secs(300);
+
+/// How long to watch for members found absent after all: soon after an election nobody is.
+const LOOKED_AFTER_FOR: Duration = Duration::from_secs(15);
+
+/// How many join, one after the other.
+const JOINS: u32 = 9;
+
+/// Within that time all are told of one.
+const TOLD_WITHIN: Duration = Duration::from_secs(4);
+
+/// Command-line options of `coterie bench return`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ReturnArgs {
+    /// Number of members; each keeps a session with 2 of the 3 seeds
+    #[arg(long, default_value_t = 5_000)]
+    members: u32,
+    /// Keep one seed down throughout, so that each of the other two serves every member
+    #[arg(long)]
+    one_down: bool,
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    results: ResultsArgs,
+}
+
+pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
+    if args.members == 0 {
+        return Err(Failure::usage("--members must be greater than zero"));
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    in_directory(args.dir.as_deref(), |directory| {
+        let layout = Layout::of_this_program(SEEDS, 0)?;
+        let mut cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        cluster.start_all()?;
+        let result = measure(&mut cluster, args, &runtime);
+        cluster.stop_all();
+        result
+    })
+}
+
+fn measure(
+    cluster: &mut Cluster,
+    args: &ReturnArgs,
+    runtime: &tokio::runtime::Runtime,
+) -> Result<(), Failure> {
+    let title = format!("{} members, restart of all seeds", args.members);
+    let mut results = Results::of(title, args.results);
+    let clock = Clock::start();
+    let all: Vec<Address> =
+        cluster.of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
+    runtime.block_on(until(&all, |status| status.leader.is_some()))?;
+    let up = if args.one_down { 1..SEEDS } else { 0..SEEDS };
+    if args.one_down {
+        kill(cluster, 0..1);
+    }
+    let seeds: Arc<[Address]> = all[up.clone()].into();
+    let before = runtime.block_on(until(&seeds, |status| status.leader.is_some()))?;
+    let places = runtime.block_on(async { StubPeers::at_any_port() })?;
+    let crowd = StubMembers::new(runtime, args.members, &seeds, places.port());
+    let began = clock.now();
+    runtime.block_on(crowd.wait_for_served(2 * args.members, "all members to join"))?;
+    let took = clock.now().since(began).as_secs_f64();
+    let line = format_args!("all members have sessions with 2 of {} seeds after {took:.1} s", seeds.len());
+    results.add("formed", line, &[("s", took)]);
+    assert!(before.members == 0, "the new cluster already has members");
+    measure_rest(cluster, (&crowd, args.members), runtime, &mut results)?;
+
+    kill(cluster, up.clone());
+    runtime.block_on(crowd.wait_for_served(0, "all sessions to end"))?;
+    up.clone().try_for_each(|seed| cluster.start(seed))?;
+    let expected = u64::from(args.members + JOINS);
+    let has_all = |status: &SeedStatus| status.leader.is_some() && status.members == expected;
+    let led = runtime.block_on(until(&seeds, has_all))?;
+    results.say("killed and restarted all seeds; they recovered every member from the Raft log");
+    let began = clock.now();
+    let _ = crowd.returned.send(Some(began));
+    runtime.block_on(crowd.wait_for_served(2 * args.members, "all sessions to be served again"))?;
+    let served = Figures::new(crowd.took());
+    let line = format_args!("members reconnect over {RETURN_WITHIN:?}; time until served again: {served}");
+    results.add("served again", line, &served.values());
+    runtime.block_on(async { sleep(LOOKED_AFTER_FOR).await });
+    let after = runtime.block_on(until(&seeds, |_| true))?;
+    let line = format_args!("        {} members {LOOKED_AFTER_FOR:?} later", after.members);
+    results.add("left", line, &[("members", after.members)]);
+    match (after.members == expected, after.term == led.term) {
+        (false, _) => Err(Failure::running(format!(
+            "expected {expected} members after the restart, found {}",
+            after.members
+        ))),
+        (_, false) => Err(Failure::running(format!(
+            "unexpected election: the term rose from {} to {}",
+            led.term, after.term
+        ))),
+        (true, true) => {
+            results.end();
+            Ok(())
+        }
+    }
+}
+
+/// What a seed takes while nothing happens, and beyond that for each join. The two in turns: what else the machine does
+/// changes from minute to minute.
+fn measure_rest(
+    cluster: &Cluster,
+    (crowd, members): (&StubMembers, u32),
+    runtime: &tokio::runtime::Runtime,
+    results: &mut Results,
+) -> Result<(), Failure> {
+    let mut work = ProcessorTime::of(cluster.nodes.iter().filter_map(|node| node.record.pid));
+    let mut spent = || {
+        runtime.block_on(async { sleep(TOLD_WITHIN).await });
+        work.spent()
+    };
+    let mut idle = vec![Vec::new(); SEEDS];
+    let mut more = vec![Vec::new(); SEEDS];
+    for join in 0..JOINS {
+        let before = spent();
+        runtime.block_on(crowd.join_alone(members + join)).map_err(Failure::running)?;
+        for (seed, after) in spent().iter().enumerate() {
+            idle[seed].push(before[seed].in_all);
+            more[seed].push(after.in_all.saturating_sub(before[seed].in_all));
+        }
+    }
+    for (seed, (idle, more)) in idle.into_iter().zip(more).enumerate() {
+        let idle = Figures::new(idle).quantile(0.5).as_secs_f64() / TOLD_WITHIN.as_secs_f64() * 1e2;
+        let name = format!("seed{}", seed + 1);
+        let more = Figures::new(more);
+        let line = format_args!("        {name} uses {idle:.1} % of a core when idle");
+        results.add(&name, line, &[("core_percent", idle)]);
+        let line = format_args!("              extra CPU time per join: {more}");
+        results.add(&format!("{name}, more for each join"), line, &more.values());
+    }
+    Ok(())
+}
+
+fn kill(cluster: &mut Cluster, seeds: std::ops::Range<usize>) {
+    for node in &mut cluster.nodes[seeds] {
+        if let Some(mut process) = node.process.take() {
+            process.kill();
+            process.wait_or_kill(TIME_MAX);
+        }
+    }
+}
+
+/// The first status of any of these seeds that is as wanted.
+async fn until(seeds: &[Address], is_wanted: impl Fn(&SeedStatus) -> bool) -> Result<SeedStatus, Failure> {
+    let look = async {
+        loop {
+            for seed in seeds {
+                let status =
+                    async { Observer::open(&Guard::default(), &seed.to_string()).await?.status().await };
+                if let Ok(status) = status.await
+                    && is_wanted(&status)
+                {
+                    return status;
+                }
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(TIME_MAX, look)
+        .await
+        .map_err(|_| Failure::running(format!("no seed reached the expected state within {TIME_MAX:?}")))
+}

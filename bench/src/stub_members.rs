@@ -1,0 +1,293 @@
+//! Members that have sessions and do nothing else: each at an address of loopback, with two seeds and a ping now and
+//! then. Whoever asks whether it lives is answered by `stub_peer`.
+
+use std::future::Future;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use coterie_common::clock::Clock;
+use coterie_common::message::{Candidate, CloseReason, ClusterId, Links, Registration, SessionMessage};
+use coterie_common::net::observer::PING_EVERY;
+use coterie_common::net::{ConnectionEvent, Outbox, connection};
+use coterie_common::net::{Failure, Guard};
+use coterie_common::{Address, Epoch, Instant, Life, MemberId, Message, Wire};
+use tokio::net::TcpSocket;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use super::returns::TIME_MAX;
+use super::stub_peer::life_at;
+
+/// How many register at a time.
+const TOGETHER: usize = 64;
+
+/// Within that time all come back.
+pub(super) const RETURN_WITHIN: Duration = Duration::from_secs(1);
+
+/// All members.
+pub(super) struct StubMembers {
+    /// When they are to come back: as soon as the seeds are there again.
+    pub(super) returned: watch::Sender<Option<Instant>>,
+    /// How many sessions are served, and what went wrong first.
+    served: watch::Receiver<Served>,
+    common: StubMember,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Served {
+    count: u32,
+    /// After their return.
+    took: Vec<Duration>,
+    problem: Option<String>,
+}
+
+/// What each of them needs.
+#[derive(Clone)]
+struct StubMember {
+    seeds: Arc<[Address]>,
+    port: u16,
+    clock: Clock,
+    turns: Arc<Semaphore>,
+    returns: watch::Receiver<Option<Instant>>,
+    served: watch::Sender<Served>,
+}
+
+/// A member as the log has it.
+#[derive(Clone, Debug)]
+struct Admitted {
+    member: MemberId,
+    life: Life,
+    cluster: ClusterId,
+    /// That of its view, as both of its sessions tell it.
+    epoch: Arc<AtomicU64>,
+}
+
+impl StubMembers {
+    pub(super) fn new(
+        runtime: &tokio::runtime::Runtime,
+        members: u32,
+        seeds: &Arc<[Address]>,
+        port: u16,
+    ) -> Self {
+        let (returned, returns) = watch::channel(None);
+        let (served, look) = watch::channel(Served::default());
+        let clock = Clock::start();
+        let turns = Arc::new(Semaphore::new(TOGETHER));
+        let common = StubMember { seeds: Arc::clone(seeds), port, clock, turns, returns, served };
+        for number in 0..members {
+            runtime.spawn(common.clone().live(number));
+        }
+        StubMembers { returned, served: look, common }
+    }
+
+    pub(super) fn wait_for_served(
+        &self,
+        count: u32,
+        what: &'static str,
+    ) -> impl Future<Output = Result<(), Failure>> {
+        let mut served = self.served.clone();
+        async move {
+            let done = served.wait_for(|served| served.count == count || served.problem.is_some());
+            let Ok(seen) = timeout(TIME_MAX, done).await else {
+                let count = served.borrow().count;
+                return Err(Failure::running(format!(
+                    "timed out after {TIME_MAX:?} waiting for {what}: {count} sessions are served"
+                )));
+            };
+            match seen.map_err(Failure::running)?.problem.clone() {
+                Some(problem) => Err(Failure::running(problem)),
+                None => Ok(()),
+            }
+        }
+    }
+
+    /// Another one joins, and has no session afterwards: nobody is missed so soon.
+    pub(super) fn join_alone(&self, number: u32) -> impl Future<Output = Result<(), String>> {
+        let member = self.common.clone();
+        async move { member.join(address_of(number), member.seeds[0]).await.map(drop) }
+    }
+
+    pub(super) fn took(&self) -> Vec<Duration> {
+        self.served.borrow().took.clone()
+    }
+}
+
+impl StubMember {
+    /// One member: joins at one seed, and has a session with that and another one for as long as anybody looks.
+    async fn live(self, number: u32) {
+        let ip = address_of(number);
+        let first = number as usize % self.seeds.len();
+        let turn = self.turns.acquire().await;
+        let admitted = match self.join(ip, self.seeds[first]).await {
+            Ok(admitted) => admitted,
+            Err(problem) => return self.fail(&problem),
+        };
+        drop(turn);
+        let second = (first + 1) % self.seeds.len();
+        tokio::join!(self.attend(&admitted, self.seeds[first]), self.attend(&admitted, self.seeds[second]));
+    }
+
+    fn fail(&self, problem: &str) {
+        // The first tells most.
+        self.served.send_modify(|served| {
+            served.problem.get_or_insert_with(|| problem.to_owned());
+        });
+    }
+
+    async fn join(&self, ip: Ipv4Addr, seed: Address) -> Result<Admitted, String> {
+        let address = Address::new(ip.into(), self.port);
+        let life = life_at(ip.into());
+        let mut session = MemberSession::open(ip, seed).await?;
+        session.say(SessionMessage::Cluster(None));
+        let candidate = Candidate::new(address, life);
+        session.say(SessionMessage::Register(candidate.clone()));
+        let mut cluster = None;
+        loop {
+            match session.next().await? {
+                Message::Session(SessionMessage::Cluster(named)) => cluster = named,
+                Message::Session(SessionMessage::Registered(Registration::Admitted {
+                    incarnation,
+                    roster,
+                })) => {
+                    let cluster = cluster.ok_or("a seed admitted a member without sending its cluster ID")?;
+                    let member = MemberId { address, incarnation };
+                    let epoch = Arc::new(AtomicU64::new(roster.epoch.0));
+                    return Ok(Admitted { member, life, cluster, epoch });
+                }
+                Message::Session(SessionMessage::Registered(Registration::Refused(refusal))) => {
+                    if !refusal.why.may_retry() {
+                        return Err(format!("{address} was rejected: {refusal}"));
+                    }
+                    sleep(PING_EVERY / 4).await;
+                    session.say(SessionMessage::Register(candidate.clone()));
+                }
+                Message::Close(reason) => return Err(format!("{seed} closed a session: {reason}")),
+                _ => {}
+            }
+        }
+    }
+
+    /// Keeps a session with one seed, and opens it again when all are to come back.
+    async fn attend(&self, admitted: &Admitted, seed: Address) {
+        let mut returns = self.returns.clone();
+        let mut began = None;
+        loop {
+            if let Err(problem) = self.hold(admitted, seed, began).await {
+                return self.fail(&problem);
+            }
+            // The seeds are gone. All come back within the same second, each at a moment of its own.
+            match returns.wait_for(Option::is_some).await {
+                Ok(at) => began = *at,
+                Err(_) => return,
+            }
+            let share = f64::from(admitted.life.0 as u32 % 1_000) / 1e3;
+            let at = began.unwrap_or(Instant::START) + RETURN_WITHIN.mul_f64(share);
+            sleep(at.since(self.clock.now())).await;
+        }
+    }
+
+    /// Until the session ends. An error where the seed says that it is over with this member.
+    async fn hold(&self, admitted: &Admitted, seed: Address, began: Option<Instant>) -> Result<(), String> {
+        let member = admitted.member;
+        let life = admitted.life;
+        let epoch = &admitted.epoch;
+        let IpAddr::V4(ip) = member.address.ip() else {
+            return Err("stub members need an IPv4 address".to_owned());
+        };
+        let mut session = MemberSession::open(ip, seed).await?;
+        session.say(SessionMessage::Cluster(Some(admitted.cluster)));
+        let known = Epoch(epoch.load(Ordering::Relaxed));
+        session.say(SessionMessage::Open { member, life, epoch: known });
+        // Each with the one before it. An overlay in pieces would keep the seeds busy.
+        let before = Address::new(Ipv4Addr::from_bits(ip.to_bits() - 1).into(), self.port);
+        session.say(SessionMessage::Neighbours(Links { number: 1, to: vec![before] }));
+        let mut ping_every = PING_EVERY;
+        let mut is_served = false;
+        let mut pinged = self.clock.now();
+        session.ping();
+        loop {
+            // Whatever it is told meanwhile.
+            let Ok(message) = timeout_at(self.clock.timer(pinged + ping_every), session.next()).await else {
+                pinged = self.clock.now();
+                session.ping();
+                continue;
+            };
+            match message {
+                Ok(Message::Pong { ready: true, .. }) if !is_served => {
+                    is_served = true;
+                    let took = began.map(|began| self.clock.now().since(began));
+                    self.served.send_modify(|served| {
+                        served.count += 1;
+                        served.took.extend(took);
+                    });
+                }
+                Ok(Message::Session(SessionMessage::Changes { epoch: new, .. })) => {
+                    epoch.fetch_max(new.0, Ordering::Relaxed);
+                }
+                Ok(Message::Session(SessionMessage::PingEvery(time))) => ping_every = time.max(PING_EVERY),
+                Ok(Message::Close(reason)) if reason != CloseReason::ShuttingDown => {
+                    return Err(format!("{seed} closed the session of {member}: {reason}"));
+                }
+                Ok(_) => {}
+                Err(_) => {
+                    self.served.send_modify(|served| served.count -= u32::from(is_served));
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+fn address_of(number: u32) -> Ipv4Addr {
+    let [_, high, middle, low] = (number + 256).to_be_bytes();
+    Ipv4Addr::new(127, 64 + high, middle, low)
+}
+
+/// A session of one member.
+struct MemberSession {
+    outbox: Outbox,
+    inbox: mpsc::Receiver<((), ConnectionEvent)>,
+    me: Address,
+}
+
+impl MemberSession {
+    /// From the member's own address: to the seeds each is a host.
+    async fn open(from: Ipv4Addr, seed: Address) -> Result<Self, String> {
+        let open = async {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind(SocketAddr::new(from.into(), 0))?;
+            let stream = socket.connect(seed.socket()).await?;
+            stream.set_nodelay(true)?;
+            Ok::<_, std::io::Error>(stream)
+        };
+        let stream = open.await.map_err(|problem| format!("{from} cannot connect to {seed}: {problem}"))?;
+        let (events, inbox) = mpsc::channel(16);
+        Ok(MemberSession {
+            outbox: connection::spawn((), &Guard::default(), stream, events),
+            inbox,
+            me: seed,
+        })
+    }
+
+    fn say(&self, message: SessionMessage) {
+        // It says a few bytes a second.
+        let _ = self.outbox.say(&Message::Session(message), Wire::Native, self.me);
+    }
+
+    fn ping(&self) {
+        let _ = self.outbox.say(&Message::Ping { nonce: 1 }, Wire::Native, self.me);
+    }
+
+    async fn next(&mut self) -> Result<Message, String> {
+        loop {
+            match self.inbox.recv().await {
+                Some(((), ConnectionEvent::Message { message, .. })) => return Ok(message),
+                Some(((), ConnectionEvent::Drained)) => {}
+                Some(((), ConnectionEvent::Ended(why))) => return Err(why.unwrap_or_default()),
+                None => return Err(String::new()),
+            }
+        }
+    }
+}

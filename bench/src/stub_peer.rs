@@ -1,0 +1,117 @@
+//! Members that answer probes in the name of a life, and do nothing else.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use coterie_common::net::tcp::{self, TcpListener};
+use coterie_common::net::{ConnectionEvent, Guard, connection, listener};
+use coterie_common::{Address, Incarnation, Life, Message};
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+
+/// A stub. Its address answers nothing any more once it is dropped.
+#[derive(Debug)]
+pub struct StubPeer {
+    address: Address,
+    life: Arc<AtomicU64>,
+    task: AbortHandle,
+}
+
+impl StubPeer {
+    /// Begins to listen.
+    pub fn at(address: SocketAddr) -> io::Result<Self> {
+        let socket = tcp::bind(address)?;
+        let address = Address::new(address.ip(), socket.local_addr()?.port());
+        let life = Arc::new(AtomicU64::new(0));
+        let now = Arc::clone(&life);
+        let who = move |_| (address, Life(now.load(Ordering::Relaxed)));
+        let answering = answer_probes(tcp::adopt(socket)?, who);
+        Ok(StubPeer { address, life, task: tokio::spawn(answering).abort_handle() })
+    }
+
+    /// Where it listens.
+    pub fn address(&self) -> Address {
+        self.address
+    }
+
+    /// From now on it answers in the name of `life`.
+    pub fn live(&self, life: Life) {
+        self.life.store(life.0, Ordering::Relaxed);
+    }
+}
+
+impl Drop for StubPeer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// As many as there are addresses of this host, all at one port.
+#[derive(Debug)]
+pub struct StubPeers {
+    port: u16,
+    task: AbortHandle,
+}
+
+impl StubPeers {
+    /// Begins to listen.
+    pub fn at_any_port() -> io::Result<Self> {
+        let socket = tcp::bind((Ipv4Addr::UNSPECIFIED, 0).into())?;
+        let port = socket.local_addr()?.port();
+        let who = |at: SocketAddr| (Address::from(at), life_at(at.ip()));
+        Ok(StubPeers { port, task: tokio::spawn(answer_probes(tcp::adopt(socket)?, who)).abort_handle() })
+    }
+
+    /// The port of all.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+}
+
+impl Drop for StubPeers {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The life that is lived at an address of [`StubPeers`]: another one at each.
+pub fn life_at(ip: IpAddr) -> Life {
+    match ip {
+        IpAddr::V4(ip) => Life(u64::from(ip.to_bits())),
+        IpAddr::V6(ip) => Life(ip.to_bits() as u64),
+    }
+}
+
+/// `who` lives at the address to which somebody has connected.
+async fn answer_probes(socket: TcpListener, who: impl Fn(SocketAddr) -> (Address, Life)) {
+    let (events, mut inbox) = mpsc::channel(64);
+    let mut outboxes = BTreeMap::new();
+    let mut last = 0_u64;
+    loop {
+        tokio::select! {
+            stream = listener::accept(&socket) => {
+                // One that has gone already asks nothing.
+                let Ok(at) = stream.local_addr() else { continue };
+                last += 1;
+                outboxes.insert(last, (at, connection::spawn(last, &Guard::default(), stream, events.clone())));
+            }
+            Some((key, event)) = inbox.recv() => match event {
+                ConnectionEvent::Message { wire, message: Message::Ping { nonce } } => {
+                    if let Some((at, outbox)) = outboxes.get(&key) {
+                        let (address, life) = who(*at);
+                        let incarnation = Some(Incarnation::NONE);
+                        let pong = Message::Pong { nonce, address, life: Some(life), incarnation, ready: true };
+                        let _ = outbox.say(&pong, wire, address);
+                    }
+                }
+                ConnectionEvent::Message { .. } | ConnectionEvent::Drained => {}
+                ConnectionEvent::Ended(_) => {
+                    outboxes.remove(&key);
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! A file that always has the members as they are.
+//!
+//! It is replaced as a whole, so that whoever reads it never finds half of one. Where nothing in it would change it is
+//! left alone: programs that watch it are not woken for nothing.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use coterie_common::{Member, View};
+
+use crate::files::template::Template;
+
+/// The first line of a hosts file. Every release recognises its own files by this exact text, so it must not change.
+const HOSTS_HEAD: &str = "# The members of this cluster. Written anew when they change.\n";
+
+/// A name of a host has no more.
+const NAME_MAX: usize = 253;
+
+/// One file, and how it is written.
+#[derive(Debug)]
+pub(crate) struct KeptFile {
+    path: PathBuf,
+    form: Form,
+    /// What was written last.
+    text: Option<String>,
+}
+
+#[derive(Debug)]
+enum Form {
+    Hosts,
+    Template(Box<Template>),
+}
+
+impl KeptFile {
+    /// One as `/etc/hosts`.
+    pub(crate) fn of_hosts(path: PathBuf) -> Self {
+        KeptFile { path, form: Form::Hosts, text: None }
+    }
+
+    /// One made from a template; both are named as `in:out`.
+    pub(crate) fn of_template(names: &str) -> Result<Self, String> {
+        let (from, path) =
+            names.split_once(':').ok_or("expected IN:OUT, the template file and the output file")?;
+        let source = std::fs::read_to_string(from).map_err(|error| format!("cannot read {from}: {error}"))?;
+        let template = Template::new(source).map_err(|error| format!("{from}: {error}"))?;
+        Ok(KeptFile { path: path.into(), form: Form::Template(Box::new(template)), text: None })
+    }
+
+    /// Names the file by its option, for warnings.
+    pub(crate) fn option(&self) -> String {
+        match self.form {
+            Form::Hosts => "--hosts-file".to_owned(),
+            Form::Template(_) => format!("--template for {}", self.path.display()),
+        }
+    }
+
+    /// Writes it anew, if these members make another text of it.
+    pub(crate) fn update(&mut self, view: &View) -> Result<(), String> {
+        let text = match &self.form {
+            Form::Hosts => hosts(view),
+            Form::Template(template) => template.render(view)?,
+        };
+        if self.text.is_none() && matches!(self.form, Form::Hosts) && is_somebody_elses(&self.path) {
+            return Err(format!(
+                "will not overwrite {}, because Coterie did not write it; use a separate file",
+                self.path.display()
+            ));
+        }
+        if self.text.as_ref() != Some(&text) {
+            replace(&self.path, &text)
+                .map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
+            self.text = Some(text);
+        }
+        Ok(())
+    }
+}
+
+/// Whether there is a file with something in it that was not written here: `/etc/hosts` itself, say.
+fn is_somebody_elses(path: &Path) -> bool {
+    std::fs::read(path).is_ok_and(|text| !text.is_empty() && !text.starts_with(HOSTS_HEAD.as_bytes()))
+}
+
+/// Whoever reads the file finds the old text or the new one, also after a loss of power.
+pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    #[cfg_attr(not(unix), allow(unused_mut, reason = "permissions are set on Unix only"))]
+    let mut builder = tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(match std::fs::metadata(path) {
+        Ok(known) => known.permissions(),
+        Err(_) => std::os::unix::fs::PermissionsExt::from_mode(0o644),
+    });
+    // Only the kind: the whole error names the temporary file, another one each time, and would be told each time.
+    let mut file = builder.tempfile_in(directory).map_err(|error| error.kind())?;
+    file.as_file_mut().write_all(text.as_bytes())?;
+    // The name must not be there before the text: a host that loses its power then would have an empty file.
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
+}
+
+fn hosts(view: &View) -> String {
+    let line = |member: &Member| {
+        let ip = member.id.address.ip();
+        let name = member.tags.get("name").filter(|name| is_host_name(name));
+        format!("{ip}\t{}\n", name.cloned().unwrap_or_else(|| numbered(ip)))
+    };
+    // Members on one host may go by one name.
+    let lines: BTreeSet<String> = view.members().map(|member| line(member)).collect();
+    lines.into_iter().fold(HOSTS_HEAD.to_owned(), |text, line| text + &line)
+}
+
+/// Anybody may join with any tag: one that is no name must not make lines of its own.
+fn is_host_name(name: &str) -> bool {
+    let is_part = |part: &str| {
+        let has_end = |c: char| c.is_ascii_alphanumeric();
+        part.starts_with(has_end)
+            && part.ends_with(has_end)
+            && part.len() <= 63
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    name.len() <= NAME_MAX && name != "localhost" && name.split('.').all(is_part)
+}
+
+fn numbered(ip: IpAddr) -> String {
+    format!("peer-{}", ip.to_string().replace(['.', ':'], "-"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coterie_common::{Address, Epoch, Incarnation, Life, MemberId, Wire};
+
+    use super::*;
+
+    fn view(members: &[(u8, &str)]) -> View {
+        let member = |(number, name): &(u8, &str)| {
+            let address = Address::new([10, 0, 0, *number].into(), 6_001);
+            let id = MemberId { address, incarnation: Incarnation(u64::from(*number)) };
+            let tags = [("name".to_owned(), (*name).to_owned())].into();
+            Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags, updated: Epoch(0) })
+        };
+        View::new(Epoch(9), members.iter().map(member))
+    }
+
+    #[test]
+    fn a_tag_that_is_no_name_makes_no_line() {
+        let text = hosts(&view(&[(7, "cache-1.example"), (8, "x\n10.0.0.1 bank.example"), (9, "-x")]));
+        let lines: Vec<&str> = text.lines().skip(1).collect();
+        assert_eq!(
+            lines,
+            ["10.0.0.7\tcache-1.example", "10.0.0.8\tpeer-10-0-0-8", "10.0.0.9\tpeer-10-0-0-9"]
+        );
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_written_is_told_in_the_same_words_each_time() {
+        let mut file = KeptFile::of_hosts("/nowhere/hosts".into());
+        let told = [(); 2].map(|()| file.update(&view(&[])).unwrap_err());
+        assert_eq!(told, ["cannot write /nowhere/hosts: entity not found"; 2]);
+    }
+
+    #[test]
+    fn a_file_of_hosts_that_somebody_else_has_written_is_left_as_it_is() {
+        let place = tempfile::tempdir().unwrap();
+        let path = place.path().join("hosts");
+        std::fs::write(&path, "127.0.0.1 localhost\n").unwrap();
+        let refused = KeptFile::of_hosts(path.clone()).update(&view(&[])).unwrap_err();
+        assert!(refused.starts_with("will not overwrite"), "{refused}");
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "127.0.0.1 localhost\n");
+        std::fs::write(&path, "").unwrap();
+        for members in [&[(7, "a")][..], &[]] {
+            KeptFile::of_hosts(path.clone()).update(&view(members)).unwrap();
+        }
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), HOSTS_HEAD);
+    }
+
+    #[test]
+    fn a_template_has_every_member_and_a_wrong_word_in_it_is_told() {
+        let place = tempfile::tempdir().unwrap();
+        let from = place.path().join("in");
+        let to = place.path().join("out");
+        let names = format!("{}:{}", from.display(), to.display());
+        std::fs::write(
+            &from,
+            "{% for m in members %}\nserver {{ m.tags.name }} {{ m.address }}\n{% endfor %}\n",
+        )
+        .unwrap();
+        let mut file = KeptFile::of_template(&names).unwrap();
+        file.update(&view(&[(7, "a"), (8, "b")])).unwrap();
+        assert_eq!(std::fs::read_to_string(&to).unwrap(), "server a 10.0.0.7:6001\nserver b 10.0.0.8:6001\n");
+        std::fs::write(&from, "{{ nothing }}").unwrap();
+        let told = KeptFile::of_template(&names).unwrap().update(&view(&[])).unwrap_err();
+        assert!(told.contains("undefined"), "{told}");
+        std::fs::write(&from, "{% for %}").unwrap();
+        let told = KeptFile::of_template(&names).unwrap_err();
+        assert!(told.contains("in: ") && told.contains("syntax error"), "{told}");
+        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 2, "nothing else is left there");
+    }
+}

@@ -1,0 +1,115 @@
+//! Whether all nodes have the same view, and if not, who does not.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use coterie_common::message::{MemberProgress, SessionMessage};
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Failure, Guard};
+use coterie_common::{Address, Epoch, LocalHealth, View};
+use futures_util::future::join_all;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::http::problem::Problem;
+use crate::http::seed_client::ask_for_parts;
+use crate::http::server::HttpState;
+
+/// A comparison of the views that the nodes hold.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct AgreementJson {
+    /// The highest epoch that any node has.
+    epoch: u64,
+    /// The number of seeds and members.
+    nodes: usize,
+    /// The nodes whose epoch is lower or unknown.
+    behind: Vec<BehindJson>,
+    /// A hash of this node's view, including its epoch.
+    digest: String,
+    /// The seeds whose view contradicts this node's. Members report only their epoch, so they are not compared.
+    diverged: Vec<String>,
+    /// The health score of each degraded member, by address. 1 is healthy and is not listed; 8 is the worst.
+    degraded: BTreeMap<String, u32>,
+    /// Deprecated alias of `degraded`.
+    #[schema(deprecated)]
+    unwell: BTreeMap<String, u32>,
+}
+
+/// A node whose view is out of date or unknown.
+#[derive(Debug, Serialize, ToSchema)]
+struct BehindJson {
+    /// The address of a member, or of a seed as written in the seed list.
+    address: String,
+    /// The node's epoch. Null if the seed did not answer, or if no seed that answered has a session with the member.
+    epoch: Option<u64>,
+}
+
+/// What a seed says of itself and of the members that hold sessions there.
+struct Report {
+    epoch: Epoch,
+    members: Vec<MemberProgress>,
+    /// Missing if the seed refuses to list its members, as it does before it has known a leader.
+    view: Option<View>,
+}
+
+async fn ask(guard: &Guard, seed: &str) -> Result<Report, Failure> {
+    let mut session = Observer::open(guard, seed).await?;
+    let epoch = session.status().await?.epoch;
+    let part = |message| match message {
+        SessionMessage::Progress(part) => Some(part),
+        _ => None,
+    };
+    let members = ask_for_parts(&mut session, SessionMessage::ProgressRequest, part).await?;
+    let is_list = |message| match message {
+        SessionMessage::List(roster) => Some(roster.view()),
+        _ => None,
+    };
+    let view = session.ask(SessionMessage::ListRequest { asker: None }, is_list).await.ok();
+    Ok(Report { epoch, members, view })
+}
+
+/// Check whether all nodes have the latest view
+#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that are behind, diverged or degraded", body = AgreementJson), Problem))]
+pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<AgreementJson>, Problem> {
+    let seeds = shared.seeds().any_status().await?.seeds;
+    let told =
+        join_all(seeds.iter().map(|(seed, _)| async { ask(&shared.options.guard, seed).await.ok() })).await;
+    // Asked last: whoever is further than this was told since.
+    let view = shared.view()?;
+    let mut members: BTreeMap<Address, Epoch> = BTreeMap::new();
+    let mut unwell: BTreeMap<String, u32> = BTreeMap::new();
+    for member in told.iter().flatten().flat_map(|report| &report.members) {
+        let known = members.entry(member.address).or_default();
+        *known = (*known).max(member.epoch);
+        if member.unwell > LocalHealth::WELL {
+            let score = unwell.entry(member.address.to_string()).or_default();
+            *score = member.unwell.max(*score);
+        }
+    }
+    let contradicts =
+        |report: &Report| report.view.as_ref().is_some_and(|theirs| !view.is_consistent_with(theirs, &[]));
+    let diverged = seeds.iter().zip(&told).filter(|(_, report)| report.as_ref().is_some_and(contradicts));
+    let diverged = diverged.map(|((seed, _), _)| seed.clone()).collect();
+    let seeds =
+        seeds.into_iter().zip(told).map(|((seed, _), report)| (seed, report.map(|report| report.epoch)));
+    let members = view
+        .members()
+        .map(|member| (member.id.address.to_string(), members.get(&member.id.address).copied()));
+    let nodes: Vec<(String, Option<Epoch>)> = seeds.chain(members).collect();
+    let newest = nodes.iter().filter_map(|(_, epoch)| *epoch).max().unwrap_or_default().max(view.epoch);
+    let is_behind = |(_, epoch): &&(String, Option<Epoch>)| *epoch < Some(newest);
+    let behind = nodes
+        .iter()
+        .filter(is_behind)
+        .map(|(address, epoch)| BehindJson { address: address.clone(), epoch: epoch.map(|epoch| epoch.0) });
+    Ok(Json(AgreementJson {
+        epoch: newest.0,
+        nodes: nodes.len(),
+        behind: behind.collect(),
+        digest: view.digest(),
+        diverged,
+        degraded: unwell.clone(),
+        unwell,
+    }))
+}

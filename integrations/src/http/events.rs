@@ -1,0 +1,89 @@
+//! The changes of the view, as server-sent events.
+//!
+//! `view` is all members, `changes` what happened since. The id is a bookmark, so that a browser that was cut off goes
+//! on where it was; one that was away for too long is told the whole view again.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Sse;
+use axum::response::sse::{Event as Sent, KeepAlive};
+use coterie_common::{Change, Event, MemberId};
+use futures_util::stream::{Stream, unfold};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::http::members::{MemberJson, ViewJson};
+use crate::http::problem::Problem;
+use crate::http::server::HttpState;
+use crate::known::{KnownMembers, Next, Step};
+
+/// How long a change waits until readers are told of it. In that time all nodes of a host have heard of a death: where
+/// they share its cores, fifty readers would hold up the last of them.
+const TOLD_AFTER: Duration = Duration::from_millis(10);
+
+/// Stream membership changes
+///
+/// Sends a `view` event with all members, then a `changes` event for each update. If the node cannot resume from
+/// `Last-Event-ID`, it sends a new `view` event.
+#[utoipa::path(
+    get,
+    path = "/v1/events",
+    params(("Last-Event-ID" = Option<String>, Header, description = "The ID of the last event received. The stream resumes after it")),
+    responses((status = 200, description = "A stream of server-sent events", body = String, content_type = "text/event-stream"), Problem)
+)]
+pub(crate) async fn events(
+    State(shared): State<HttpState>,
+    headers: HeaderMap,
+) -> Result<Sse<impl Stream<Item = Result<Sent, Infallible>>>, Problem> {
+    let place = shared.read_on()?;
+    let told = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
+    let known = shared.known.subscribe();
+    let stream = unfold((known, told, place), |(mut known, told, place)| async move {
+        let is_new = |known: &KnownMembers| known.after(told).is_some();
+        if !is_new(&known.borrow()) {
+            known.wait_for(is_new).await.ok()?;
+            sleep(TOLD_AFTER).await;
+        }
+        let (told, news) = known.borrow().after(told)?;
+        let (name, data) = as_json(&news);
+        let sent = Sent::default().event(name).id(told.to_string()).data(data.to_string());
+        Some((Ok(sent), (known, Some(told), place)))
+    });
+    Ok(Sse::new(stream).keep_alive(KeepAlive::default()))
+}
+
+/// The event's name, and what it tells.
+pub(crate) fn as_json(news: &Next) -> (&'static str, Value) {
+    match news {
+        Next::View(view) => ("view", json!(ViewJson::from(&**view))),
+        Next::Step(Step { epoch, changes, members }) => {
+            let changes: Vec<Value> = changes.iter().map(change).collect();
+            ("changes", json!({ "epoch": epoch.0, "members": members, "changes": changes }))
+        }
+    }
+}
+
+fn change(change: &Change) -> Value {
+    let gone = |what: &str, id: &MemberId| {
+        let address = id.address.to_string();
+        let incarnation = id.incarnation.0;
+        json!({ "what": what, "address": address, "incarnation": incarnation })
+    };
+    match &change.event {
+        Event::Joined(member) => json!({ "what": "joined", "member": MemberJson::from(&**member) }),
+        Event::Replaced { old, new } => {
+            let former = old.incarnation.0;
+            json!({ "what": "replaced", "member": MemberJson::from(&**new), "former_incarnation": former })
+        }
+        Event::Updated(member) => json!({ "what": "updated", "member": MemberJson::from(&**member) }),
+        Event::Left(id) => gone("left", id),
+        Event::Died(id, certainty) => {
+            let mut told = gone("died", id);
+            told["certainty"] = certainty.to_string().into();
+            told
+        }
+    }
+}

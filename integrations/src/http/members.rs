@@ -1,0 +1,199 @@
+//! The members, as JSON.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::header::{ETAG, IF_NONE_MATCH};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use coterie_common::{Address, Epoch, Member, View};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use utoipa::ToSchema;
+
+use crate::cursor::Bookmark;
+use crate::http::deaths::EndedJson;
+use crate::http::problem::Problem;
+use crate::http::server::HttpState;
+use crate::known::KnownMembers;
+
+/// How long a request may wait for a newer view.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// A member of the cluster.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MemberJson<'a> {
+    /// The member's address, as `IP:PORT`.
+    address: String,
+    /// The epoch at which the member joined. A peer that joins again gets a higher incarnation.
+    incarnation: u64,
+    /// The member's tags.
+    tags: &'a BTreeMap<String, String>,
+}
+
+impl<'a> From<&'a Member> for MemberJson<'a> {
+    fn from(member: &'a Member) -> Self {
+        let address = member.id.address.to_string();
+        MemberJson { address, incarnation: member.id.incarnation.0, tags: &member.tags }
+    }
+}
+
+/// A view: the member list at one epoch.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ViewJson<'a> {
+    /// The version of the view. It increases with every change.
+    epoch: u64,
+    /// The members at that epoch.
+    members: Vec<MemberJson<'a>>,
+}
+
+impl<'a> From<&'a View> for ViewJson<'a> {
+    fn from(view: &'a View) -> Self {
+        ViewJson { epoch: view.epoch.0, members: view.members().map(|member| (&**member).into()).collect() }
+    }
+}
+
+/// Which view is known already, and how long to wait for a newer one.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Wish {
+    epoch: Option<u64>,
+    wait: Option<String>,
+}
+
+/// The current and former members at one address.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct LivesJson {
+    /// The address, as `IP:PORT`.
+    address: String,
+    /// The incarnation of the current member. Null if the address has no member.
+    incarnation: Option<u64>,
+    /// The tags of the current member. Empty if the address has no member.
+    tags: BTreeMap<String, String>,
+    /// The departures from this address, newest first. Null if no seed answers.
+    ended: Option<Vec<EndedJson>>,
+}
+
+/// Get the view
+///
+/// Returns this node's view, which may lag behind the seeds. To long-poll, send `wait` together with `epoch` or
+/// `If-None-Match`. `If-None-Match` is safer, because epochs can repeat after the seeds are restored.
+#[utoipa::path(
+    get,
+    path = "/v1/view",
+    params(
+        ("epoch" = Option<u64>, Query, description = "The epoch that the client already has"),
+        ("wait" = Option<String>, Query, pattern = "^[0-9]{1,3}(ms|s)$",
+            description = "How long to wait for a newer view, for example `30s`. Capped at 60 s")
+    ),
+    responses((status = 200, description = "The view", body = ViewJson), (status = 304, description = "The view has not changed"), Problem)
+)]
+pub(crate) async fn view(
+    State(shared): State<HttpState>,
+    wish: Result<Query<Wish>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let Query(wish) = wish?;
+    // A proxy that packs the answer makes a weak tag of it: `W/"9-4f"`.
+    let known = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
+    let tag: Option<Bookmark> = headers.get(IF_NONE_MATCH).and_then(|tag| known(tag.to_str().ok()?));
+    let mut known = shared.known.subscribe();
+    // The client has this node's present view. If the seeds are restored meanwhile, the next epoch may be any number.
+    let current = Some(known.borrow().newest()).filter(|newest| wish.epoch == Some(newest.epoch.0));
+    let has_changed = |known: &KnownMembers| current.is_some_and(|current| known.newest() != current);
+    if let Some(wait) = wish.wait {
+        let wait = humantime::parse_duration(&wait).map_err(|error| {
+            Problem::wrong(format!("invalid wait={wait}: {error}; use a duration such as 30s"))
+        })?;
+        let _reader = shared.read_on()?;
+        let is_newer = |known: &KnownMembers| match (wish.epoch, &tag) {
+            // After the seeds have begun anew epochs count from one again.
+            (None, Some(tag)) => known.newest() != *tag,
+            (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default() || has_changed(known),
+        };
+        // Whoever waits in vain is told so below.
+        let _ = timeout(wait.min(WAIT_MAX), known.wait_for(is_newer)).await;
+    }
+    let view = shared.view()?;
+    let newest = shared.known.borrow().newest();
+    let is_known = wish
+        .epoch
+        .map_or(tag == Some(newest), |epoch| epoch == view.epoch.0 && !has_changed(&known.borrow()));
+    let tag = [(ETAG, format!("\"{newest}\""))];
+    Ok(match is_known {
+        true => (StatusCode::NOT_MODIFIED, tag).into_response(),
+        false => (tag, Json(ViewJson::from(&*view))).into_response(),
+    })
+}
+
+/// A tag as `KEY=VALUE`.
+#[derive(ToSchema)]
+#[schema(pattern = "^[^=]+=")]
+#[expect(dead_code, reason = "it describes a query parameter")]
+struct TagFilter(String);
+
+/// List members
+#[utoipa::path(
+    get,
+    path = "/v1/members",
+    params((
+        "tag" = inline(Option<Vec<TagFilter>>), Query,
+        description = "A required tag, for example `role=cache`. If repeated, a member must have all of the tags"
+    )),
+    responses((status = 200, description = "The members that have all the given tags", body = [MemberJson]), Problem)
+)]
+pub(crate) async fn members(
+    State(shared): State<HttpState>,
+    query: Result<Query<Vec<(String, String)>>, QueryRejection>,
+) -> Result<Response, Problem> {
+    let Query(query) = query?;
+    let filters = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
+        let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
+        tag.ok_or_else(|| {
+            Problem::wrong(format!("invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"))
+        })
+    });
+    let filters: Vec<(&str, &str)> = filters.collect::<Result<_, _>>()?;
+    let view = shared.view()?;
+    let mut members = ViewJson::from(&*view).members;
+    members.retain(|member| {
+        filters.iter().all(|(key, value)| member.tags.get(*key).is_some_and(|own| own == value))
+    });
+    Ok(Json(members).into_response())
+}
+
+/// Get a member and the history of its address
+#[utoipa::path(
+    get,
+    path = "/v1/members/{address}",
+    params(("address" = String, Path, description = "The member's address, for example `10.0.0.7:6001`")),
+    responses((status = 200, description = "The member at the address and its predecessors", body = LivesJson), Problem)
+)]
+pub(crate) async fn member(
+    State(shared): State<HttpState>,
+    address: Result<Path<String>, PathRejection>,
+) -> Result<Json<LivesJson>, Problem> {
+    let Path(address) = address?;
+    let parsed: Address = address
+        .parse()
+        .map_err(|_| Problem::wrong(format!("{address:?} is not an address; expected IP:PORT")))?;
+    let view = shared.view()?;
+    let member = view.at(parsed);
+    let ended = match (shared.ended().await, member) {
+        // Of one that is none now only the seeds could tell whether it was.
+        (Err(problem), None) => return Err(problem),
+        (ended, _) => ended.ok(),
+    };
+    let ended: Option<Vec<EndedJson>> = ended.map(|lives| {
+        let there = lives.filter(|(life, _)| life.id.address == parsed);
+        there.map(|(life, tags)| EndedJson::new(life, tags)).collect()
+    });
+    if member.is_none() && ended.as_ref().is_none_or(Vec::is_empty) {
+        return Err(Problem::not_found(format!("{address} is not a member and has no recorded departure")));
+    }
+    let incarnation = member.map(|member| member.id.incarnation.0);
+    let tags = member.map(|member| member.tags.clone()).unwrap_or_default();
+    Ok(Json(LivesJson { address: parsed.to_string(), incarnation, tags, ended }))
+}

@@ -1,0 +1,72 @@
+//! The `/metrics` route.
+
+use std::fmt;
+
+use axum::extract::State;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
+use prometheus_client::registry::Registry;
+
+use crate::hooks::health::HookHealth;
+use crate::http::problem::Problem;
+use crate::http::server::HttpState;
+use crate::metric::{Number, PREFIX};
+
+/// The start of the `Accept` header of a scraper that prefers OpenMetrics.
+const OPEN_METRICS: &str = "application/openmetrics-text";
+
+/// The samples of one scrape.
+#[derive(Debug)]
+struct Scrape(Vec<Number>);
+
+impl Collector for Scrape {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|number| number.encode(&mut encoder))
+    }
+}
+
+/// Returns the metrics that both seeds and peers export, with zero values.
+pub fn common_metric_catalog() -> Vec<Number> {
+    view_metrics(0, 0, false).into_iter().chain(HookHealth::default().metrics()).collect()
+}
+
+fn view_metrics(epoch: u64, members: usize, is_ready: bool) -> [Number; 3] {
+    [
+        Number::gauge("epoch", "Epoch of this node's view", epoch),
+        Number::gauge("members", "Number of members in this node's view", members as u64),
+        Number::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(is_ready)),
+    ]
+}
+
+/// Get this node's metrics in the Prometheus or OpenMetrics text format
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text"))), Problem)
+)]
+pub(crate) async fn metrics(
+    State(shared): State<HttpState>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let mut numbers = shared.node.numbers().await;
+    let view = shared.known.borrow().view().clone();
+    let is_ready = shared.check_ready().await.is_ok();
+    numbers.extend(view_metrics(view.epoch.0, view.len(), is_ready));
+    numbers.extend(shared.options.hooks.metrics());
+    let mut registry = Registry::with_prefix(PREFIX);
+    registry.register_collector(Box::new(Scrape(numbers)));
+    let wants_open =
+        headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));
+    let mut said = String::new();
+    let (written, format) = match wants_open {
+        true => {
+            (text::encode(&mut said, &registry), "application/openmetrics-text; version=1.0.0; charset=utf-8")
+        }
+        false => (prometheus_text::encode(&mut said, &registry), prometheus_text::CONTENT_TYPE),
+    };
+    written.map_err(|error| Problem(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    Ok(([(CONTENT_TYPE, format)], said).into_response())
+}

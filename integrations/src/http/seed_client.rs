@@ -1,0 +1,108 @@
+//! What the seeds alone know, and tell whichever node is asked for it.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
+use coterie_common::net::departures::Departures;
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Failure, Guard};
+use coterie_common::{MemberId, Past};
+
+use crate::http::problem::Problem;
+use crate::node::AskedNode;
+
+/// Asks a seed for a list that comes in parts, of which the last is empty.
+pub(crate) async fn ask_for_parts<T>(
+    seed: &mut Observer,
+    question: SessionMessage,
+    part: impl Fn(SessionMessage) -> Option<Vec<T>>,
+) -> Result<Vec<T>, Failure> {
+    let mut all = Vec::new();
+    let is_end = |message| {
+        let part = part(message)?;
+        let is_last = part.is_empty();
+        all.extend(part);
+        is_last.then_some(())
+    };
+    seed.ask(question, is_end).await?;
+    Ok(all)
+}
+
+/// The seeds of a node, which answer one after the other until one can.
+#[derive(Clone, Copy)]
+pub(crate) struct AskedSeeds<'a> {
+    pub(crate) guard: &'a Guard,
+    pub(crate) node: &'a dyn AskedNode,
+}
+
+impl AskedSeeds<'_> {
+    pub(crate) async fn ask<T>(
+        self,
+        question: SessionMessage,
+        mut wanted: impl FnMut(SessionMessage) -> Option<T>,
+    ) -> Result<T, Problem> {
+        let mut why = "this node has no seed to query; check its seed list".to_owned();
+        for seed in self.node.seeds().await {
+            let answer =
+                async { Observer::open(self.guard, &seed).await?.ask(question.clone(), &mut wanted).await };
+            match answer.await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => why = failure.to_string(),
+            }
+        }
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
+    }
+
+    /// What they remember of the epochs before, the last first.
+    pub(crate) async fn past(self) -> Result<Vec<Past>, Problem> {
+        // By their epochs: of one that has told a part and went away, another tells it again.
+        let mut all = BTreeMap::new();
+        let is_end = |message| {
+            let SessionMessage::Past(part) = message else { return None };
+            let is_last = part.is_empty();
+            all.extend(part.into_iter().map(|past| (past.epoch, past)));
+            is_last.then_some(())
+        };
+        self.ask(SessionMessage::PastRequest, is_end).await?;
+        Ok(all.into_values().rev().collect())
+    }
+
+    /// How the death of that life was found, if they remember it.
+    pub(crate) async fn evidence(self, dead: MemberId) -> Result<Option<Box<Evidence>>, Problem> {
+        let is_answer = |message| match message {
+            SessionMessage::Evidence(evidence) => Some(evidence),
+            _ => None,
+        };
+        self.ask(SessionMessage::EvidenceRequest(dead), is_answer).await
+    }
+
+    /// The departures that the first seed to answer remembers.
+    pub(crate) async fn departures(self, is_linearizable: bool) -> Result<Departures, Problem> {
+        let mut why = "this node has no seed to query; check its seed list".to_owned();
+        for seed in self.node.seeds().await {
+            let read = async {
+                let mut seed = Observer::open(self.guard, &seed).await?;
+                if is_linearizable {
+                    Departures::read_linearizable(&mut seed).await
+                } else {
+                    Departures::read(&mut seed).await
+                }
+            };
+            match read.await {
+                Ok(record) => return Ok(record),
+                Err(failure) => why = failure.to_string(),
+            }
+        }
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
+    }
+
+    /// How the first of them is that answers.
+    pub(crate) async fn any_status(self) -> Result<SeedStatus, Problem> {
+        let is_status = |message| match message {
+            SessionMessage::Status(status) => Some(*status),
+            _ => None,
+        };
+        self.ask(SessionMessage::StatusRequest, is_status).await
+    }
+}

@@ -1,0 +1,291 @@
+//! HTTP, and its limits.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::header::{CONNECTION, HeaderName};
+use axum::http::{Method, StatusCode, Uri};
+use axum::middleware::from_fn_with_state;
+use axum::routing::get;
+use axum::{Extension, Json, Router};
+use coterie_common::limits::CONTENT_BYTES_MAX;
+use coterie_common::net::check::check;
+use coterie_common::net::listener::accept;
+use coterie_common::net::tcp::{TcpListener, TcpStream};
+use coterie_common::net::{Guard, Whom};
+use coterie_common::{Role, View, Wire, majority};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
+use utoipa::ToSchema;
+use utoipa::openapi::{Info, OpenApi};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use crate::hooks::health::HookHealth;
+use crate::http::access::{Ends, authorize};
+use crate::http::content::Content;
+use crate::http::problem::Problem;
+use crate::http::seed_client::AskedSeeds;
+use crate::http::write_timeout::Impatient;
+use crate::http::{agreement, deaths, epochs, events, members, metrics, orders, overlay, seeds};
+use crate::known::KnownMembers;
+use crate::node::AskedNode;
+use crate::ui;
+
+/// Connections at once; who comes then waits. A guess: fifty readers of events, and some scrapers.
+const CONNECTIONS_MAX: usize = 256;
+
+/// Of those so many may stay for events, or wait for a view: the others are for who asks whether this node is well.
+const READERS_MAX: usize = 192;
+
+/// How long the head of a request may take to arrive; also how long a connection may rest between two.
+const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long `/ready` waits for a seed's status to explain a failure. Readiness probes often time out after 1 s.
+const CAUSE_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Where the node is, and who may change something.
+#[derive(Debug)]
+pub(crate) struct HttpOptions {
+    /// What it is.
+    pub(crate) role: Role,
+    /// Where it speaks with other nodes, as this host reaches it.
+    pub(crate) local: SocketAddr,
+    /// The bearer token that writes need.
+    pub(crate) token: Option<String>,
+    /// The file that says where whoever runs the cluster takes orders.
+    pub(crate) orders: Option<PathBuf>,
+    /// Who may be at the other end of connections with nodes.
+    pub(crate) guard: Guard,
+    /// The failures of this node's files and commands.
+    pub(crate) hooks: Arc<HookHealth>,
+}
+
+/// What answers every request.
+#[derive(Clone, Debug)]
+pub(crate) struct HttpState {
+    pub(crate) options: Arc<HttpOptions>,
+    pub(crate) node: Arc<dyn AskedNode>,
+    pub(crate) known: Arc<watch::Sender<KnownMembers>>,
+    /// Places for those who stay.
+    readers: Arc<Semaphore>,
+}
+
+impl HttpState {
+    /// Who knows what this node does not.
+    pub(crate) fn seeds(&self) -> AskedSeeds<'_> {
+        AskedSeeds { guard: &self.options.guard, node: &*self.node }
+    }
+
+    /// The view. Fails until the node has one, so that no client takes the cluster for empty.
+    pub(crate) fn view(&self) -> Result<Arc<View>, Problem> {
+        let known = self.known.borrow();
+        let unknown =
+            || Problem(StatusCode::SERVICE_UNAVAILABLE, "this node has no view of the members".to_owned());
+        known.is_loaded().then(|| Arc::clone(known.view())).ok_or_else(unknown)
+    }
+
+    /// Fails unless the node is ready, as `--check` reports it, and this server has its view.
+    pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
+        let local = self.options.local.to_string();
+        let checked =
+            check(&self.options.guard, self.options.role, (&local, Whom::Anybody(Wire::Native))).await;
+        checked.map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))?;
+        self.view().map(drop)
+    }
+
+    /// Returns the reason why the seeds cannot commit, if a seed's status shows one.
+    ///
+    /// `/ready` needs no token in a secure cluster, so the text has counts but no addresses or health warnings.
+    async fn seed_outage(&self) -> Option<String> {
+        let is_peer = self.options.role == Role::Peer;
+        let Ok(status) = timeout(CAUSE_TIME_MAX, self.seeds().any_status()).await.ok()? else {
+            let cause = "cannot query any seed; check that the seeds are running and reachable";
+            return is_peer.then(|| cause.to_owned());
+        };
+        let seed = if is_peer { "the queried seed" } else { "it" };
+        let voters = status.seeds.iter().filter(|(_, votes)| *votes).count();
+        let available = status.available;
+        let required = majority(voters);
+        let cause = if status.seeds.is_empty() {
+            format!("{seed} is waiting to bootstrap a cluster or to be added to one")
+        } else if available < required as u64 {
+            format!("no quorum ({available} of {voters} voting seeds available, {required} required)")
+        } else if status.as_of.is_some() {
+            format!("{seed} has no leader that can commit, or is catching up with the Raft log")
+        } else {
+            return None;
+        };
+        Some(format!("{cause}; run `coterie status` for details"))
+    }
+
+    /// A place for a reader that stays; it is free again when that is dropped.
+    pub(crate) fn read_on(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let full = |_| {
+            let detail = format!("too many event streams and long polls (limit {READERS_MAX}); retry later");
+            Problem(StatusCode::SERVICE_UNAVAILABLE, detail)
+        };
+        Arc::clone(&self.readers).try_acquire_owned().map_err(full)
+    }
+}
+
+/// Serves at `listener`, for ever.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    options: HttpOptions,
+    node: Arc<dyn AskedNode>,
+    known: Arc<watch::Sender<KnownMembers>>,
+) {
+    let readers = Arc::new(Semaphore::new(READERS_MAX));
+    let state = HttpState { options: Arc::new(options), node, known, readers };
+    // Made when somebody asks: a node that nobody asks has no use for them.
+    let mut routes = None;
+    let doors = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(door) = Arc::clone(&doors).acquire_owned().await {
+        let stream = accept(&listener).await;
+        let routes = routes.get_or_insert_with(|| make_routes(state.clone())).clone();
+        let node = Arc::clone(&state.node);
+        tokio::spawn(async move {
+            converse(stream, routes, &*node).await;
+            drop(door);
+        });
+    }
+}
+
+/// Whether the node is to leave once the answer is written: before, its process might end with the answer unsent.
+#[derive(Clone, Debug, Default)]
+struct LeavesAfterwards(Arc<AtomicBool>);
+
+/// All that is asked on one connection.
+async fn converse(stream: TcpStream, routes: Router, node: &dyn AskedNode) {
+    // One that is gone already asks nothing.
+    let (Ok(here), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
+    let leaves = LeavesAfterwards::default();
+    let ends = Ends { here: here.ip(), remote: remote.ip() };
+    let routes = routes.layer(Extension(ends)).layer(Extension(leaves.clone()));
+    let conversation = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIME_MAX)
+        .serve_connection(TokioIo::new(Impatient::new(stream)), TowerToHyperService::new(routes));
+    if let Err(error) = conversation.await {
+        tracing::debug!("HTTP connection from {remote} failed: {error}");
+    }
+    if leaves.0.load(Ordering::Relaxed) {
+        node.leave().await;
+    }
+}
+
+/// All that can be asked. The document that tells of it is made from the same list, so nothing is left out of it.
+fn make_routes(shared: HttpState) -> Router {
+    let (router, mut document) = OpenApiRouter::new()
+        .routes(routes!(health))
+        .routes(routes!(ready))
+        .routes(routes!(metrics::metrics))
+        .routes(routes!(members::view))
+        .routes(routes!(members::members))
+        .routes(routes!(members::member))
+        .routes(routes!(events::events))
+        .routes(routes!(deaths::deaths))
+        .routes(routes!(deaths::death))
+        .routes(routes!(deaths::ended))
+        .routes(routes!(epochs::epochs))
+        .routes(routes!(seeds::seeds))
+        .routes(routes!(overlay::overlay))
+        .routes(routes!(agreement::agreement))
+        .routes(routes!(orders::orders))
+        .routes(routes!(orders::order))
+        .routes(routes!(broadcast))
+        .routes(routes!(leave))
+        .split_for_parts();
+    document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
+    let document = Arc::new(document);
+    let served = Json(Arc::clone(&document));
+    router
+        .route_layer(from_fn_with_state(shared.clone(), authorize))
+        .route("/openapi.json", get(async || served))
+        .merge(ui::routes())
+        .fallback(unknown_path)
+        .method_not_allowed_fallback(move |method: Method, uri: Uri| {
+            std::future::ready(wrong_method(&document, &method, uri.path()))
+        })
+        .layer(DefaultBodyLimit::max(CONTENT_BYTES_MAX))
+        .with_state(shared)
+}
+
+async fn unknown_path(uri: Uri) -> Problem {
+    Problem::not_found(format!("unknown path {}; /openapi.json lists the paths", uri.path()))
+}
+
+/// Returns the 405 error for an existing `path`, with the methods that the path accepts.
+fn wrong_method(document: &OpenApi, method: &Method, path: &str) -> Problem {
+    let allowed = match document.paths.paths.get(path).map(|item| (item.get.is_some(), item.post.is_some())) {
+        Some((true, true)) => "GET or POST",
+        Some((false, true)) => "POST",
+        // The lookup misses paths with a parameter and the files of the web page. All of those are read-only.
+        Some((_, false)) | None => "GET",
+    };
+    Problem(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed; use {allowed}"))
+}
+
+/// Check liveness
+///
+/// Returns `ok` while the process serves HTTP, even if the node is not ready.
+#[utoipa::path(get, path = "/health", responses((status = 200, description = "The process is running", body = String)))]
+async fn health() -> &'static str {
+    "ok\n"
+}
+
+/// Check readiness
+///
+/// Returns `ready` if the node passes `--check` and has a view. Otherwise the status is 503, and `detail` gives the
+/// cause if the node can determine it.
+#[utoipa::path(get, path = "/ready", responses((status = 200, description = "The node is ready", body = String), Problem))]
+async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem> {
+    let Err(Problem(status, detail)) = shared.check_ready().await else { return Ok("ready\n") };
+    let cause = shared.seed_outage().await;
+    Err(Problem(status, cause.map_or(detail, |cause| format!("this node is not ready: {cause}"))))
+}
+
+/// The message: any bytes, from 1 byte to 1 MiB.
+#[derive(ToSchema)]
+#[schema(min_length = 1)]
+#[expect(dead_code, reason = "it describes the bytes that are taken")]
+struct SpokenWords(String);
+
+/// Broadcast a message
+///
+/// Sends the request body to all members by gossip. A seed forwards it to a peer, which broadcasts it.
+#[utoipa::path(
+    post,
+    path = "/v1/broadcast",
+    request_body(content = inline(SpokenWords), content_type = "application/octet-stream"),
+    responses((status = 202, description = "The message was accepted for broadcast"), Problem)
+)]
+async fn broadcast(
+    State(shared): State<HttpState>,
+    Content(content): Content,
+) -> Result<StatusCode, Problem> {
+    if content.is_empty() {
+        return Err(Problem::wrong("the request body is empty; send the message as the body"));
+    }
+    let said = shared.node.say(content).await;
+    said.map(|()| StatusCode::ACCEPTED).map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why))
+}
+
+/// Shut down gracefully
+///
+/// A peer leaves the cluster and exits. A seed exits but stays in the set of seeds.
+#[utoipa::path(post, path = "/v1/leave", responses((status = 202, description = "The node shuts down after this response"), Problem))]
+async fn leave(
+    Extension(leaves): Extension<LeavesAfterwards>,
+) -> (StatusCode, [(HeaderName, &'static str); 1]) {
+    leaves.0.store(true, Ordering::Relaxed);
+    (StatusCode::ACCEPTED, [(CONNECTION, "close")])
+}

@@ -1,0 +1,203 @@
+//! The members as the node knows them, and how that came about lately.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use coterie_common::clock::entropy;
+use coterie_common::{Change, Epoch, Event, View};
+
+use crate::cursor::Bookmark;
+
+/// Steps that are kept for readers that were away.
+const STEPS_KEPT: usize = 1_024;
+
+/// What led from one view to the next.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Step {
+    pub(crate) epoch: Epoch,
+    pub(crate) changes: Arc<[Change]>,
+    /// How many members there are after it.
+    pub(crate) members: usize,
+}
+
+/// What a reader is told next.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Next {
+    /// Everything: it is new here, or was away for too long.
+    View(Arc<View>),
+    /// What has changed since it was told last.
+    Step(Step),
+}
+
+/// The members, and the latest steps that led there.
+#[derive(Clone, Debug, Default)]
+pub struct KnownMembers {
+    view: Arc<View>,
+    steps: VecDeque<Step>,
+    /// A reader that was told of less needs the whole view.
+    floor: Epoch,
+    /// Drawn whenever the steps begin anew. Who was told something under another number needs the whole view.
+    story: u64,
+    /// Whether `view` came from the node. The view of a cluster that nobody has joined yet is empty, at epoch 0.
+    is_loaded: bool,
+    /// The last epoch after which the steps omit members that joined and ended in between.
+    skipped_after: Option<Epoch>,
+}
+
+impl KnownMembers {
+    /// These are the members now. How that came about is not known.
+    pub fn begin(&mut self, view: View) {
+        self.is_loaded = true;
+        // The same is told again: no reader has to begin anew.
+        if *self.view == view {
+            return;
+        }
+        let chance = entropy();
+        let story = u64::from_le_bytes(std::array::from_fn(|place| chance[place]));
+        *self = KnownMembers {
+            floor: view.epoch,
+            story,
+            view: Arc::new(view),
+            is_loaded: true,
+            ..KnownMembers::default()
+        };
+    }
+
+    /// This has changed.
+    pub fn change(&mut self, epoch: Epoch, changes: &[Change]) {
+        if self.view.epoch == Epoch(0) {
+            // The first that it hears of members. Who was told by an earlier process is told everything.
+            let mut view = View::default();
+            view.apply(epoch, changes.to_vec());
+            return self.begin(view);
+        }
+        let view = Arc::make_mut(&mut self.view);
+        let news = view.apply(epoch, changes.to_vec());
+        if news.is_empty() {
+            return;
+        }
+        self.steps.push_back(Step { epoch: view.epoch, changes: news.into(), members: view.len() });
+        if self.steps.len() > STEPS_KEPT
+            && let Some(oldest) = self.steps.pop_front()
+        {
+            self.floor = oldest.epoch;
+        }
+    }
+
+    /// Records that the next change omits members that joined and ended since the present view.
+    pub fn skip(&mut self) {
+        self.skipped_after = Some(self.view.epoch);
+    }
+
+    /// Whether the node has supplied a view.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
+    /// All members.
+    pub fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// The bookmark of a reader that was told everything.
+    pub(crate) fn newest(&self) -> Bookmark {
+        Bookmark { epoch: self.view.epoch, story: self.story }
+    }
+
+    fn has_steps_since(&self, told: &Bookmark) -> bool {
+        told.story == self.story && (self.floor..=self.view.epoch).contains(&told.epoch)
+    }
+
+    /// Whether somebody has died since a reader was told everything, or may have.
+    pub(crate) fn may_have_died_since(&self, told: Option<Bookmark>) -> bool {
+        let Some(told) = told.filter(|told| self.has_steps_since(told)) else { return true };
+        if self.skipped_after >= Some(told.epoch) {
+            return true;
+        }
+        let later = self.steps.iter().rev().take_while(|step| step.epoch > told.epoch);
+        later.flat_map(|step| step.changes.iter()).any(|change| matches!(change.event, Event::Died(..)))
+    }
+
+    /// What a reader with this bookmark is told next, and its bookmark after that; none, if it was told everything.
+    pub(crate) fn after(&self, told: Option<Bookmark>) -> Option<(Bookmark, Next)> {
+        match told.filter(|told| self.has_steps_since(told)) {
+            None if self.view.epoch == Epoch(0) => None,
+            None => Some((self.newest(), Next::View(Arc::clone(&self.view)))),
+            Some(told) => {
+                let next = self.steps.partition_point(|step| step.epoch <= told.epoch);
+                let step = self.steps.get(next)?.clone();
+                Some((Bookmark { epoch: step.epoch, ..told }, Next::Step(step)))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Certainty, Incarnation, MemberId};
+
+    use super::*;
+
+    fn left(epoch: u64) -> [Change; 1] {
+        let address = Address::new([127, 0, 0, 1].into(), 1);
+        let id = MemberId { address, incarnation: Incarnation(epoch) };
+        [Change { epoch: Epoch(epoch), event: Event::Left(id) }]
+    }
+
+    #[test]
+    fn a_reader_is_told_each_step_or_everything() {
+        let mut known = KnownMembers::default();
+        assert_eq!(known.after(None), None, "nobody has told of members yet");
+        known.begin(View::new(Epoch(4), []));
+        assert!(matches!(known.after(None), Some((_, Next::View(view))) if view.epoch == Epoch(4)));
+        (5..=7).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
+        let next = |told| match known.after(Some(Bookmark { epoch: Epoch(told), ..known.newest() })) {
+            Some((_, Next::Step(step))) => Some(step.epoch.0),
+            Some((_, Next::View(_))) => Some(0),
+            None => None,
+        };
+        assert_eq!([3, 4, 5, 6, 7, 8].map(next), [Some(0), Some(5), Some(6), Some(7), None, Some(0)]);
+    }
+
+    #[test]
+    fn a_death_since_then_is_known_and_where_steps_are_missing_there_may_be_one() {
+        let mut known = KnownMembers::default();
+        known.begin(View::new(Epoch(4), []));
+        let before = Some(known.newest());
+        known.change(Epoch(5), &left(5));
+        assert!(!known.may_have_died_since(before));
+        let [Change { event: Event::Left(id), .. }] = left(6) else { panic!("somebody has left") };
+        known.change(Epoch(6), &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }]);
+        assert!(known.may_have_died_since(before) && known.may_have_died_since(None));
+        let before = Some(known.newest());
+        assert!(!known.may_have_died_since(before));
+        known.skip();
+        known.change(Epoch(9), &left(9));
+        assert!(known.may_have_died_since(before) && !known.may_have_died_since(Some(known.newest())));
+    }
+
+    /// The reader was told only what came later, and kept the dead of the former cluster for ever.
+    #[test]
+    fn who_was_told_of_a_cluster_is_told_everything_of_the_next_though_it_counts_past_that_epoch() {
+        let mut known = KnownMembers::default();
+        known.begin(View::new(Epoch(500), []));
+        let told = known.newest();
+        assert_eq!(told.to_string().parse(), Ok(told));
+        assert_eq!("500".parse::<Bookmark>(), Err(()), "as an older node wrote it");
+        known.begin(View::new(Epoch(500), []));
+        assert_eq!(known.after(Some(told)), None, "it was told the same again");
+        known.begin(View::new(Epoch(40), []));
+        (41..=700).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
+        assert_eq!(known.after(Some(told)), Some((known.newest(), Next::View(Arc::clone(known.view())))));
+    }
+
+    #[test]
+    fn no_more_steps_are_kept_than_the_limit() {
+        let mut known = KnownMembers::default();
+        let last = STEPS_KEPT as u64 + 3;
+        (1..=last).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
+        let next = |told| known.after(Some(Bookmark { epoch: Epoch(told), ..known.newest() })).unwrap().1;
+        assert!(matches!(next(2), Next::View(_)));
+        assert!(matches!(next(3), Next::Step(step) if step.epoch == Epoch(4)));
+    }
+}

@@ -1,0 +1,90 @@
+//! Packets that take their time.
+//!
+//! Not every kernel has `netem`. So a rule hands each packet that arrives at a host to this process (NFQUEUE), which
+//! lets it go on later. Each has a time of its own, so they may overtake each other.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use coterie_common::clock::Clock;
+use nfq::Queue;
+
+use crate::{Lab, enter};
+
+/// How often the queues are looked at: a packet is later than it should be by about as much.
+const LOOKS_EVERY: Duration = Duration::from_millis(1);
+
+/// Holds back the packets of a lab, for as long as it lives.
+#[derive(Debug)]
+pub(super) struct Delay {
+    end: Sender<()>,
+    holding: JoinHandle<io::Result<u64>>,
+}
+
+impl Delay {
+    /// Each packet between the hosts takes a time within these from now on.
+    pub(super) fn begin(lab: &mut Lab, time: RangeInclusive<Duration>) -> io::Result<Self> {
+        let mut queues = Vec::new();
+        for index in 0..lab.hosts.len() {
+            let network = lab.network(index)?;
+            // A thread stays in the network that it has entered, and a socket in that in which it was made.
+            queues.push(joined(std::thread::spawn(move || queue_in(&network)))?);
+        }
+        let (end, ended) = mpsc::channel();
+        let holding = std::thread::spawn(move || hold(queues, &time, &ended));
+        for index in 0..lab.hosts.len() {
+            lab.rules(index, &["-A", "INPUT", "-i", "eth0", "-j", "NFQUEUE", "--queue-bypass"])?;
+        }
+        Ok(Delay { end, holding })
+    }
+
+    /// Returns how many packets were held back.
+    pub(super) fn end(self) -> io::Result<u64> {
+        drop(self.end);
+        joined(self.holding)
+    }
+}
+
+fn joined<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn queue_in(network: &File) -> io::Result<Queue> {
+    enter(network)?;
+    let mut queue = Queue::open()?;
+    queue.bind(0)?;
+    queue.set_copy_range(0, 0)?;
+    queue.set_nonblocking(true);
+    Ok(queue)
+}
+
+fn hold(mut queues: Vec<Queue>, time: &RangeInclusive<Duration>, ended: &Receiver<()>) -> io::Result<u64> {
+    let clock = Clock::start();
+    let mut held = BTreeMap::new();
+    let mut count = 0;
+    while ended.recv_timeout(LOOKS_EVERY) == Err(RecvTimeoutError::Timeout) {
+        let now = clock.now();
+        for (host, queue) in queues.iter_mut().enumerate() {
+            loop {
+                match queue.recv() {
+                    Ok(packet) => {
+                        held.insert((now + rand::random_range(time.clone()), count), (host, packet))
+                    }
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    Err(error) => return Err(error),
+                };
+                count += 1;
+            }
+        }
+        while let Some(due) = held.first_entry().filter(|first| first.key().0 <= now) {
+            let (host, packet) = due.remove();
+            queues[host].verdict(packet)?;
+        }
+    }
+    Ok(count)
+}

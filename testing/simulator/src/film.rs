@@ -1,0 +1,186 @@
+//! A run as it can be shown: what every node logged, and what flew from whom to whom.
+//!
+//! ```text
+//! what is asked for                 the film, a line for each thing that happened
+//!   run 7                                0.412 seed 0 LEADER leader=10.0.0.1:7000 term=2
+//!   nodes 3 9                         5000.000 -- Kill(Peer(4))
+//!   until 20000                       5000.311 > 5001.127 peer 2 > seed 0 Hint
+//!   5000 kill peer 4                 5000.311 ~ peer 2 sessions=2 probes=1 unwell=1
+//! ```
+//!
+//! The same words make the same film. So whoever shows it goes back by looking at an earlier line, and does something
+//! to a node by asking for the film that has that in it.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::check::checker::Checker;
+use crate::check::report::Violation;
+use crate::invariants;
+use crate::model::host::Host;
+use crate::plan::Plan;
+use crate::plan::fault::Fault;
+use crate::plan::swarm::Swarm;
+use crate::sink::Sink;
+use crate::world::World;
+
+/// What a world takes a slice of time for.
+const SLICE: Duration = Duration::from_millis(250);
+
+/// Longer films are not made: they would not fit a page.
+const UNTIL_MAX: Duration = Duration::from_secs(600);
+
+/// Most nodes of either kind.
+const NODES_MAX: usize = 100;
+
+/// What is to be shown.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FilmScript {
+    plan: Plan,
+    until: Duration,
+}
+
+impl FromStr for FilmScript {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut number = 0;
+        let mut nodes = None;
+        let mut until = Duration::from_secs(20);
+        let mut deeds = Vec::new();
+        for line in text.lines().filter(|line| !line.trim().is_empty()) {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let wrong = || format!("invalid script line {line:?}");
+            match words[..] {
+                ["run", run] => number = run.parse().map_err(|_| wrong())?,
+                ["nodes", seeds, peers] => {
+                    let count =
+                        |word: &str| word.parse().ok().filter(|count| (1..=NODES_MAX).contains(count));
+                    nodes = Some(count(seeds).zip(count(peers)).ok_or_else(wrong)?);
+                }
+                ["until", ms] => {
+                    let end = ms.parse().map(Duration::from_millis).map_err(|_| wrong())?;
+                    until = end.min(UNTIL_MAX);
+                }
+                [at, ref deed @ ..] => {
+                    let at = at.parse().map_err(|_| wrong())?;
+                    deeds.push((at, fault(deed).ok_or_else(wrong)?));
+                }
+                [] => {}
+            }
+        }
+        let mut plan = match nodes {
+            // It is over before anything would be healed.
+            Some((seeds, peers)) => {
+                let swarm = Swarm { chaos: until + 2 * SLICE, ..Swarm::calm(seeds, peers) };
+                Plan::of(number, swarm, Vec::new())
+            }
+            None => Plan::draw(number),
+        };
+        let is_there = |host: &Host| match host {
+            Host::Peer(index) => *index < plan.swarm.peers,
+            Host::Seed(index) => *index < plan.swarm.seeds,
+        };
+        if let Some((_, fault)) = deeds.iter().find(|(_, fault)| !fault.hosts().iter().all(is_there)) {
+            return Err(format!("{fault:?}: no such node"));
+        }
+        plan.faults.extend(deeds);
+        plan.faults.sort_by_key(|(at, _)| *at);
+        Ok(FilmScript { plan, until })
+    }
+}
+
+/// What may be done to nodes.
+fn fault(words: &[&str]) -> Option<Fault> {
+    let host = |kind: &str, index: &str| match kind {
+        "peer" => Some(Host::Peer(index.parse().ok()?)),
+        "seed" => Some(Host::Seed(index.parse().ok()?)),
+        _ => None,
+    };
+    Some(match *words {
+        ["heal"] => Fault::Heal,
+        ["kill", kind, index] => Fault::Kill(host(kind, index)?),
+        ["darken", kind, index] => Fault::Darken(host(kind, index)?),
+        ["start", kind, index] => Fault::Start(host(kind, index)?),
+        ["stop", kind, index, ms] => {
+            Fault::Pause(host(kind, index)?, Duration::from_millis(ms.parse().ok()?))
+        }
+        ["leave", "peer", index] => Fault::Leave(index.parse().ok()?),
+        ["say", "peer", index] => Fault::Say(index.parse().ok()?),
+        // One does not hear the other any more.
+        ["deafen", kind, index, "to", other, place] => Fault::Cut(host(other, place)?, host(kind, index)?),
+        ["cut", kind, index, other, place] => {
+            Fault::Partition(vec![host(kind, index)?], vec![host(other, place)?])
+        }
+        _ => return None,
+    })
+}
+
+impl FilmScript {
+    /// Makes the film; each line is handed to `reader`. It ends early where an invariant is violated.
+    pub fn film(&self, reader: impl FnMut(&str) + 'static) -> Result<(), Violation> {
+        let mut world = World::new(self.plan.clone(), Checker::new(invariants::all()), Sink::film(reader));
+        for _ in 0..self.until.div_duration_f64(SLICE).ceil() as u64 {
+            if world.is_over() {
+                break;
+            }
+            world.run_slice()?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::rc::Rc;
+
+    use super::*;
+
+    fn film(text: &str) -> Vec<String> {
+        let lines = Rc::new(RefCell::new(Vec::new()));
+        let told = Rc::clone(&lines);
+        let script: FilmScript = text.parse().unwrap();
+        script.film(move |line| told.borrow_mut().push(line.to_owned())).unwrap();
+        lines.take()
+    }
+
+    #[test]
+    fn a_death_is_filmed_and_the_same_words_make_the_same_film() {
+        let text = "run 7\nnodes 3 9\nuntil 8000\n5000 kill peer 4";
+        let lines = film(text);
+        let find = |words: &str| lines.iter().position(|line| line.contains(words));
+        let killed = find("-- Kill(Peer(4))").unwrap();
+        let known = find("DEAD_CONFIRMED").unwrap();
+        assert!(killed < known);
+        assert!(lines[killed..known].iter().any(|line| line.contains(" > seed ") && line.ends_with(" Hint")));
+        assert!(lines[killed..known].iter().any(|line| line.ends_with(" sessions=2 probes=1 unwell=1")));
+        assert_eq!(lines, film(text));
+    }
+
+    /// What the page's stories say is so in their films.
+    #[test]
+    fn the_stories_of_the_page_are_true() {
+        let page = include_str!("../wasm/page/chapters.js").replace("'\n      + '", "");
+        let scripts = page.split("script: '").skip(1).map(|rest| rest.split('\'').next().unwrap());
+        let films: Vec<Vec<String>> = scripts.map(|script| film(&script.replace("\\n", "\n"))).collect();
+        let [death, cut, seeds] = &films[..] else { panic!("{} stories", films.len()) };
+        let find = |film: &[String], words: &str| film.iter().position(|line| line.contains(words));
+        assert!(find(death, "DEAD_CONFIRMED").is_some());
+        assert!(find(cut, " SUSPICION_DROPPED ").is_some());
+        assert_eq!([find(cut, "DEAD_PROPOSAL"), find(cut, "DEAD_CONFIRMED")], [None, None]);
+        let back = find(seeds, "-- Start(Seed(2))")
+            .max(seeds.iter().rposition(|line| line.contains("-- Start(Seed")));
+        assert!(find(seeds, "DEAD_CONFIRMED") > back);
+        let began = find(seeds, "-- Kill").unwrap();
+        assert_eq!(find(&seeds[began..], " JOINED "), None, "nobody had to join again");
+    }
+
+    #[test]
+    fn what_cannot_be_filmed_is_named() {
+        let problem = |text: &str| text.parse::<FilmScript>().unwrap_err();
+        assert_eq!(problem("5000 praise peer 4"), "invalid script line \"5000 praise peer 4\"");
+        assert_eq!(problem("nodes 3 1000"), "invalid script line \"nodes 3 1000\"");
+        assert_eq!(problem("nodes 3 4\n1 kill peer 4"), "Kill(Peer(4)): no such node");
+    }
+}

@@ -1,0 +1,111 @@
+//! *Every join, leave and death is decided by one entry of one log, committed by floor(n/2)+1 seeds. No two nodes ever
+//! see different views under one epoch.* (Promise 1)
+//!
+//! The truth applies the log once, without ever being late. Whatever view a peer has must be the one of that log at
+//! that epoch, and whatever registry a seed has must be the one of that log at that index.
+
+use std::collections::BTreeMap;
+
+use coterie_common::message::SeedId;
+use coterie_common::{Address, Epoch, Instant, View};
+
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::processes::Processes;
+use crate::check::truth::{Truth, tenant};
+
+/// Views that are compared in full at each look: the rest is compared by what changed.
+const LOOKED_AT: usize = 4;
+
+/// Members of a registry that is compared after every entry.
+const COMPARED_ALWAYS: usize = 100;
+
+#[derive(Default)]
+pub(super) struct Agreement {
+    /// Whose view is compared in full next.
+    next: usize,
+    seeds: BTreeMap<SeedId, Epoch>,
+}
+
+fn compare(
+    view: &View,
+    truth: &Truth,
+    addresses: impl Iterator<Item = Address>,
+    whose: Address,
+) -> Result<(), String> {
+    let epoch = view.epoch;
+    for address in addresses {
+        let seen = view.at(address).map(tenant);
+        let expected = truth.tenant(epoch, address);
+        if seen != expected {
+            return Err(format!(
+                "at epoch {epoch}, {whose} sees {seen:?} at {address}, but the log has {expected:?}"
+            ));
+        }
+    }
+    match (view.len(), truth.size(epoch)) {
+        (seen, expected) if seen == expected => Ok(()),
+        (seen, expected) => {
+            Err(format!("at epoch {epoch}, {whose} sees {seen} members, but the log has {expected}"))
+        }
+    }
+}
+
+impl Invariant for Agreement {
+    fn name(&self) -> &'static str {
+        "agreement"
+    }
+
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        match observed {
+            Observed::Viewed { peer, from, view, .. } if !view.is_empty() && !truth.may_be_stale(*peer) => {
+                if !truth.is_epoch(view.epoch) {
+                    return Err(format!(
+                        "{peer} has a view of epoch {}, which no log entry produced",
+                        view.epoch
+                    ));
+                }
+                compare(view, truth, truth.changed(*from, view.epoch), *peer)
+            }
+            Observed::Applied { seed, registry, .. } => {
+                // To compare large registries at every entry would cost more than all the rest.
+                let is_news = self.seeds.insert(*seed, registry.epoch()) != Some(registry.epoch());
+                let is_compared = is_news || registry.members().len() <= COMPARED_ALWAYS;
+                let differs =
+                    || registry.applied() == truth.registry().applied() && *registry != truth.registry();
+                match is_compared && !registry.seed_sets().is_empty() && differs() {
+                    true => Err(format!(
+                        "seed {seed} built a different registry from the log up to entry {}",
+                        registry.applied()
+                    )),
+                    false => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn look(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
+        for _ in 0..LOOKED_AT.min(processes.peers.len()) {
+            self.next = (self.next + 1) % processes.peers.len();
+            let (address, core) = processes.peers[self.next];
+            let Some(view) = core.map(coterie_peer::core::Peer::view).filter(|view| !view.is_empty()) else {
+                continue;
+            };
+            if !truth.may_be_stale(address) {
+                compare(view, truth, view.members().map(|m| m.id.address), address)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        let truth = truth.registry();
+        let (seed, core) = processes.seeds.iter().find(|(_, core)| core.registry() != truth)?;
+        let has = core.registry().applied();
+        let all = truth.applied();
+        Some(format!(
+            "seed {seed} has applied {has} of {all} entries, and its registry differs from the log's"
+        ))
+    }
+}

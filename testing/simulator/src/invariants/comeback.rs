@@ -1,0 +1,36 @@
+//! *A peer declared dead while alive learns it and rejoins by itself, as a new incarnation. So does one whose seeds all
+//! restarted. No split, however long, needs an operator.* (Promise 6)
+
+use crate::check::invariant::Invariant;
+use crate::check::processes::Processes;
+use crate::check::truth::Truth;
+
+pub(super) struct Comeback;
+
+impl Invariant for Comeback {
+    fn name(&self) -> &'static str {
+        "comeback"
+    }
+
+    fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        let registry = &truth.registry();
+        processes.peers.iter().find_map(|(address, core)| {
+            let core = (*core)?;
+            match registry.at(*address) {
+                None => Some(format!("{address} is alive but is not a member")),
+                Some(member) if member.life != core.life() => {
+                    Some(format!("{} has the run ID of an earlier run", member.id))
+                }
+                Some(_) if core.view().epoch != registry.epoch() => {
+                    let own = core.view().epoch;
+                    let all = registry.epoch();
+                    Some(format!("{address} is at epoch {own}, but the log is at epoch {all}"))
+                }
+                Some(_) if !core.carries_its_tags() => {
+                    Some(format!("{address} does not have the tags that it requested"))
+                }
+                Some(_) => None,
+            }
+        })
+    }
+}

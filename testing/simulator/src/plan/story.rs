@@ -1,0 +1,152 @@
+//! What comes together too rarely where each fault is drawn by itself.
+//!
+//! Twenty peers that come back within a second, or a seed that is replaced while another's disk is lost: drawn one by
+//! one, such a row of faults comes about once in ten thousand worlds. So some worlds have one or two such rows besides
+//! what else goes wrong in them.
+
+use rand::RngExt;
+use rand::rngs::ChaCha8Rng;
+use rand::seq::SliceRandom;
+use std::time::Duration;
+
+use super::fault::{Fault, SPARE_SEEDS};
+use super::swarm::Swarm;
+use crate::model::host::Host;
+
+/// Faults that follow closely on each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Story {
+    /// A crowd of peers ends or stands still in one moment, and within a second all of them go on.
+    CrowdComesBack,
+    /// All peers end, and are started at once; half of them end again in the midst of it, and are started again.
+    MassJoin,
+    /// Seeds are added, removed and replaced while directories are lost and seeds end.
+    SeedsChangeAmongLosses,
+    /// One election after another has no winner, among joins and deaths.
+    ElectionsFail,
+}
+
+impl Story {
+    /// All of them.
+    pub const ALL: [Story; 4] =
+        [Story::CrowdComesBack, Story::MassJoin, Story::SeedsChangeAmongLosses, Story::ElectionsFail];
+
+    /// Its name, as a mark.
+    pub fn name(self) -> &'static str {
+        match self {
+            Story::CrowdComesBack => "story_crowd_comes_back",
+            Story::MassJoin => "story_mass_join",
+            Story::SeedsChangeAmongLosses => "story_seeds_change_among_losses",
+            Story::ElectionsFail => "story_elections_fail",
+        }
+    }
+
+    /// One or two of them.
+    pub(super) fn any(rng: &mut ChaCha8Rng) -> Vec<Story> {
+        let mut stories = Story::ALL.to_vec();
+        stories.shuffle(rng);
+        stories.truncate(rng.random_range(1..=2));
+        stories
+    }
+
+    /// What goes wrong in it, each with the milliseconds from the start of the world.
+    pub(super) fn faults(self, rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
+        let until = swarm.chaos.as_millis() as u64;
+        let begin = rng.random_range(until / 5..until / 2);
+        let mut faults = match self {
+            Story::CrowdComesBack => Story::crowd_comes_back(rng, swarm),
+            Story::MassJoin => Story::mass_join(rng, swarm),
+            Story::SeedsChangeAmongLosses => Story::seeds_change(rng, swarm),
+            Story::ElectionsFail => Story::elections_fail(rng, swarm),
+        };
+        faults.iter_mut().for_each(|(at, _)| *at = (*at + begin).min(until - 1));
+        faults
+    }
+
+    fn crowd(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<usize> {
+        let share = rng.random_range(0.4..1.0);
+        (0..swarm.peers).filter(|_| rng.random_bool(share)).collect()
+    }
+
+    fn crowd_comes_back(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
+        let stands_still = rng.random_bool(0.5);
+        let away = rng.random_range(50..7_000);
+        let within = rng.random_range(1..1_000);
+        let mut faults = Vec::new();
+        for peer in Story::crowd(rng, swarm) {
+            let back = away + rng.random_range(0..within);
+            if stands_still {
+                faults.push((0, Fault::Pause(Host::Peer(peer), Duration::from_millis(back))));
+            } else {
+                faults.push((rng.random_range(0..30), Fault::Kill(Host::Peer(peer))));
+                faults.push((back, Fault::Start(Host::Peer(peer))));
+            }
+        }
+        if rng.random_bool(0.5) {
+            // Those that they come back to are few, or have just begun.
+            let seed = Host::Seed(rng.random_range(0..swarm.seeds));
+            faults.push((away.saturating_sub(100), Fault::Kill(seed)));
+            faults.push((away + rng.random_range(0..2_000), Fault::Start(seed)));
+        }
+        faults
+    }
+
+    fn mass_join(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
+        let mut faults = Vec::new();
+        for peer in 0..swarm.peers {
+            faults.push((0, Fault::Kill(Host::Peer(peer))));
+            let joined = 3_000 + rng.random_range(0..200);
+            faults.push((joined, Fault::Start(Host::Peer(peer))));
+            if rng.random_bool(0.5) {
+                // In the midst of its registration, or just after it.
+                let ended = joined + rng.random_range(0..600);
+                faults.push((ended, Fault::Kill(Host::Peer(peer))));
+                faults.push((ended + rng.random_range(0..500), Fault::Start(Host::Peer(peer))));
+            }
+        }
+        faults
+    }
+
+    fn seeds_change(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
+        let mut faults = Vec::new();
+        let mut at = 0;
+        let all = swarm.seeds + SPARE_SEEDS;
+        for _ in 0..rng.random_range(3..12) {
+            let seed = rng.random_range(0..swarm.seeds);
+            let any = rng.random_range(0..all);
+            let fault = match rng.random_range(0..9) {
+                0 => Fault::Wipe(seed),
+                1 | 2 => Fault::ReplaceSeed(any),
+                3 => Fault::AddSeed(swarm.seeds + rng.random_range(0..SPARE_SEEDS)),
+                4 => Fault::RemoveSeed(any),
+                5 => Fault::Kill(Host::Seed(any)),
+                6 => Fault::Start(Host::Seed(any)),
+                7 => Fault::Depose,
+                _ => Fault::Cut(Host::Seed(seed), Host::Seed((seed + 1) % swarm.seeds)),
+            };
+            faults.push((at, fault.clone()));
+            if let Fault::Wipe(lost) = fault {
+                faults.push((at + rng.random_range(50..3_000), Fault::ReplaceSeed(lost)));
+            }
+            at += rng.random_range(0..1_500);
+        }
+        faults.push((at, Fault::Heal));
+        faults
+    }
+
+    fn elections_fail(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
+        let mut faults = Vec::new();
+        let mut at = 0;
+        for _ in 0..rng.random_range(3..15) {
+            let voters = (0..swarm.seeds).filter(|_| rng.random_bool(0.6)).collect();
+            faults.push((at, Fault::ElectNobody(voters)));
+            let peer = Host::Peer(rng.random_range(0..swarm.peers));
+            if rng.random_bool(0.5) {
+                faults.push((at + rng.random_range(0..400), Fault::Kill(peer)));
+                faults.push((at + rng.random_range(0..2_000), Fault::Start(peer)));
+            }
+            at += rng.random_range(20..900);
+        }
+        faults
+    }
+}

@@ -1,0 +1,175 @@
+//! Many runs, on all cores of this machine: what the program for models and that for real nodes share.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::Instant;
+use coterie_common::clock::{Clock, entropy};
+use coterie_common::net::Failure;
+
+use crate::check::marks::Marks;
+use crate::check::report::{RunReport, Violation};
+
+/// Command-line options that choose the runs and their output.
+#[derive(Args, Clone, Debug)]
+pub struct RunnerArgs {
+    /// Number of runs [example: cargo sim --runs 2000]
+    #[arg(
+        long = "runs",
+        alias = "seeds",
+        value_name = "N",
+        default_value_t = 100,
+        help_heading = "Simulation"
+    )]
+    pub seeds: u64,
+    /// Number of the first run, which is also its RNG seed (default: random, and printed)
+    #[arg(long, value_name = "S", help_heading = "Simulation")]
+    pub from: Option<u64>,
+    /// Run for this number of minutes, ignoring --runs
+    #[arg(long, value_name = "M", help_heading = "Simulation")]
+    pub minutes: Option<u64>,
+    /// Number of runs to execute in parallel
+    #[arg(long, value_name = "N", default_value_t = default_threads(), help_heading = "Simulation")]
+    pub threads: usize,
+    /// Print each run's faults and log events
+    #[arg(long = "trace", alias = "tell", help_heading = "Output")]
+    pub tell: bool,
+    /// Print the coverage marks that the runs reached, and fail if a required mark is missing
+    #[arg(long, help_heading = "Output")]
+    pub marks: bool,
+    /// Print the number and digest of each run, in order
+    ///
+    /// Compare the digests of two builds to check that they behave the same.
+    #[arg(long, help_heading = "Output")]
+    pub digests: bool,
+}
+
+fn default_threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// What all runs came to.
+#[derive(Debug, Default)]
+pub struct Total {
+    report: RunReport,
+    /// In how many runs each mark was reached.
+    reached_in: Marks,
+    digests: BTreeMap<u64, u64>,
+    seconds: f64,
+}
+
+impl Total {
+    fn add(&mut self, number: u64, report: &RunReport) {
+        self.digests.insert(number, report.digest);
+        self.report.simulated += report.simulated;
+        self.report.events += report.events;
+        self.report.steps += report.steps;
+        self.report.marks.merge(&report.marks);
+        report.marks.iter().filter(|(_, times)| *times > 0).for_each(|(mark, _)| self.reached_in.hit(mark));
+    }
+
+    /// Prints it; fails where a mark was not reached that must be.
+    pub fn show(&self, args: &RunnerArgs, marks_wanted: &[&'static str]) -> Result<(), Failure> {
+        let RunReport { simulated, events, steps, marks, .. } = &self.report;
+        print(format_args!(
+            "{} runs passed: {:.0} simulated seconds in {:.1} s, {events} events ({:.0}/s), {steps} state \
+             machine steps",
+            self.digests.len(),
+            simulated.as_secs_f64(),
+            self.seconds,
+            *events as f64 / self.seconds,
+        ));
+        if args.digests {
+            self.digests.iter().for_each(|(number, digest)| print(format_args!("{number} {digest:016x}")));
+        }
+        if args.marks {
+            for (mark, times) in marks.iter() {
+                print(format_args!("  {mark}: {times} hits in {} runs", self.reached_in.get(mark)));
+            }
+            check_marks(marks, marks_wanted)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_marks(marks: &Marks, wanted: &[&'static str]) -> Result<(), Failure> {
+    let missing = marks.missing(wanted);
+    match missing.is_empty() {
+        true => Ok(()),
+        false => {
+            Err(Failure::running(format!("no run reached these coverage marks: {}", missing.join(", "))))
+        }
+    }
+}
+
+/// Runs them, each by `run_one`, until one fails, of which `explain` makes the failure. `program` is what repeats it.
+pub fn run_all(
+    args: &RunnerArgs,
+    program: &str,
+    run_one: impl Fn(u64) -> Result<RunReport, Violation> + Sync,
+    explain: impl Fn(u64, &Violation) -> Failure,
+) -> Result<Total, Failure> {
+    let fresh = || u64::from_le_bytes(entropy()[..8].try_into().unwrap_or_default()) >> 24;
+    let from = args.from.unwrap_or_else(fresh);
+    print(format_args!("starting at run {from}: {program} --from {from} --runs {}", args.seeds));
+    let clock = Clock::start();
+    let limit = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
+    let count = if limit.is_some() { u64::MAX - from } else { args.seeds };
+    let is_over = || limit.is_some_and(|limit| clock.now() - Instant::START >= limit);
+    // A run that panics has failed; what it would print is shown once, at the end.
+    if !args.tell {
+        std::panic::set_hook(Box::new(|_| {}));
+    }
+    let next = AtomicU64::new(0);
+    let (done, results) = mpsc::channel();
+    let total = std::thread::scope(|scope| {
+        for _ in 0..args.threads.max(1) {
+            let done = done.clone();
+            let next = &next;
+            let run_one = &run_one;
+            let is_over = &is_over;
+            scope.spawn(move || {
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= count || is_over() {
+                        return;
+                    }
+                    if done.send((from + number, run_one(from + number))).is_err() {
+                        return;
+                    }
+                }
+            });
+        }
+        drop(done);
+        let total = collect(&results, &explain);
+        next.store(u64::MAX / 2, Ordering::Relaxed);
+        total
+    });
+    drop(std::panic::take_hook());
+    let seconds = (clock.now() - Instant::START).as_secs_f64();
+    total.map(|total| Total { seconds, ..total })
+}
+
+fn collect(
+    results: &mpsc::Receiver<(u64, Result<RunReport, Violation>)>,
+    explain: impl Fn(u64, &Violation) -> Failure,
+) -> Result<Total, Failure> {
+    let mut total = Total::default();
+    for (number, result) in results {
+        match result {
+            Ok(report) => total.add(number, &report),
+            Err(violation) => return Err(explain(number, &violation)),
+        }
+    }
+    Ok(total)
+}
+
+/// Prints a line. A reader that has gone has read what it wanted: that is no failure of the run.
+pub fn print(line: impl Display) {
+    let _ = writeln!(io::stdout(), "{line}");
+}

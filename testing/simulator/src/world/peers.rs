@@ -1,0 +1,269 @@
+//! Peers: their starts, their steps, and what they want done.
+
+use std::time::Duration;
+
+use coterie_common::message::{ClusterId, LinkMessage, Rumor, SessionMessage};
+use coterie_common::{Address, Epoch, Incarnation, Instant, MemberId, Message, Tags, Timestamp, Why};
+use coterie_peer::core::{Activity, Config, Effect, Input, Peer, SeedSlot};
+use rand::{Rng, RngExt};
+
+use super::tampering::tamper_with_reports;
+use super::turns::work_of_peer;
+use super::{Happening, SeedHost, Traffic, World};
+use crate::check::observed::Observed;
+use crate::model::host::Host;
+use crate::model::machine::Work;
+use crate::model::tcp::{Packet, TcpEnd, Use};
+use crate::plan::planted_bug::PlantedBug;
+
+impl World {
+    pub(super) fn start_peer(&mut self, index: usize) {
+        if self.peers[index].core.is_some() {
+            return;
+        }
+        let config = Config {
+            seeds: (0..self.plan.swarm.seeds).map(|seed| Host::Seed(seed).address().to_string()).collect(),
+            overlay: self.plan.swarm.overlay,
+            max_neighbours: self.plan.swarm.max_neighbours,
+            tags: Tags::new(),
+            patience: self.plan.swarm.network.patience(),
+            ping_interval: self.plan.swarm.network.ping_interval(),
+            ping_misses: self.plan.swarm.network.ping_misses(),
+            signs: self.plan.swarm.is_closed && self.plan.planted_bug != Some(PlantedBug::AnybodySpeaks),
+            started: Timestamp::default().after(self.now.since(Instant::START)),
+            ..Config::default()
+        };
+        let chance = self.entropy();
+        let drift = self.drift();
+        let wrong_unit = self.plan.planted_bug == Some(PlantedBug::WrongUnitOfTime) && index == 0;
+        let drift = if wrong_unit { 999_000_000 } else { drift };
+        let host = Host::Peer(index);
+        let core = Peer::new(host.address(), config, chance);
+        let was_dark = self.peers[index].is_dark;
+        self.peers[index].begin(self.now, core, drift);
+        if was_dark {
+            self.reset_former(host);
+        }
+        self.checker.truth_mut().set_current(host.address());
+        self.observe(&Observed::Started { host });
+        let start = self.peers[index].start;
+        self.step_peer(index, start, Input::Start);
+    }
+
+    /// A generator's seed for a new process.
+    pub(super) fn entropy(&mut self) -> [u8; 32] {
+        let mut seed = [0; 32];
+        self.rng.fill_bytes(&mut seed);
+        seed
+    }
+
+    /// How far the clock of a new process is off.
+    pub(super) fn drift(&mut self) -> i64 {
+        let most = self.plan.swarm.drift_ppm;
+        self.rng.random_range(-most..=most)
+    }
+
+    pub(super) fn step_peer(&mut self, index: usize, start: u64, input: Input) {
+        let process = &mut self.peers[index];
+        if process.start != start {
+            return;
+        }
+        if process.is_paused {
+            return process.held.push(input);
+        }
+        if self.load.machines.is_some() {
+            process.wait(input);
+            return self.queue_turn(Host::Peer(index));
+        }
+        self.take_peer_step(index, input);
+    }
+
+    /// Takes a step; returns what it made the peer do.
+    pub(super) fn take_peer_step(&mut self, index: usize, input: Input) -> Work {
+        let process = &mut self.peers[index];
+        let start = process.start;
+        let told_on = if let Input::Session { seed, .. } = &input { Some(*seed) } else { None };
+        let local = process.local(self.now);
+        let Some(core) = &mut process.core else { return Work::default() };
+        self.tally.steps += 1;
+        let mut from = core.view().epoch;
+        let life = core.life();
+        let member = core.incarnation();
+        let mut effects = core.step(local, input);
+        core.verify();
+        let view = core.view();
+        let new_life = core.life();
+        let deadline = core.next_deadline();
+        let peer = process.address;
+        let is_reset = effects.iter().any(|effect| matches!(effect, Effect::EpochsReset));
+        if is_reset {
+            self.checker.observe(self.now, &Observed::EpochsReset { peer, start });
+            from = Epoch(0);
+        }
+        if view.epoch != from {
+            let told_by = told_on.and_then(|slot| cluster_told_on(&self.traffic, &self.seeds, (index, slot)));
+            let observed = Observed::Viewed { peer, start, from, view, told_by };
+            self.checker.observe(self.now, &observed);
+        }
+        if is_reset || view.epoch != from || effects.iter().any(|it| matches!(it, Effect::Changed { .. })) {
+            tamper_with_reports(self.plan.planted_bug, &mut effects);
+            self.checker.observe(self.now, &Observed::Reported { peer, effects: &effects, view });
+        }
+        let work = work_of_peer(&effects);
+        for effect in effects {
+            if matches!(effect, Effect::Exit(_)) {
+                self.left(index, member);
+            }
+            self.perform_peer(index, effect);
+        }
+        if new_life != life {
+            self.update_reached(index);
+        }
+        self.update_staleness(index);
+        self.show_state(index);
+        let process = &mut self.peers[index];
+        if process.core.is_some()
+            && let Some(at) = process.wish(self.now, deadline)
+        {
+            self.schedule(at, Happening::Wake(Host::Peer(index)));
+        }
+        work
+    }
+
+    /// What cannot be read from its log: for the film.
+    fn show_state(&mut self, index: usize) {
+        let host = Host::Peer(index);
+        let connections = &self.traffic.connections;
+        let Some(core) = &self.peers[index].core else { return };
+        self.sink.tell_state(self.now, host, || {
+            let is_session =
+                |id: &u64| connections.get(*id).is_some_and(|it| matches!(it.purpose, Use::Session(_)));
+            let sessions = connections.of(host).iter().filter(|id| is_session(id)).count();
+            let (unwell, probes) = core.strain();
+            format!("sessions={sessions} probes={probes} unwell={unwell}")
+        });
+    }
+
+    fn perform_peer(&mut self, index: usize, effect: Effect) {
+        let host = Host::Peer(index);
+        let start = self.peers[index].start;
+        match effect {
+            Effect::Send { to, message } => {
+                let message = self.as_told_by(index, message);
+                self.send_message(to.0, host, message);
+            }
+            Effect::SendMany { to, message } => {
+                let forged = self.forged(index, &message);
+                for id in to {
+                    forged.iter().for_each(|forged| self.send_message(id.0, host, forged.clone()));
+                    self.send_message(id.0, host, message.clone());
+                }
+            }
+            Effect::Close(id) => {
+                self.peers[index].drop_waiting(|input| match input {
+                    Input::Frame { connection, .. } | Input::Ended { connection } => *connection == id,
+                    _ => false,
+                });
+                self.send(id.0, host, Packet::End);
+            }
+            Effect::Dial { address, .. } => {
+                let delay = self.handshake(host, address);
+                self.after(delay, Happening::Dial { from: index, start, address });
+            }
+            Effect::OpenSession { seed: slot, address } => {
+                let Some(address) = address.parse().ok() else { return };
+                let delay = self.handshake(host, address);
+                self.after(delay, Happening::OpenSession { from: index, start, slot, address });
+            }
+            Effect::Tell { seed, message } => {
+                if let Message::Session(SessionMessage::Register(_)) = message {
+                    self.observe(&Observed::Registering { peer: host.address() });
+                }
+                if let Message::Session(request) = &message {
+                    self.observe(&Observed::Requested { peer: host.address(), request });
+                }
+                if let Some(id) = self.traffic.sessions.get(&(index, seed)).copied() {
+                    self.send_message(id, host, message);
+                }
+            }
+            Effect::CloseSession(seed) => {
+                self.peers[index].drop_waiting(|input| match input {
+                    Input::Session { seed: of, .. } | Input::SessionDown { seed: of, .. } => *of == seed,
+                    _ => false,
+                });
+                if let Some(id) = self.traffic.sessions.remove(&(index, seed)) {
+                    self.send(id, host, Packet::End);
+                }
+            }
+            Effect::Probe { target, order } => self.start_probe((host, start), Some(target), order),
+            Effect::Ask { juror, message, .. } => self.ask(index, juror, message),
+            Effect::Deliver(Rumor { origin, content, .. }) => {
+                let Some(life) = self.peers[index].core.as_ref().map(Peer::life) else { return };
+                let peer = host.address();
+                self.observe(&Observed::Delivered { peer, life, origin, content: &content });
+            }
+            Effect::Exit(result) => {
+                // Whoever joins believes a seed that it cannot.
+                let is_misled = self.plan.garbled.is_some();
+                let in_use = Why::AddressInUse.as_str();
+                let is_displaced = self.operator.impersonated.contains(&index)
+                    && result.as_ref().is_err_and(|reason| reason.contains(in_use));
+                assert!(result.is_ok() || is_misled || is_displaced, "{host} gave up: {result:?}");
+                self.end_process(host);
+            }
+            Effect::Log(line) => self.note_line(host, &line),
+            Effect::Warn(text) => self.warned(host, &text),
+            Effect::Active(activity) => self.note_activity(index, activity),
+            Effect::CancelProbe(_)
+            | Effect::Print(_)
+            | Effect::Changed { .. }
+            | Effect::ChangesSkipped
+            | Effect::EpochsReset
+            | Effect::TagsRefused { .. } => {}
+        }
+    }
+
+    fn note_activity(&mut self, index: usize, activity: Option<Activity>) {
+        let process = &self.peers[index];
+        let Some(member) = process.core.as_ref().and_then(Peer::member) else { return };
+        let until = activity.map_or(Instant::START, |activity| process.world(activity.until));
+        self.observe(&Observed::Active { member, until });
+    }
+
+    /// A peer, if it was a member, has ended as it was asked to.
+    pub(super) fn left(&mut self, index: usize, member: Option<Incarnation>) {
+        if let Some(incarnation) = member {
+            let member = MemberId { address: self.peers[index].address, incarnation };
+            self.observe(&Observed::LeftInOrder { member });
+        }
+    }
+
+    /// One question to a juror, on a connection of its own.
+    fn ask(&mut self, from: usize, juror: Address, message: LinkMessage) {
+        let Some(Host::Peer(target)) = Host::at(juror) else { return };
+        let reachable = self.traffic.network.connects(self.peers[from].address, juror)
+            && self.interception(Host::Peer(from), juror).is_none();
+        if !reachable || self.peers.get(target).is_none_or(|process| process.core.is_none()) {
+            return;
+        }
+        let ends = [self.end(Host::Peer(from)), self.end(Host::Peer(target))];
+        let id = self.traffic.connections.open(ends, Use::Question(juror));
+        self.send_message(id, Host::Peer(from), Message::Link(message));
+    }
+
+    pub(super) fn end(&self, host: Host) -> TcpEnd {
+        TcpEnd { host, start: self.start_of(host) }
+    }
+
+    pub(super) fn handshake(&mut self, from: Host, to: Address) -> Duration {
+        self.traffic.network.handshake(from.address(), to, &mut self.rng)
+    }
+}
+
+/// The cluster of the seed at the other end of a peer's session, if that process is still there.
+fn cluster_told_on(traffic: &Traffic, seeds: &[SeedHost], session: (usize, SeedSlot)) -> Option<ClusterId> {
+    let end = traffic.connections.get(*traffic.sessions.get(&session)?)?.ends[1];
+    let Host::Seed(index) = end.host else { return None };
+    let seed = seeds.get(index).filter(|seed| seed.process.start == end.start)?;
+    seed.process.core.as_ref()?.registry().cluster()
+}

@@ -1,0 +1,94 @@
+//! No removal overtakes a lease, whatever answers the seeds' probes. Each scenario fails with an injected bug.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coterie_simulator::model::host::Host;
+use coterie_simulator::model::middlebox::{Firewall, Proxy};
+use coterie_simulator::plan::Plan;
+use coterie_simulator::plan::fault::Fault;
+use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::swarm::Swarm;
+use coterie_simulator::run::{run, tell};
+use coterie_simulator::sink::Sink;
+
+const LEASE: Duration = Duration::from_secs(3);
+
+/// The time of the fault in milliseconds. By then all peers have joined, and the seeds have run for one lease.
+const AT: u64 = 4_000;
+
+const PEERS: usize = 3;
+
+fn plan(faults: impl IntoIterator<Item = Fault>) -> Plan {
+    let chaos = Duration::from_secs(9);
+    let start_within = Duration::from_millis(500);
+    let swarm = Swarm { chaos, start_within, lease: LEASE, ..Swarm::calm(3, PEERS) };
+    Plan::of(0, swarm, faults.into_iter().map(|fault| (AT, fault)).collect())
+}
+
+/// Asserts that `plan` keeps every invariant and reaches `mark`, and that with `bug` a member is removed too early.
+fn assert_lease_holds(plan: Plan, mark: &str, bug: PlantedBug, removal: &str) {
+    let marks = run(&plan, None).unwrap().marks;
+    assert!(marks.get("votes_withheld") > 0, "no seed waited for the lease");
+    assert!(marks.get(mark) > 0, "the run did not reach {mark}");
+    let violation = run(&Plan { planted_bug: Some(bug), ..plan }, Some("leases")).unwrap_err();
+    assert!(violation.what.contains(&format!("was removed by {removal}")), "{violation}");
+}
+
+fn firewall(rule: Firewall) -> Fault {
+    Fault::Firewall(0, rule, (0..3).map(Host::Seed).chain((1..PEERS).map(Host::Peer)).collect())
+}
+
+#[test]
+fn forged_resets_do_not_shorten_a_lease() {
+    let plan = plan([firewall(Firewall::ResetsAll)]);
+    assert_lease_holds(plan, "connections_reset", PlantedBug::RefusalsEndLeases, "its death");
+}
+
+#[test]
+fn proxy_does_not_shorten_a_lease() {
+    for proxy in [Proxy::Closes, Proxy::StaysSilent] {
+        let plan = plan([Fault::Proxy(Host::Peer(0), proxy), Fault::Kill(Host::Peer(0))]);
+        assert_lease_holds(plan, "cause_connection_lost", PlantedBug::PromisesAreBroken, "its death");
+    }
+}
+
+/// The first process keeps pinging the seeds while the second one asks to join.
+#[test]
+fn replacing_join_waits_for_the_lease() {
+    let plan = plan([Fault::Impostor(0)]);
+    assert_lease_holds(plan, "impostors_admitted", PlantedBug::JoinsIgnoreLeases, "a replacing join");
+}
+
+#[test]
+fn revocation_waits_for_the_lease() {
+    let mut plan = plan([Fault::Revoke(1)]);
+    plan.swarm.is_closed = true;
+    assert_lease_holds(plan, "rejoins", PlantedBug::RevocationsIgnoreLeases, "a revocation");
+}
+
+/// Kills a peer, and returns the time until the first node logs its death.
+fn time_to_remove(lease: Duration) -> Duration {
+    let mut plan = plan([Fault::Kill(Host::Peer(0))]);
+    plan.swarm.lease = lease;
+    let first = Rc::new(Cell::new(None));
+    let seen = Rc::clone(&first);
+    let sink = Sink::to(move |line| {
+        if line.contains(" DEAD_CONFIRMED ") && seen.get().is_none() {
+            seen.set(line.split_whitespace().next().unwrap().parse::<f64>().ok());
+        }
+    });
+    tell(&plan, None, sink).unwrap();
+    Duration::from_secs_f64((first.get().unwrap() - AT as f64) / 1e3)
+}
+
+/// The leader repeats a withheld ballot eight times per lease, so the removal may come an eighth of a lease late.
+#[test]
+fn killed_member_is_removed_after_one_lease() {
+    let detection = Duration::from_millis(100);
+    let without = time_to_remove(Duration::ZERO);
+    let with = time_to_remove(LEASE);
+    assert!(without < detection, "{without:?} without leases");
+    assert!((LEASE / 2..LEASE + LEASE / 8 + detection).contains(&with), "{with:?} with leases");
+}

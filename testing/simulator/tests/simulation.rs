@@ -1,0 +1,37 @@
+//! Short simulations: a few seeds, one injected bug, and determinism. `testing/simulator/tests/long` has the long ones.
+
+use std::time::Duration;
+
+use coterie_simulator::model::host::Host;
+use coterie_simulator::plan::Plan;
+use coterie_simulator::plan::fault::Fault;
+use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::swarm::Swarm;
+use coterie_simulator::run::run;
+
+#[test]
+fn first_seeds_keep_every_invariant() {
+    for number in 0..3 {
+        if let Err(violation) = run(&Plan::draw(number), None) {
+            panic!("{violation}; to reproduce: cargo sim --runs 1 --from {number}");
+        }
+    }
+}
+
+/// A host loses power while it holds a lease. The invariant must notice seeds that ignore the lease.
+#[test]
+fn injected_bug_violates_an_invariant() {
+    let swarm = Swarm { chaos: Duration::from_secs(20), lease: Duration::from_secs(6), ..Swarm::calm(3, 6) };
+    let plan = Plan::of(0, swarm, vec![(6_000, Fault::Darken(Host::Peer(0)))]);
+    run(&plan, None).unwrap();
+    let with_bug = Plan { planted_bug: Some(PlantedBug::PromisesAreBroken), ..plan };
+    assert_eq!(run(&with_bug, Some("leases")).unwrap_err().invariant, "leases");
+}
+
+/// The same number makes the same run, down to every line; another number makes another.
+#[test]
+fn a_run_is_determined_by_its_number() {
+    let report = |number| run(&Plan::draw(number), None).unwrap();
+    assert_eq!(report(7), report(7));
+    assert_ne!(report(7).digest, report(8).digest);
+}

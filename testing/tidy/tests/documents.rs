@@ -1,0 +1,232 @@
+//! Checks that the paths, links, packages and tests that documents name exist.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::sources::{CRATES, code_of, files_below, name_of, read, root, scripts, sources_of};
+
+/// The documents outside the manual.
+const OTHER_DOCUMENTS: [&str; 8] = [
+    "README.md",
+    "ARCHITECTURE.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "clients/python/README.md",
+    "coterie/README.md",
+    "released/README.md",
+];
+
+/// Returns the pages of the manual, relative to the repository's root.
+fn manual_pages() -> Vec<String> {
+    files_below(&root().join("docs"), "md").iter().map(|path| name_of(path)).collect()
+}
+
+/// Returns the name and text of every document.
+pub(crate) fn documents() -> Vec<(String, String)> {
+    let names = OTHER_DOCUMENTS.map(str::to_owned).into_iter().chain(manual_pages());
+    names.map(|name| (name.clone(), read(&root().join(name)))).collect()
+}
+
+/// What stands between backticks in a text, but for its blocks.
+pub(crate) fn quoted(text: &str) -> Vec<String> {
+    let prose = text.split("```").step_by(2).collect::<String>();
+    prose.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+/// Whether a word is meant as a place in the tree: it has a slash, and begins where something of the tree does.
+fn is_place(word: &str) -> bool {
+    let begins = CRATES.into_iter().chain(["testing", "docs", "docker", ".ci", "released"]);
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
+    is_plain
+        && begins.into_iter().any(|begin| word.strip_prefix(begin).is_some_and(|rest| rest.starts_with('/')))
+}
+
+fn exists(word: &str) -> bool {
+    let word = word.trim_end_matches('/');
+    let places = [word.to_owned(), format!("{word}.rs")];
+    // `peer/core/failure` is short for what lies in the crate's `src`.
+    let in_src = word.split_once('/').map(|(first, rest)| format!("{first}/src/{rest}"));
+    let places = places.into_iter().chain(in_src.iter().flat_map(|p| [p.clone(), format!("{p}.rs")]));
+    places.into_iter().any(|place| root().join(place).exists())
+}
+
+#[test]
+fn every_place_that_a_document_names_exists() {
+    let mut missing = Vec::new();
+    for (document, text) in documents() {
+        for word in quoted(&text).iter().filter(|word| is_place(word)) {
+            if !exists(word) {
+                missing.push(format!("{document} names {word}"));
+            }
+        }
+    }
+    for path in sources_of(&CRATES) {
+        let text = read(&path);
+        let opening: String =
+            text.lines().filter(|line| line.starts_with("//!")).collect::<Vec<_>>().join("\n");
+        for word in quoted(&opening).iter().filter(|word| is_place(word)) {
+            if !exists(word) {
+                missing.push(format!("{} names {word}", name_of(&path)));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "what is not there: {}", missing.join("\n"));
+}
+
+/// Returns the anchors that GitHub gives to the headings of a document.
+fn anchors(text: &str) -> BTreeSet<String> {
+    let prose = text.split("```").step_by(2).flat_map(str::lines);
+    let headings = prose.filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let anchor = |heading: &str| {
+        let kept = heading.to_lowercase().replace(' ', "-");
+        kept.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+    };
+    headings.map(anchor).collect()
+}
+
+#[test]
+fn links_and_anchors_resolve() {
+    let mut broken = Vec::new();
+    for (document, text) in documents() {
+        let from = root().join(&document);
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.starts_with("http")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() {
+                from.clone()
+            } else {
+                from.parent().unwrap_or(Path::new("")).join(file)
+            };
+            if !target.exists() || !anchor.is_empty() && !anchors(&read(&target)).contains(anchor) {
+                broken.push(format!("{document}: {link}"));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn index_lists_every_page() {
+    let index = read(&root().join("docs/README.md"));
+    let mut unlisted = manual_pages();
+    unlisted.retain(|page| page != "docs/README.md" && !index.contains(&page.replace("docs/", "](")));
+    assert_eq!(unlisted, [""; 0]);
+}
+
+#[test]
+fn pages_named_in_code_exist() {
+    let mut named = 0;
+    for path in sources_of(&CRATES) {
+        let text = read(&path);
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/_.-".contains(c));
+        let pages = words.map(|word| word.trim_end_matches('.'));
+        for page in pages.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {
+            assert!(root().join(page).exists(), "{} names {page}", name_of(&path));
+            named += 1;
+        }
+    }
+    assert!(named > 0);
+}
+
+/// The names of the packages of the workspace.
+fn packages() -> BTreeSet<String> {
+    let manifests = CRATES.into_iter().chain(["testing/fuzz", "seed/base2histogram"]);
+    let name = |part: &str| {
+        let text = read(&root().join(part).join("Cargo.toml"));
+        let line = text.lines().find_map(|line| line.strip_prefix("name = ").map(str::to_owned));
+        line.unwrap_or_default().trim_matches('"').to_owned()
+    };
+    manifests.map(name).collect()
+}
+
+#[test]
+fn every_command_of_a_document_names_a_package_that_exists() {
+    let packages = packages();
+    for (document, text) in documents() {
+        for line in text.lines().filter(|line| line.contains("cargo ")) {
+            let words: Vec<&str> = line.split([' ', '`']).collect();
+            for pair in words.windows(2).filter(|pair| ["-p", "--package"].contains(&pair[0])) {
+                let package = pair[1].trim_end_matches(|c: char| !c.is_alphanumeric());
+                assert!(packages.contains(package), "{document} names the package {package}: {line}");
+            }
+        }
+    }
+}
+
+/// Names of all test functions and golden scripts.
+pub(crate) fn tests() -> BTreeSet<String> {
+    let mut tests = tests_in(&[sources_of(&CRATES), sources_of(&["testing/fuzz/tests"])].concat());
+    tests.extend(scripts().iter().map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()));
+    tests
+}
+
+/// Names of test functions: those that follow a `#[test]`, and those of a macro that makes tests of functions.
+pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
+    let mut tests = BTreeSet::new();
+    for path in files {
+        let text = read(path);
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        for (place, _) in
+            lines.iter().enumerate().filter(|(_, line)| line.contains("test]") || line.contains("test("))
+        {
+            let function = lines[place..].iter().take(6).find_map(|line| {
+                let line = line.trim_start_matches("async ");
+                line.strip_prefix("fn ").and_then(|rest| rest.split('(').next())
+            });
+            tests.extend(function.map(str::to_owned));
+        }
+        // Stories are told twice, in containers and in namespaces, by a macro that lists them.
+        if let Some(list) = text.split("\ntell! {").nth(1).and_then(|rest| rest.split('}').next()) {
+            tests.extend(list.split_whitespace().map(str::to_owned));
+        }
+    }
+    tests
+}
+
+/// Each such row of a document names tests, and they exist. Returns how many there are.
+fn proven_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
+    let tests = tests();
+    let table = read(&root().join(document));
+    let rows = || table.lines().filter(|line| is_row(line));
+    for row in rows() {
+        let proof = row.trim_end_matches('|').rsplit('|').next().unwrap();
+        let named: Vec<&str> = proof.split('`').skip(1).step_by(2).collect();
+        assert!(!named.is_empty(), "no test in: {row}");
+        for name in named {
+            assert!(tests.contains(name), "there is no test {name:?}, named in: {row}");
+        }
+    }
+    rows().count()
+}
+
+#[test]
+fn every_feature_and_every_threat_names_a_test_that_exists() {
+    let is_numbered = |line: &str| line.starts_with("| ") && line.as_bytes()[2].is_ascii_digit();
+    assert_eq!(proven_rows("docs/internals/requirements.md", is_numbered), 31);
+    let is_threat = |line: &str| line.starts_with("| ") && !line.starts_with("| Attacker |");
+    assert!(proven_rows("SECURITY.md", is_threat) > 0);
+}
+
+/// Returns the names that the code in `directory` counts.
+fn counted_in(directory: &str) -> BTreeSet<String> {
+    let mut counted = BTreeSet::new();
+    for path in sources_of(&[directory]) {
+        let code = code_of(&path);
+        counted
+            .extend(code.split(".count(\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()));
+    }
+    counted
+}
+
+#[test]
+fn every_counter_is_described() {
+    let names = |counters: &[(&str, &str)]| counters.iter().map(|(name, _)| (*name).to_owned()).collect();
+    assert_eq!(counted_in("seed/src"), names(&coterie_seed::core::counters::COUNTERS));
+    let mut counted = counted_in("peer/src");
+    // The peer returns this name as an error, and counts it in the caller.
+    let indirect = "gossip_held_over_limit";
+    assert!(sources_of(&["peer/src/core/overlay"]).iter().any(|path| code_of(path).contains(indirect)));
+    counted.insert(indirect.to_owned());
+    assert_eq!(counted, names(&coterie_peer::core::counters::COUNTERS));
+}

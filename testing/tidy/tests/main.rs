@@ -1,0 +1,14 @@
+//! Checks on the source tree: the cores are pure, the layers hold, and the documents match the code.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+mod commands;
+mod documents;
+mod generated;
+mod knobs;
+mod libraries;
+mod placeholders;
+mod references;
+mod rooms;
+mod sources;
+mod test_programs;

@@ -1,0 +1,119 @@
+//! Reading the tree as text.
+
+use std::path::{Path, PathBuf};
+
+/// The crates whose code is held against every rule.
+pub(crate) const CRATES: [&str; 11] = [
+    "common",
+    "integrations",
+    "peer",
+    "seed",
+    "coterie",
+    "cli",
+    "bench",
+    "testing/lab",
+    "testing/simulator",
+    "testing/turmoil",
+    "testing/tidy",
+];
+
+/// The two cores.
+pub(crate) const CORES: [&str; 2] = ["peer/src/core", "seed/src/core"];
+
+pub(crate) fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
+}
+
+/// A path as it is written in documents.
+pub(crate) fn name_of(path: &Path) -> String {
+    path.strip_prefix(root()).unwrap_or(path).display().to_string()
+}
+
+pub(crate) fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Returns the files with this extension below a directory, sorted by name.
+pub(crate) fn files_below(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() && path.file_name().is_none_or(|name| name != "target") {
+            found.extend(files_below(&path, extension));
+        } else if path.extension().is_some_and(|found| found == extension) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
+}
+
+/// Returns the Rust files below a directory, sorted by name.
+pub(crate) fn sources(directory: &Path) -> Vec<PathBuf> {
+    files_below(directory, "rs")
+}
+
+/// All files of Rust of these parts.
+pub(crate) fn sources_of(parts: &[&str]) -> Vec<PathBuf> {
+    parts.iter().flat_map(|part| sources(&root().join(part))).collect()
+}
+
+/// The golden scripts.
+pub(crate) fn scripts() -> Vec<PathBuf> {
+    ["peer/tests/scripts", "seed/tests/scripts"]
+        .iter()
+        .flat_map(|folder| files_below(&root().join(folder), "txt"))
+        .collect()
+}
+
+/// The lines of a file before its tests; none of a room's `tests.rs`.
+pub(crate) fn before_tests(path: &Path) -> Vec<String> {
+    if path.ends_with("tests.rs") {
+        return Vec::new();
+    }
+    let text = read(path);
+    text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+/// The same without comments.
+pub(crate) fn code_of(path: &Path) -> String {
+    let lines = before_tests(path);
+    lines.iter().filter(|line| !line.trim_start().starts_with("//")).cloned().collect::<Vec<_>>().join("\n")
+}
+
+/// A part of a file that begins with a line and ends where its indentation comes back.
+pub(crate) struct Block {
+    /// What follows the keyword: the name, and the rest of the line.
+    pub(crate) head: String,
+    /// The lines between the first and the last.
+    pub(crate) inside: Vec<String>,
+}
+
+/// The functions, or structs, of a file. The formatter puts every closing brace where its opening line begins.
+pub(crate) fn blocks(lines: &[String], keyword: &str) -> Vec<Block> {
+    let mut found = Vec::new();
+    for (place, line) in lines.iter().enumerate() {
+        let indent = line.len() - line.trim_start().len();
+        let declared = strip_visibility(line.trim_start());
+        let Some(head) = declared.strip_prefix(&format!("{keyword} ")) else { continue };
+        let end = format!("{}}}", &line[..indent]);
+        let inside = lines[place + 1..].iter().take_while(|line| **line != end).cloned().collect();
+        if line.trim_end().ends_with('{')
+            || line.trim_end().ends_with('(')
+            || line.trim_end().ends_with("where")
+        {
+            found.push(Block { head: head.to_owned(), inside });
+        }
+    }
+    found
+}
+
+/// What a declaration says after `pub(..)`, `const` and `async`.
+fn strip_visibility(line: &str) -> &str {
+    let line = match line.strip_prefix("pub") {
+        Some(rest) if rest.starts_with('(') => rest.split_once(") ").map_or(line, |(_, rest)| rest),
+        Some(rest) => rest.trim_start(),
+        None => line,
+    };
+    line.trim_start_matches("const ").trim_start_matches("async ")
+}

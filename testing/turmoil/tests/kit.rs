@@ -1,0 +1,150 @@
+//! What programs that use the library can test with: `coterie::testing::SimulatedCluster`.
+
+#![cfg(coterie_simulated)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+
+#[rustfmt::skip]
+#[path = "../../../released/ca2e877/api_simulated.rs"]
+mod released_api;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coterie::testing::SimulatedCluster;
+use coterie::{Join, View};
+
+const SOON: Duration = Duration::from_secs(20);
+
+/// What each member sees, by the name of its host.
+type Seen = Rc<RefCell<BTreeMap<&'static str, View>>>;
+
+/// Three seeds, and three members that tell what they see.
+fn cluster(number: u64) -> (SimulatedCluster, Seen) {
+    let mut cluster = SimulatedCluster::new(number, 3);
+    let seen = Seen::default();
+    for name in ["one", "two", "three"] {
+        let seen = Rc::clone(&seen);
+        cluster.add(name, move |join: Join| {
+            let seen = Rc::clone(&seen);
+            async move {
+                let member = join.tag("name", name).await?;
+                let mut changes = member.changes();
+                loop {
+                    seen.borrow_mut().insert(name, View::clone(&member.view()));
+                    changes.next().await.ok_or(coterie::Error::Ended)?;
+                }
+            }
+        });
+    }
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
+    (cluster, seen)
+}
+
+fn all_see(seen: &Seen, who: &[&str], members: usize) -> bool {
+    who.iter().all(|name| seen.borrow().get(name).is_some_and(|view| view.len() == members))
+}
+
+/// The life of a member, as another one sees it.
+fn life_of(seen: &Seen, name: &str, by: &str) -> Option<u64> {
+    let seen = seen.borrow();
+    let member = seen[by].members().find(|member| member.tags["name"] == name)?;
+    Some(member.id.incarnation.0)
+}
+
+#[test]
+fn who_is_killed_is_missed_at_once_and_back_when_started() {
+    let (mut cluster, seen) = cluster(1);
+    let before = life_of(&seen, "three", "one");
+    cluster.kill("three");
+    let took = cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
+    assert!(took < Duration::from_secs(1), "{took:?}");
+    cluster.start("three");
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
+    assert!(life_of(&seen, "three", "one") > before, "another life");
+}
+
+#[test]
+fn who_stood_still_learns_that_it_was_removed_and_comes_back() {
+    let (mut cluster, seen) = cluster(2);
+    let before = life_of(&seen, "three", "one");
+    cluster.pause("three");
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
+    cluster.run_for(SOON);
+    assert!(all_see(&seen, &["three"], 3), "it knows nothing of that");
+    cluster.resume("three");
+    cluster.run_until(SOON, || {
+        all_see(&seen, &["one", "two", "three"], 3) && life_of(&seen, "three", "one") > before
+    });
+}
+
+#[test]
+fn without_a_majority_of_the_seeds_nobody_is_removed() {
+    let (mut cluster, seen) = cluster(3);
+    cluster.cut("seed1", "seed2");
+    cluster.cut("seed1", "seed3");
+    cluster.cut("seed2", "seed3");
+    cluster.kill("three");
+    cluster.run_for(Duration::from_secs(60));
+    assert!(all_see(&seen, &["one", "two"], 3));
+    cluster.heal("seed1", "seed2");
+    cluster.run_until(Duration::from_secs(30), || all_see(&seen, &["one", "two"], 2));
+}
+
+#[test]
+fn a_seed_that_was_killed_has_kept_its_log() {
+    let (mut cluster, seen) = cluster(4);
+    let seeds = ["seed1", "seed2", "seed3"];
+    seeds.iter().for_each(|seed| cluster.kill(seed));
+    seeds.iter().for_each(|seed| cluster.start(seed));
+    cluster.kill("two");
+    cluster.run_until(Duration::from_secs(60), || all_see(&seen, &["one", "three"], 2));
+}
+
+#[test]
+fn a_member_that_is_dropped_is_missed() {
+    let (mut cluster, seen) = cluster(5);
+    cluster.add("short", |join| async move {
+        let member = join.tag("name", "short").await?;
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        drop(member);
+        Ok(())
+    });
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 4));
+    cluster.run_until(SOON + SOON, || all_see(&seen, &["one", "two", "three"], 3));
+}
+
+#[test]
+fn the_same_number_is_the_same_run() {
+    let run = || {
+        let (mut cluster, seen) = cluster(6);
+        cluster.kill("two");
+        cluster.run_until(SOON, || all_see(&seen, &["one", "three"], 2))
+    };
+    assert_eq!(run(), run());
+}
+
+/// As the README of the library has it.
+#[test]
+fn who_was_paused_comes_back() {
+    let mut cluster = SimulatedCluster::new(1, 3); // the run's number, and how many seeds
+    let members = Rc::new(RefCell::new(Vec::new()));
+    for name in ["ada", "bob"] {
+        let members = Rc::clone(&members);
+        cluster.add(name, move |join| {
+            let members = Rc::clone(&members);
+            async move {
+                let member = join.await?;
+                members.borrow_mut().push(member);
+                std::future::pending().await // or the rest of your program
+            }
+        });
+    }
+    let seen = || members.borrow().iter().map(|member| member.view().len()).collect::<Vec<_>>();
+    cluster.run_until(SOON, || seen() == [2, 2]);
+    cluster.pause("ada");
+    cluster.run_until(SOON, || seen().contains(&1));
+    cluster.resume("ada");
+    cluster.run_until(SOON, || seen() == [2, 2]);
+}
