@@ -1,4 +1,4 @@
-//! What the cores do most often, each so many times.
+//! The frequent core operations that `coterie bench instructions` counts.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use coterie_peer::core::{Config, ConnectionId, Input, Peer, SeedSlot};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Registry};
 
-/// Members of the view of whom is asked, and of the one that is written and read.
+/// The number of members in the measured peer's view, and in the view that is encoded and decoded.
 const MEMBERS: u32 = 100;
 
-/// Neighbours of whom is asked.
+/// The number of neighbours of the measured peer.
 const NEIGHBOURS: u32 = 5;
 
 /// An operation whose instructions are counted.
@@ -38,7 +38,7 @@ pub(super) enum Chore {
 }
 
 impl Chore {
-    /// Does it.
+    /// Runs the operation `times` times.
     pub(super) fn run(self, times: usize) {
         match self {
             Chore::Ping => {
@@ -68,7 +68,7 @@ fn id(number: u32) -> MemberId {
     MemberId { address, incarnation: Incarnation(u64::from(number) + 1) }
 }
 
-/// What a seed tells member 0, who is of that life, when it is admitted.
+/// Builds the message that admits member 0 with `run_id`.
 fn view(life: Life) -> Message {
     let member = |number| Member {
         id: id(number),
@@ -83,7 +83,7 @@ fn view(life: Life) -> Message {
     Message::Session(SessionMessage::Registered(admitted))
 }
 
-/// Member 0, with its neighbours.
+/// Builds the core of member 0, admitted and linked to its neighbours.
 fn linked_peer() -> Peer {
     let config =
         Config { seeds: vec!["seed".to_owned()], max_neighbours: NEIGHBOURS as usize, ..Config::default() };
@@ -111,7 +111,7 @@ fn linked_peer() -> Peer {
     peer
 }
 
-/// Its first neighbour says something, which it answers or passes on.
+/// Delivers `message` from the first neighbour. The peer must answer or forward it.
 fn hear(peer: &mut Peer, message: Message) {
     let input = Input::Frame { connection: ConnectionId(1), wire: Wire::Native, message };
     let effects = peer.step(Instant::START, input);
@@ -126,7 +126,7 @@ fn rumor(sequence: u64) -> Message {
     Message::Link(LinkMessage::Gossip(rumor))
 }
 
-/// One after the other joins a cluster of one seed.
+/// Applies `times` joins to the registry of a cluster with one seed.
 fn join(times: usize) {
     let mut registry = Registry::default();
     registry.set_seeds(0, vec![[SeedId(0)].into()]);

@@ -1,7 +1,7 @@
-//! A crowd of peers on one machine: how long it takes to form, and what its own caution costs it when it is starved.
+//! `coterie bench crowd`: counts the false suspicions of many peers on one machine that is starved of CPU.
 //!
-//! Hundreds of processes on a few cores look dead to each other whenever the machine is busy with something else. What
-//! they then do about it must not keep it busy.
+//! Hundreds of processes on a few cores appear dead to each other whenever the machine is overloaded. Their probes and
+//! ballots must not prolong the overload.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -19,20 +19,20 @@ use serde_json::Value;
 use super::{Results, ResultsArgs, in_directory};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess};
 
-/// Seeds of the crowd.
+/// The number of seeds.
 const SEEDS: usize = 3;
 
-/// Busy loops for each core of the machine, while it is starved.
+/// The number of busy threads per core during the overload.
 const LOOPS_PER_CORE: usize = 16;
 
-/// How long the crowd may take to form, and afterwards to become calm.
+/// The timeouts for the cluster to form, and to settle after the overload.
 const FORM_TIME_MAX: Duration = Duration::from_secs(300);
 const CALM_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// So long nothing must happen until it counts as calm: longer than the longest pause between two repeats.
+/// The quiet period after which the cluster counts as settled. It exceeds the longest pause between retries.
 const CALM_LASTS: Duration = Duration::from_secs(12);
 
-/// How often the logs are read: hundreds of files, of a machine that is to be busy with something else.
+/// The interval between reads of the event logs. It is long, because reading hundreds of files adds load.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Command-line options of `coterie bench crowd`.
@@ -74,18 +74,18 @@ pub(super) fn run(args: &CrowdArgs) -> Result<(), Failure> {
 
 struct Crowd {
     cluster: Cluster,
-    /// What was read, and not counted yet.
+    /// The events that were read but not counted yet.
     events: Vec<(usize, LogEvent)>,
     victim: Option<Address>,
 }
 
-/// What happened in a time.
+/// The suspicions, ballots and removals of one phase.
 #[derive(Debug, Default)]
 struct Happened {
-    /// Against whom, for each.
+    /// The suspect of each suspicion.
     suspicions: Vec<String>,
     ballots: BTreeSet<String>,
-    /// Members that were removed, and who they were.
+    /// The addresses of the removed members.
     removed: BTreeSet<String>,
 }
 
@@ -126,16 +126,14 @@ impl Crowd {
             return Err(Failure::running(format!("{victim} was killed and is still a member")));
         }
         let wrong = [&forming, &idle, &starved].map(|happened| happened.wrong(self.victim)).concat();
-        match wrong.is_empty() {
-            true => {
-                results.end();
-                Ok(())
-            }
-            false => Err(Failure::running(format!("live peers were removed: {}", wrong.join(", ")))),
+        if !wrong.is_empty() {
+            return Err(Failure::running(format!("live peers were removed: {}", wrong.join(", "))));
         }
+        results.end();
+        Ok(())
     }
 
-    /// Takes the machine away from them, or stops them, and kills one in the midst.
+    /// Overloads the CPU or pauses all nodes, and kills one peer halfway through.
     fn starve(&mut self, args: &CrowdArgs) -> Result<(), Failure> {
         let half = Duration::from_secs(args.burst) / 2;
         let loops = if args.stop { None } else { Some(BusyLoops::start()) };
@@ -201,7 +199,8 @@ impl Crowd {
         }
     }
 
-    /// How long after `ended` the last thing happened that a doubt brought about.
+    /// Waits until the cluster has settled. Returns the time from `ended` to the last failure-related event, or `None`
+    /// on a timeout.
     fn until_calm(&mut self, ended: Timestamp) -> Option<Duration> {
         let clock = Clock::start();
         let mut last = Duration::ZERO;
@@ -220,7 +219,7 @@ impl Crowd {
         None
     }
 
-    /// Counts what was read, and forgets it.
+    /// Drains the events read so far and counts them.
     fn happened(&mut self) -> Happened {
         self.read();
         let mut happened = Happened::default();
@@ -237,13 +236,13 @@ impl Crowd {
 }
 
 impl Happened {
-    /// Who was removed and had not been killed.
+    /// Returns the removed members other than the victim.
     fn wrong(&self, victim: Option<Address>) -> Vec<String> {
         let victim = victim.map(|address| address.to_string()).unwrap_or_default();
         self.removed.iter().filter(|dead| **dead != victim).cloned().collect()
     }
 
-    /// Those against others than the victim. Against that one there are as many as it had links.
+    /// Counts the suspicions of members other than the victim. Each of the victim's neighbours rightly suspects it.
     fn false_suspicions(&self, victim: Option<Address>) -> usize {
         self.suspicions.iter().filter(|suspect| suspect.parse().ok() != victim).count()
     }
@@ -260,7 +259,7 @@ impl Happened {
         )
     }
 
-    /// The same for programs, and for how many seconds.
+    /// Returns the phase's duration and counts for the JSON output.
     fn values(
         &self,
         seconds: f64,
@@ -278,7 +277,7 @@ impl Happened {
     }
 }
 
-/// What a doubt brings about, and what begins one.
+/// Whether `event` is a suspicion or a consequence of one.
 fn is_trouble(event: &LogEvent) -> bool {
     let events = [
         "SUSPICION",
@@ -297,7 +296,7 @@ fn is_trouble(event: &LogEvent) -> bool {
     events.contains(&event.event.as_str())
 }
 
-/// Threads that do nothing, as fast as they can, until they are dropped.
+/// Threads that spin until this value is dropped.
 struct BusyLoops {
     is_over: Arc<AtomicBool>,
     threads: Vec<std::thread::JoinHandle<()>>,
@@ -332,7 +331,7 @@ fn seconds(clock: &Clock) -> f64 {
     clock.now().since(Instant::START).as_secs_f64()
 }
 
-/// The connections that anybody on this machine has opened, as the kernel counts them; none where it does not tell.
+/// Returns the kernel's count of outgoing TCP connections on this machine, if it is available.
 fn connections_opened() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/net/snmp").ok()?;
     let mut tcp = text.lines().filter(|line| line.starts_with("Tcp:"));

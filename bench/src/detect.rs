@@ -1,4 +1,4 @@
-//! How long a death takes to be known by all.
+//! `coterie bench detect`: measures the time until every node has confirmed a death.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -20,8 +20,9 @@ use super::{Figures, Results, ResultsArgs, in_directory, logs};
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, TimesArgs};
 
-/// The pause is so much longer where peers are stopped, in milliseconds. Silence is found by pings, which a quiet link
-/// has from time to time: none of them is to come at the same time after each return.
+/// The range of the random extra pause between rounds with `--stop`, in milliseconds.
+///
+/// Periodic pings detect a paused peer. The jitter keeps the rounds from hitting the same phase of the ping interval.
 const SETTLE_MS: std::ops::Range<u64> = 700..1_700;
 
 /// Command-line options of `coterie bench detect`.
@@ -95,7 +96,7 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     results.add_series("both", &both);
     let floor = series(|round| round.floor);
     results.add_series("floor", &floor);
-    // In medians of the floor.
+    // Express both quantiles as multiples of the floor's median.
     let [median, p99] =
         [0.5, 0.99].map(|share| both.quantile(share).as_secs_f64() / floor.quantile(0.5).as_secs_f64());
     let line = format_args!("both / floor   median {median:5.1}   p99 {p99:5.1}");
@@ -110,12 +111,12 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a node's events for as long as it tells any.
+/// Opens a node's HTTP event stream and discards it in a background thread.
 fn read_events(address: &str) -> io::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.write_all(b"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
     std::thread::spawn(move || {
-        // It stands for a program of another host.
+        // The thread represents a client on another host, so it must not compete with the nodes for CPU.
         give_way();
         io::copy(&mut stream, &mut io::sink())
     });
@@ -125,12 +126,12 @@ fn read_events(address: &str) -> io::Result<()> {
 struct Bench {
     cluster: Cluster,
     floor: Floor,
-    /// Whether peers are stopped instead of killed.
+    /// Whether peers are paused instead of killed.
     stops: bool,
     pause: Duration,
 }
 
-/// When the last of each kind knew, and the floor just before.
+/// One round's result: the floor measured just before it, and the delays until the last peer and seed confirmed.
 struct Round {
     floor: Duration,
     last_peer: Duration,
@@ -154,10 +155,11 @@ impl Bench {
         serving.iter().cycle().take(readers).try_for_each(|address| read_events(address))?;
         let mut results = Vec::new();
         for _ in 0..rounds {
-            // One death must not run into another's repair.
-            let settled = match self.stops {
-                true => self.pause + Duration::from_millis(rand::random_range(SETTLE_MS)),
-                false => self.pause,
+            // Let the overlay repair itself before the next death.
+            let settled = if self.stops {
+                self.pause + Duration::from_millis(rand::random_range(SETTLE_MS))
+            } else {
+                self.pause
             };
             logs::settle(settled, || self.cluster.events());
             let floor = self.floor.measure().map_err(Failure::running)?;
@@ -191,7 +193,7 @@ impl Bench {
 
     fn restart(&mut self, victim: usize) -> Result<(), Failure> {
         if let Some(mut process) = self.cluster.nodes[victim].process.take() {
-            // One that was stopped would not end by itself.
+            // With `--stop` the process is only paused, so kill it now.
             process.kill();
             process.wait_or_kill(STOP_TIME_MAX);
         }

@@ -1,4 +1,4 @@
-//! How long nothing can be decided when the leading seed ends: from its end to the next registration that is committed.
+//! `coterie bench failover`: measures the time from the leader's failure to the next committed registration.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::{Figures, Results, ResultsArgs, in_directory, logs};
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
 
-/// Between the return of a seed and the next end of one.
+/// The pause between a seed's restart and the next kill.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// How long a registration may take.
@@ -74,7 +74,7 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
 
 struct Failover {
     cluster: Cluster,
-    /// The address of the last that was said to lead.
+    /// The leader's address, from the most recent `LEADER` event.
     leader: Option<String>,
 }
 
@@ -113,7 +113,7 @@ impl Failover {
         })
     }
 
-    /// Ends the leader while somebody is about to register with another seed.
+    /// Kills or pauses the leader, registers at another seed, and returns the time until admission.
     async fn replace(&mut self, leader: usize, stop: bool) -> Result<Duration, Failure> {
         let other = self.cluster.of(Role::Seed).into_iter().find(|seed| *seed != leader);
         let Some(other) = other else { return Err(Failure::usage("failover needs more than one seed")) };
@@ -150,7 +150,7 @@ impl Failover {
     }
 }
 
-/// Until it is admitted: who is refused for want of a leader asks again.
+/// Registers and waits for admission. Retries after a temporary rejection, such as for a missing leader.
 async fn register(session: &mut Stream, me: Address, life: Life) -> Result<(), Failure> {
     let greeting = Message::Session(SessionMessage::Cluster(None));
     session.say(&greeting, Wire::Native, me).await?;

@@ -1,26 +1,26 @@
-//! Figures of a series.
+//! Summary statistics for a series of durations.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A series of durations, sorted.
+/// A sorted series of durations.
 #[derive(Clone, Debug)]
 pub struct Figures(Vec<Duration>);
 
 impl Figures {
-    /// The series.
+    /// Sorts `series`.
     pub fn new(mut series: Vec<Duration>) -> Self {
         series.sort_unstable();
         Figures(series)
     }
 
-    /// The value that `share` (0 to 1) of the series do not exceed; nearest rank.
+    /// Returns the nearest-rank quantile for `share`, which is between 0 and 1.
     pub fn quantile(&self, share: f64) -> Duration {
         let rank = (share * self.0.len() as f64).ceil() as usize;
         self.0.get(rank.clamp(1, self.0.len().max(1)) - 1).copied().unwrap_or_default()
     }
 
-    /// How many there are, and what is shown of them, in milliseconds.
+    /// Returns the count, and the minimum, median, 99th percentile and maximum in milliseconds.
     pub fn values(&self) -> [(&'static str, f64); 5] {
         let ms = |share| self.quantile(share).as_secs_f64() * 1e3;
         [

@@ -1,9 +1,13 @@
-//! What a death costs at least on this machine: what is left if everything of ours took no time.
+//! Measures the *floor*: the time that detecting a death would take on this machine if Coterie's code took none.
 //!
-//! From `kill -9` of one process until another reads the end of a connection with it; six round trips on loopback (a
-//! report, a ballot and a commit, each with an answer); and two syncs of 256 bytes (the leader's and a follower's
-//! log). Measured in the same minute as what is compared with it: such machines differ by a factor of three from day
-//! to day.
+//! It is the sum of:
+//!
+//! - the time from `kill -9` of a process until the other end of its connection reads EOF;
+//! - six loopback round trips, for a report, a ballot and a commit, each with its answer;
+//! - two syncs of 256 bytes, for the leader's log and a follower's.
+//!
+//! The floor is measured in the same run as the detection, because a shared machine's speed varies by a factor of three
+//! from day to day.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,16 +20,16 @@ use coterie_common::clock::Clock;
 
 use super::held_process::{ANSWERS_WITHIN, HeldProcess};
 
-/// Round trips of a death.
+/// The number of round trips in the detection of a death.
 const ROUND_TRIPS: usize = 6;
 
-/// Syncs of a death, one after the other.
+/// The number of sequential disk syncs in the detection of a death.
 const SYNCS: usize = 2;
 
-/// Bytes of an entry of the log.
+/// A stand-in for a Raft log entry.
 const ENTRY: [u8; 256] = [7; 256];
 
-/// What the floor is measured with.
+/// The loopback connection and the file with which the floor is measured.
 #[derive(Debug)]
 pub(super) struct Floor {
     here: TcpStream,
@@ -34,7 +38,7 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    /// Prepares it; the file that is synced is in that directory.
+    /// Opens the connection, and creates the file in `directory`.
     pub(super) fn prepare(directory: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let here = TcpStream::connect(listener.local_addr()?)?;
@@ -47,7 +51,7 @@ impl Floor {
         Ok(Floor { here, there, log: File::create(path)? })
     }
 
-    /// One measurement.
+    /// Measures the floor once.
     pub(super) fn measure(&mut self) -> io::Result<Duration> {
         Ok(HeldProcess::start(0, false)?.kill()? + self.round_trips()? + self.syncs()?)
     }
@@ -57,7 +61,7 @@ impl Floor {
         let there = &mut self.there;
         std::thread::scope(|scope| {
             let echo = scope.spawn(|| {
-                // One before the clock runs: this thread has begun when it is answered.
+                // One extra, untimed round trip ensures that this thread is running.
                 for _ in 0..=ROUND_TRIPS {
                     let mut byte = [0];
                     there.read_exact(&mut byte)?;

@@ -1,7 +1,7 @@
-//! Thousands of real peers on real sockets, in one process: how they form, and what a mass death costs them.
+//! `coterie bench form`: measures startup, joins and a mass failure with thousands of real peers on real sockets.
 //!
-//! A process each would measure the machine's memory and its scheduler. Here the seeds are processes of their own, and
-//! the peers share one: what is measured is how much work a member makes for all the others.
+//! The seeds are separate processes, but the peers share this one. One process per peer would measure the machine's
+//! memory and scheduler, and not the work that each member causes for the others.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,13 +29,13 @@ use coterie_local_cluster::{Cluster, Directory, Layout, free_base_port};
 
 const SEEDS: usize = 3;
 
-/// How long anything that is waited for may take.
+/// The timeout for each wait.
 const TIME_MAX: Duration = Duration::from_secs(180);
 
-/// How often it is looked whether it has come.
+/// The interval between checks of a wait's condition.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// So many of those that were wrongly removed are named.
+/// The maximum number of wrongly removed peers that the error message names.
 const NAMED_MAX: usize = 5;
 
 /// Command-line options of `coterie bench form`.
@@ -76,19 +76,19 @@ pub(super) fn run(args: &FormArgs) -> Result<(), Failure> {
     })
 }
 
-/// What one peer has seen.
+/// The view updates that one peer has received.
 #[derive(Debug, Default)]
 struct SeenViews {
-    /// How many members its view has.
+    /// The number of members in the latest view.
     members: usize,
-    /// How many views came since the count was begun.
+    /// The number of updates since the count was reset.
     views: usize,
-    /// When the last came.
+    /// The time of the latest update.
     at: Instant,
     has_missed: bool,
 }
 
-/// A peer, as long as its runtime lives.
+/// A peer in this process. It runs until its runtime shuts down.
 #[derive(Debug)]
 struct Watched {
     address: Address,
@@ -108,7 +108,7 @@ struct Formation {
     work: ProcessorTime,
     next: Address,
     staying: Runtime,
-    /// Those that are to stop have a runtime of their own: it ends, and all of their sockets with it.
+    /// The runtime of the peers that will be stopped. Shutting it down closes all of their sockets.
     stopping: Runtime,
     peers: Vec<Watched>,
     results: Results,
@@ -174,9 +174,11 @@ impl Formation {
         Ok(answered)
     }
 
-    /// Some stop as a process does that is killed: their ends of all connections are closed, and their ports with them.
+    /// Stops `--stopped` peers as a kill would, by closing their connections and listeners. Checks that the cluster
+    /// removes exactly those peers.
     fn stop_some(&mut self, args: &FormArgs, staying: usize) -> Result<(), Failure> {
-        // With no neighbour left, only the absence check finds a death: it pauses after an election.
+        // If all of a dead peer's neighbours are dead too, only the leader's absence check finds it. That check is
+        // suspended for `ABSENCE_GRACE` after an election.
         let old_enough = Instant::START + ABSENCE_GRACE.get() + Duration::from_secs(1);
         std::thread::park_timeout(old_enough.since(self.clock.now()));
         let stopped: Vec<Address> =
@@ -191,7 +193,7 @@ impl Formation {
         let took = self.seconds_since(began);
         let line = format!("{count} stopped abruptly: removed from every view after {took:.2} s");
         self.tell("stopped", &line, took);
-        // Who was removed as well came back as another one.
+        // A live peer that was removed has rejoined with a new incarnation.
         let after = self.incarnations();
         let is_other =
             |(address, incarnation): &(&Address, &Option<Incarnation>)| after[address] != **incarnation;
@@ -218,7 +220,7 @@ impl Formation {
         }
     }
 
-    /// As whom each of them is a member.
+    /// Returns each peer's current incarnation.
     fn incarnations(&self) -> BTreeMap<Address, Option<Incarnation>> {
         let of = |peer: &Watched| self.staying.block_on(peer.handle.look()).and_then(|look| look.incarnation);
         self.peers.iter().map(|peer| (peer.address, of(peer))).collect()
@@ -252,7 +254,7 @@ impl Formation {
         Ok(Watched { address, handle, seen })
     }
 
-    /// That all have seen something after so many seconds, and what it took them and the seeds.
+    /// Records a phase's result: its duration in seconds, the view updates per peer, and the seeds' CPU time.
     fn tell(&mut self, name: &str, line: &str, took: f64) {
         let mut views: Vec<usize> = self.peers.iter().map(|peer| peer.seen().views).collect();
         views.sort_unstable();
@@ -265,7 +267,7 @@ impl Formation {
         self.results.say(shown);
     }
 
-    /// For how long each since this was asked last, for programs and for people.
+    /// Returns each seed's CPU time since the last call, as a JSON value and as a line of text.
     fn seeds_were_busy(&mut self) -> ((&'static str, Value), String) {
         let busy: Vec<f64> = self.work.spent().iter().map(|spent| spent.in_all.as_secs_f64()).collect();
         let shown: Vec<String> = busy.iter().map(|seconds| format!("{seconds:.2} s")).collect();

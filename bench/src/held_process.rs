@@ -1,4 +1,4 @@
-//! A process that only holds a connection, and memory, until it is killed.
+//! A child process that only holds a connection and some memory until it is killed.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -10,10 +10,10 @@ use coterie_common::Instant;
 use coterie_common::clock::Clock;
 use coterie_common::net::Failure;
 
-/// Whoever does not answer within this is not there. It may have gigabytes to fill.
+/// The timeout for the child's answer. It is long, because the child may have gigabytes to fill.
 pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
-/// How often it is looked whether it is there.
+/// The interval between checks for the child's connection.
 const LOOKS_EVERY: Duration = Duration::from_millis(1);
 
 /// Command-line options of the hidden `coterie bench hold`.
@@ -26,7 +26,7 @@ pub(super) struct HoldArgs {
     memory: usize,
 }
 
-/// Connects, says that it is there, and does nothing else until it is killed or the other end is gone.
+/// Runs the child: fills the memory, connects, sends one byte, and blocks until it is killed or the connection closes.
 pub(super) fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let memory = vec![1_u8; args.memory << 20];
     let mut stream = TcpStream::connect(args.address).map_err(Failure::running)?;
@@ -36,7 +36,7 @@ pub(super) fn hold(args: &HoldArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Such a process, seen from outside. It does not stay, whatever happens.
+/// The parent's handle to the child. Dropping it kills the child.
 #[derive(Debug)]
 pub(super) struct HeldProcess {
     child: Child,
@@ -44,7 +44,7 @@ pub(super) struct HeldProcess {
 }
 
 impl HeldProcess {
-    /// Starts one that fills so many MiB, on pages of 2 MiB if these are `huge`, and waits until it has.
+    /// Starts a child and waits until it has filled `memory` MiB. If `huge` is set, it uses 2 MiB pages.
     pub(super) fn start(memory: usize, huge: bool) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?.to_string();
@@ -66,7 +66,7 @@ impl HeldProcess {
         Ok(held)
     }
 
-    /// Its connection, unless it ends before it has one.
+    /// Accepts the child's connection. Fails if the child exits first.
     fn accept(&mut self, listener: &TcpListener) -> io::Result<TcpStream> {
         listener.set_nonblocking(true)?;
         let clock = Clock::start();
@@ -91,12 +91,12 @@ impl HeldProcess {
         }
     }
 
-    /// Kills it; how long it took until its connection ended.
+    /// Kills the child and returns the time until its connection closed.
     pub(super) fn kill(self) -> io::Result<Duration> {
         self.kill_after(None)
     }
 
-    /// The same, right after another one is killed, as when their container is.
+    /// Like `kill`, but kills `other` first, as when a container with both processes is killed.
     pub(super) fn kill_after(mut self, mut other: Option<HeldProcess>) -> io::Result<Duration> {
         let Some(mut stream) = self.stream.take() else { return Err(io::ErrorKind::NotConnected.into()) };
         let clock = Clock::start();

@@ -1,4 +1,4 @@
-//! What a cluster takes in which nothing happens.
+//! `coterie bench idle`: measures the CPU, memory and network use of an idle cluster.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use super::processes::{ProcessorTime, own_memory, resident};
 use super::{Results, ResultsArgs, in_directory, logs};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess, TimesArgs};
 
-/// After the last has joined: links are still being made, and what was allocated for that is freed.
+/// The pause after the last join, during which peers still open links and free memory.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// Command-line options of `coterie bench idle`.
@@ -98,7 +98,7 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
         ];
         results.add(name, line, &values);
     }
-    // Whatever else this machine says to itself is in it.
+    // This includes the loopback traffic of other programs.
     let each = sent as f64 / args.time.as_secs_f64() / cluster.nodes.len() as f64;
     let line = format_args!("sent  {each:6.0} bytes/s per node, including packet headers");
     results.add("sent", line, &[("bytes_per_second", each)]);
@@ -106,7 +106,7 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What went over loopback since the machine started; 0 where it is not told.
+/// Returns the bytes sent over loopback since boot, or 0 if the count is unavailable.
 fn bytes_on_loopback() -> u64 {
     let text = std::fs::read_to_string("/proc/net/dev").unwrap_or_default();
     let line = text.lines().find_map(|line| line.trim().strip_prefix("lo:")).unwrap_or_default();

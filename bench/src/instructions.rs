@@ -1,7 +1,7 @@
-//! How many instructions the cores take for what they do most often.
+//! `coterie bench instructions`: counts the CPU instructions of the cores' most frequent operations.
 //!
-//! Counted by valgrind, which runs this program: the same on every machine, whatever else that does. So a change that
-//! makes something dearer by a twentieth is seen, where times differ by a factor of three from day to day.
+//! The benchmark runs this program under valgrind. The counts do not depend on the machine or its load, so a 5%
+//! regression is visible even where timings vary by a factor of three.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use coterie_common::net::options::as_typed;
 use super::chores::Chore;
 use super::{Results, ResultsArgs};
 
-/// How often each is done. What it takes to start, and to prepare, goes with the difference to twice as often.
+/// The number of repetitions. Subtracting this run from one with twice as many cancels the startup cost.
 const TIMES: usize = 1_000;
 
-/// More than that share of what it took before is too much.
+/// The largest acceptable ratio of a count to its baseline.
 const MORE_MAX: f64 = 1.05;
 
 /// Command-line options of `coterie bench instructions`.
@@ -59,7 +59,7 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
     if problems.is_empty() { Ok(()) } else { Err(Failure::running(problems.join("; "))) }
 }
 
-/// What each took, from a file that this benchmark has printed.
+/// Reads the baseline counts from earlier `--json` output.
 fn read(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
     let failed = |why: &dyn std::fmt::Display| Failure::running(format!("{}: {why}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
@@ -73,7 +73,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
     Ok(results.iter().filter_map(entry).collect())
 }
 
-/// How many instructions a process takes that does this so often.
+/// Counts the instructions of a process that runs `operation` `times` times.
 fn count(chore: &str, times: usize) -> Result<f64, Failure> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])

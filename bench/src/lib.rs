@@ -1,4 +1,12 @@
-//! Measurements, of real processes and real sockets.
+//! The benchmarks of `coterie bench`. They run on this machine, most of them with real processes and sockets.
+//!
+//! `run` dispatches to one module per benchmark. Each starts the nodes that it needs, stops them afterwards, and
+//! reports through `Results`, as text or as JSON. A benchmark fails if it times out or sees a wrong result, such as the
+//! removal of a live member.
+//!
+//! Benchmarks with separate processes start the current executable as `coterie seed` and `coterie peer`, so they must
+//! run inside the `coterie` program. They read the nodes' event logs with `logs`. Where real peers would be too costly,
+//! `stub_peer` answers the seeds' probes.
 
 mod chores;
 mod crowd;
@@ -108,8 +116,9 @@ enum Benchmark {
     Sessions(sessions::SessionsArgs),
 }
 
-/// Measures something whose files are in the directory that is wished, or in a temporary one. That goes with the
-/// measurement, unless something went wrong that is to be looked up.
+/// Calls `measure` with the requested directory, or with a temporary one.
+///
+/// A temporary directory is deleted after a success. After a failure it is kept, so that the logs can be read.
 fn in_directory<T>(
     wished: Option<&Path>,
     measure: impl FnOnce(&Path) -> Result<T, Failure>,
@@ -123,7 +132,7 @@ fn in_directory<T>(
     result
 }
 
-/// Measures.
+/// Runs the benchmark that `args` selects.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
     process::prepare()?;
     match args.what {

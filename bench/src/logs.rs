@@ -1,4 +1,4 @@
-//! Reading logs while something is measured.
+//! Waits for events in the nodes' event logs during a benchmark.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use coterie_common::{Address, Instant};
 
 use coterie_local_cluster::LogEvent;
 
-/// How often the logs are read: seldom, and not at once, so that measuring takes nothing from what is measured.
+/// The pause before each read of the logs. It keeps the reads from taking CPU from the measured nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long a step may take before the measurement is given up.
+/// The timeout for each wait.
 const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Reads `events` until `done` says so; an error says for what it was waited in vain.
+/// Reads `events` until `done` returns `true`. The timeout error includes `description`.
 pub fn wait(
     what: &str,
     mut events: impl FnMut() -> Vec<(usize, LogEvent)>,
@@ -28,11 +28,11 @@ pub fn wait(
     })
 }
 
-/// Looks until something is `found`; an error says for what it was waited in vain.
+/// Polls `found` until it returns a value. The timeout error includes `description`.
 pub(super) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> Result<T, String> {
     let clock = Clock::start();
     loop {
-        // A thread that has ended may have left a wake behind: then the first look would be at once.
+        // A finished thread may have left an unpark token, so a single `park_timeout` could return immediately.
         settle(LOOK_EVERY, Vec::new);
         if let Some(it) = found() {
             return Ok(it);
@@ -43,7 +43,7 @@ pub(super) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> Resu
     }
 }
 
-/// Reads past what happens in `time`, so that what is measured next does not run into what was before.
+/// Reads and discards events for `time`, so that one measurement does not affect the next.
 pub fn settle(time: Duration, mut events: impl FnMut() -> Vec<(usize, LogEvent)>) {
     let clock = Clock::start();
     while clock.now() < Instant::START + time {

@@ -1,4 +1,6 @@
-//! How much later the death of a large process is noticed: Linux frees its memory before it closes its connections.
+//! `coterie bench memory`: measures how a process's size delays the detection of its death.
+//!
+//! Linux frees a killed process's memory before it closes its connections.
 
 use std::io;
 use std::time::Duration;
@@ -9,10 +11,10 @@ use coterie_common::net::Failure;
 use super::held_process::HeldProcess;
 use super::{Figures, Results, ResultsArgs};
 
-/// Kills a process of so many MiB, and returns when that was noticed.
+/// Starts and kills a process of the given size in MiB, and returns the time until the connection closed.
 type Killing = fn(usize) -> io::Result<Duration>;
 
-/// As it usually is, and what helps.
+/// The measured setups: the default, and two ways to reduce the delay.
 const WAYS: [(&str, Killing); 3] = [
     ("pages of 4 KiB", |size| HeldProcess::start(size, false)?.kill()),
     ("pages of 2 MiB", |size| HeldProcess::start(size, true)?.kill()),

@@ -1,28 +1,28 @@
-//! What processes take, as Linux counts it.
+//! Reads the CPU time and memory use of processes from Linux's `/proc`.
 
 use std::time::Duration;
 
-/// The time that processes have had on the processors.
+/// Tracks the CPU time of a set of processes.
 #[derive(Debug)]
 pub(super) struct ProcessorTime {
     processes: Vec<(u32, Spent)>,
 }
 
-/// What one has had.
+/// The CPU time of one process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Spent {
     pub(super) in_all: Duration,
-    /// Of that, in the kernel on its behalf.
+    /// The part of the total that was spent in the kernel.
     pub(super) in_kernel: Duration,
 }
 
 impl ProcessorTime {
-    /// Of these, from now on.
+    /// Starts tracking the processes with these PIDs.
     pub(super) fn of(processes: impl Iterator<Item = u32>) -> Self {
         ProcessorTime { processes: processes.map(|process| (process, processor_time(process))).collect() }
     }
 
-    /// What each has had since this was asked last.
+    /// Returns each process's CPU time since the last call.
     pub(super) fn spent(&mut self) -> Vec<Spent> {
         let spent = |(process, before): &mut (u32, Spent)| {
             let now = processor_time(*process);
@@ -36,8 +36,9 @@ impl ProcessorTime {
     }
 }
 
-/// Nothing where it is not told. What is spent in all the scheduler counts exactly, thread by thread; how much of that
-/// is the kernel's follows from samples, a hundred a second.
+/// Returns a process's CPU time, or zero if it is unavailable.
+///
+/// The total is the scheduler's exact count. The kernel's share is estimated from 100 samples per second.
 fn processor_time(process: u32) -> Spent {
     let (all, in_kernel) = sampled_time(process);
     let share = if all.is_zero() { 0.0 } else { in_kernel.as_secs_f64() / all.as_secs_f64() };
@@ -45,10 +46,10 @@ fn processor_time(process: u32) -> Spent {
     Spent { in_all, in_kernel: in_all.mul_f64(share) }
 }
 
-/// None where the kernel does not tell.
+/// Returns the scheduler's count of CPU time, summed over the threads, if it is available.
 fn scheduled_time(process: u32) -> Option<Duration> {
     let of_thread = |thread: std::io::Result<std::fs::DirEntry>| {
-        // It may have ended just now.
+        // The thread may have just exited.
         let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
         Some(Duration::from_nanos(text.split_whitespace().next()?.parse().ok()?))
     };
@@ -57,10 +58,10 @@ fn scheduled_time(process: u32) -> Option<Duration> {
     (!times.is_empty()).then(|| times.into_iter().sum())
 }
 
-/// In all, and in the kernel on its behalf.
+/// Returns the sampled CPU time: the total, and the part in the kernel.
 fn sampled_time(process: u32) -> (Duration, Duration) {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    // The name, in brackets, may have spaces: what is counted is what follows.
+    // The command name in parentheses may contain spaces, so count fields from its end.
     let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
     let mut ticks = fields.skip(11).filter_map(|field| field.parse::<u64>().ok());
     let mut time = || Duration::from_millis(ticks.next().unwrap_or_default() * 10);
@@ -69,13 +70,12 @@ fn sampled_time(process: u32) -> (Duration, Duration) {
     (own + in_kernel, in_kernel)
 }
 
-/// The bytes that a process has in memory, with the pages of programs that it shares with others; nothing where it is
-/// not told.
+/// Returns a process's resident memory in bytes, including shared pages, or 0 if it is unavailable.
 pub(super) fn resident(process: u32) -> u64 {
     memory(process, "VmRSS:")
 }
 
-/// The bytes of that which are its alone.
+/// Returns a process's private resident memory in bytes.
 pub(super) fn own_memory(process: u32) -> u64 {
     memory(process, "RssAnon:")
 }

@@ -1,11 +1,13 @@
-//! How many registrations the seeds take.
+//! `coterie bench register`: measures registration throughput and latency.
 //!
-//! Three seeds in this process, over real sockets, each with its durable log. Two figures: the *commit path*, in
-//! which every ballot, vote, log entry and fsync is real and only the probe of the candidate is answered in
-//! process; and *complete*, with every seed's probe over sockets and all log lines written.
+//! Three seeds run in this process, with real sockets and durable Raft logs. There are two modes:
 //!
-//! Each client in flight has an address of its own and registers a new life there as soon as the last one is
-//! admitted, so the view keeps its size and what is measured is the way into the log.
+//! - *commit path*: every ballot, vote, log entry and fsync is real, but probes of the candidate are answered in
+//!   process;
+//! - *complete*: every seed also probes over a socket and writes its event log.
+//!
+//! Each concurrent client has its own address, and registers a new run ID there as soon as the previous one is
+//! admitted. The view therefore keeps its size and does not affect the result.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -107,7 +109,7 @@ async fn measure(
     Ok((rate, Figures::new(took)))
 }
 
-/// Somebody who registers one life after the other.
+/// A client that registers one run ID after another at the same address.
 struct LoadClient {
     place: StubPeer,
     lives: AtomicU64,
@@ -118,7 +120,7 @@ impl LoadClient {
         Ok(LoadClient { place: StubPeer::at((Ipv4Addr::LOCALHOST, 0).into())?, lives: AtomicU64::new(0) })
     }
 
-    /// Registers a new life, until it is admitted.
+    /// Registers a new run ID and retries until it is admitted.
     async fn register(&self, seed: &Handle, clock: Clock) -> Result<(), Failure> {
         let life = Life(self.lives.fetch_add(1, Ordering::Relaxed) + 1);
         self.place.live(life);

@@ -1,4 +1,4 @@
-//! What a benchmark finds: lines for people as soon as they are known, or one JSON object for programs at the end.
+//! Benchmark output: lines of text as results arrive, or one JSON object at the end.
 
 use std::fmt::Display;
 
@@ -16,19 +16,19 @@ pub struct ResultsArgs {
     json: bool,
 }
 
-/// What was found so far.
+/// The results of one benchmark so far.
 #[derive(Debug, Serialize)]
 pub struct Results {
     #[serde(skip)]
     json: bool,
-    /// What was measured.
+    /// The benchmark's title.
     benchmark: String,
     results: Vec<ResultLine>,
-    /// Whether that is all; if not, something went wrong, which stderr tells.
+    /// Whether the benchmark finished. If it did not, the error is on stderr.
     complete: bool,
 }
 
-/// One line of the table: its name, and each value with its unit in its own name.
+/// One named result. The name of each value includes its unit.
 #[derive(Debug, Serialize)]
 struct ResultLine {
     name: String,
@@ -37,7 +37,7 @@ struct ResultLine {
 }
 
 impl Results {
-    /// Of a benchmark that has just begun, or ended.
+    /// Starts the output of a benchmark. In text mode, prints the title.
     pub fn of(benchmark: String, args: ResultsArgs) -> Self {
         if !args.json {
             println!("{benchmark}");
@@ -45,32 +45,32 @@ impl Results {
         Results { json: args.json, benchmark, results: Vec::new(), complete: false }
     }
 
-    /// What only people are told: programs have it from the values.
+    /// Prints a line in text mode only.
     pub fn say(&self, line: impl Display) {
         if !self.json {
             println!("{line}");
         }
     }
 
-    /// A line, and what is in it.
+    /// Adds a result: `line` for the text output, and `name` and `values` for the JSON output.
     pub fn add<V: Clone + Into<Value>>(&mut self, name: &str, line: impl Display, values: &[(&str, V)]) {
         self.say(line);
         let values = values.iter().map(|(name, value)| ((*name).to_owned(), value.clone().into())).collect();
         self.results.push(ResultLine { name: name.to_owned(), values });
     }
 
-    /// A series of durations.
+    /// Adds the statistics of a series of durations.
     pub(super) fn add_series(&mut self, name: &str, figures: &Figures) {
         self.add(name, format_args!("{name:<14} {figures}"), &figures.values());
     }
 
-    /// That is all.
+    /// Marks the benchmark as finished.
     pub fn end(&mut self) {
         self.complete = true;
     }
 }
 
-/// Programs are told what was found though something has gone wrong since.
+/// Prints the JSON on drop, so that a failed benchmark still reports its partial results.
 impl Drop for Results {
     fn drop(&mut self) {
         if self.json {

@@ -1,8 +1,8 @@
-//! Thousands of members whose seeds all go and come back: how soon each is served again, and that nobody is taken for
-//! dead.
+//! `coterie bench return`: restarts all seeds of a large cluster. Measures how soon each member is served again, and
+//! checks that none is removed.
 //!
-//! The members are stubs: each has an address of loopback, sessions with two seeds, a ping now and then, and an answer
-//! to whoever asks whether it lives. What is measured is what a crowd costs the seeds.
+//! The members are stubs, so only the load on the seeds is measured. Each has its own loopback address, keeps sessions
+//! with two seeds, pings them, and answers probes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ use coterie_local_cluster::{Cluster, Directory, Layout};
 
 const SEEDS: usize = 3;
 
-/// How long anything that is waited for may take.
+/// The timeout for each wait.
 pub(super) const TIME_MAX: Duration = Duration::from_secs(300);
 
-/// How long to watch for members found absent after all: soon after an election nobody is.
+/// How long to watch for wrong removals after the restart. The absence check is suspended after an election.
 const LOOKED_AFTER_FOR: Duration = Duration::from_secs(15);
 
-/// How many join, one after the other.
+/// The number of joins whose CPU cost is measured.
 const JOINS: u32 = 9;
 
-/// Within that time all are told of one.
+/// The length of one CPU measurement. It is long enough for a join to reach every member.
 const TOLD_WITHIN: Duration = Duration::from_secs(4);
 
 /// Command-line options of `coterie bench return`.
@@ -127,8 +127,9 @@ fn measure(
     }
 }
 
-/// What a seed takes while nothing happens, and beyond that for each join. The two in turns: what else the machine does
-/// changes from minute to minute.
+/// Measures each seed's idle CPU use and its extra CPU time per join.
+///
+/// The two measurements alternate, because the machine's background load changes from minute to minute.
 fn measure_rest(
     cluster: &Cluster,
     (crowd, members): (&StubMembers, u32),
@@ -171,7 +172,7 @@ fn kill(cluster: &mut Cluster, seeds: std::ops::Range<usize>) {
     }
 }
 
-/// The first status of any of these seeds that is as wanted.
+/// Polls `seeds` and returns the first status that satisfies `is_wanted`.
 async fn until(seeds: &[Address], is_wanted: impl Fn(&SeedStatus) -> bool) -> Result<SeedStatus, Failure> {
     let look = async {
         loop {

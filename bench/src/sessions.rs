@@ -1,7 +1,7 @@
-//! What idle sessions cost a seed, and what a join costs it that has to tell all of them.
+//! `coterie bench sessions`: measures what idle sessions cost a seed, and the cost of notifying them of a join.
 //!
-//! The sessions are observers', which ping every second. What members cost, `bench return` tells: a seed with thousands
-//! of them asks for fewer pings.
+//! These are observer sessions, which ping every second. `bench return` measures member sessions, where a seed with
+//! thousands of members requests fewer pings.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -27,16 +27,16 @@ use coterie_local_cluster::{Cluster, Directory, Layout};
 
 const SEEDS: usize = 3;
 
-/// How long anything that is waited for may take.
+/// The timeout for each wait.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How often it is looked whether the seeds take anybody in.
+/// The interval between attempts while the seeds are starting.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// One host may have half of what a seed keeps; each address of loopback is one.
+/// The number of sessions per loopback address. A seed gives one host at most half of its connections.
 const SESSIONS_OF_A_HOST: usize = 1_000;
 
-/// In how many parts all of them speak within a second.
+/// The number of batches over which each second's pings are spread.
 const PARTS: usize = 20;
 
 /// Command-line options of `coterie bench sessions`.
@@ -82,7 +82,7 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
         cluster.of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
     let processes: Vec<u32> = cluster.nodes.iter().filter_map(|node| node.record.pid).collect();
     let mut work = ProcessorTime::of(processes.iter().copied());
-    // A first member, so that there is somebody to tell of.
+    // Admit a first member, so that the view is not empty.
     let mut joiners = Joiners::new(seeds[1]);
     let first = async {
         while joiners.join().await.is_err() {
@@ -129,8 +129,9 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
         .zip(idle)
         .map(|(busy, idle)| (ms(busy.in_all, idle.in_all), ms(busy.in_kernel, idle.in_kernel)))
         .collect();
-    let told = shown(&more, |(in_all, in_kernel)| format!("{in_all:.1} ms ({in_kernel:.1} in the kernel)"));
-    let line = format_args!("        extra CPU time per join, per seed: {told}");
+    let per_seed =
+        shown(&more, |(in_all, in_kernel)| format!("{in_all:.1} ms ({in_kernel:.1} in the kernel)"));
+    let line = format_args!("        extra CPU time per join, per seed: {per_seed}");
     let (in_all, in_kernel): (Vec<f64>, Vec<f64>) = more.into_iter().unzip();
     results.add("for each join", line, &[("seeds_busy_ms", in_all), ("seeds_kernel_ms", in_kernel)]);
     results.end();
@@ -139,8 +140,8 @@ async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> 
 
 /// Waits until `seed` serves a view that contains the first member.
 ///
-/// The other two seeds are a majority, so they can admit that member before this one has heard of a leader. Until then
-/// it rejects observers.
+/// The other two seeds are a majority, so they can admit that member before this seed knows a leader. Until then it
+/// rejects observers.
 async fn wait_until_serving(seed: Address) -> Result<(), Failure> {
     let has_member = |message| match message {
         SessionMessage::Whole { roster, .. } => Some(!roster.into_inner().members.is_empty()),
@@ -163,7 +164,7 @@ fn shown<T>(all: &[T], show: impl Fn(&T) -> String) -> String {
     all.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
-/// What each of the seeds takes, for programs.
+/// Returns each seed's CPU use in percent, for the JSON output.
 fn shares(all: &[ShareOfCore]) -> [(&'static str, Vec<f64>); 2] {
     [
         ("seeds_core_percent", all.iter().map(|share| share.in_all * 1e2).collect()),
@@ -171,7 +172,7 @@ fn shares(all: &[ShareOfCore]) -> [(&'static str, Vec<f64>); 2] {
     ]
 }
 
-/// What a process takes of a core.
+/// A process's CPU use, as a fraction of one core.
 #[derive(Clone, Copy, Debug)]
 struct ShareOfCore {
     in_all: f64,
@@ -191,7 +192,7 @@ impl fmt::Display for ShareOfCore {
     }
 }
 
-/// Peers that join one after the other, each at an address of its own.
+/// Stub peers that join one at a time, each at its own address.
 struct Joiners {
     seed: Address,
     places: Vec<StubPeer>,
@@ -217,7 +218,7 @@ impl Joiners {
             });
             match answered.await? {
                 Registration::Admitted { .. } => return Ok(()),
-                // At the beginning, until there is a leader.
+                // At startup the seed rejects joins until there is a leader.
                 Registration::Refused(refusal) if refusal.why.may_retry() => {}
                 Registration::Refused(refusal) => return Err(session.failure(&refusal.to_string())),
             }
@@ -225,7 +226,7 @@ impl Joiners {
     }
 }
 
-/// Sessions that say that they are there, and count what they are told.
+/// Observer sessions that only send pings and count the views that they receive.
 struct IdleSessions {
     /// The lowest number of views that any session has received, or the reason why a session ended.
     views: watch::Receiver<Result<usize, String>>,
@@ -269,7 +270,7 @@ async fn count_views(
     count: usize,
     counted: watch::Sender<Result<usize, String>>,
 ) {
-    // `with[n]`: how many sessions have had `n` views.
+    // `with[n]` is the number of sessions that have received exactly `n` views.
     let mut views = vec![0; count];
     let mut with = vec![count];
     while let Some((session, event)) = inbox.recv().await {
@@ -294,7 +295,7 @@ async fn count_views(
     }
 }
 
-/// Each a ping a second, as a quiet member; not all at once.
+/// Pings on each session once per second, like an idle member. The pings are spread over the second.
 async fn say_that_they_live(outboxes: Vec<Outbox>, me: Address) {
     let mut turns = interval(PING_EVERY / PARTS as u32);
     for part in (0..PARTS).cycle() {

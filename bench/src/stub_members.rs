@@ -1,5 +1,6 @@
-//! Members that have sessions and do nothing else: each at an address of loopback, with two seeds and a ping now and
-//! then. Whoever asks whether it lives is answered by `stub_peer`.
+//! Stub members that only register, keep sessions with two seeds, and ping them.
+//!
+//! Each has its own loopback address. `stub_peer` answers the probes of those addresses.
 
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,17 +21,17 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::returns::TIME_MAX;
 use super::stub_peer::life_at;
 
-/// How many register at a time.
+/// The maximum number of concurrent registrations.
 const TOGETHER: usize = 64;
 
-/// Within that time all come back.
+/// The period over which the members' reconnections are spread.
 pub(super) const RETURN_WITHIN: Duration = Duration::from_secs(1);
 
-/// All members.
+/// The handle to all stub members.
 pub(super) struct StubMembers {
-    /// When they are to come back: as soon as the seeds are there again.
+    /// The time at which the members start to reconnect. The benchmark sets it once the seeds have restarted.
     pub(super) returned: watch::Sender<Option<Instant>>,
-    /// How many sessions are served, and what went wrong first.
+    /// The number of served sessions, and the first error.
     served: watch::Receiver<Served>,
     common: StubMember,
 }
@@ -38,12 +39,12 @@ pub(super) struct StubMembers {
 #[derive(Clone, Debug, Default)]
 struct Served {
     count: u32,
-    /// After their return.
+    /// For each session, the time from the start of the reconnections until it was served.
     took: Vec<Duration>,
     problem: Option<String>,
 }
 
-/// What each of them needs.
+/// The state that the members' tasks share.
 #[derive(Clone)]
 struct StubMember {
     seeds: Arc<[Address]>,
@@ -54,13 +55,13 @@ struct StubMember {
     served: watch::Sender<Served>,
 }
 
-/// A member as the log has it.
+/// The identity of an admitted member.
 #[derive(Clone, Debug)]
 struct Admitted {
     member: MemberId,
     life: Life,
     cluster: ClusterId,
-    /// That of its view, as both of its sessions tell it.
+    /// The epoch of the member's view. Both of its sessions update it.
     epoch: Arc<AtomicU64>,
 }
 
@@ -103,7 +104,7 @@ impl StubMembers {
         }
     }
 
-    /// Another one joins, and has no session afterwards: nobody is missed so soon.
+    /// Registers one more member, which keeps no session. The benchmark ends before the seeds find it absent.
     pub(super) fn join_alone(&self, number: u32) -> impl Future<Output = Result<(), String>> {
         let member = self.common.clone();
         async move { member.join(address_of(number), member.seeds[0]).await.map(drop) }
@@ -115,7 +116,7 @@ impl StubMembers {
 }
 
 impl StubMember {
-    /// One member: joins at one seed, and has a session with that and another one for as long as anybody looks.
+    /// Runs one member: registers at one seed, then keeps sessions with that seed and the next.
     async fn live(self, number: u32) {
         let ip = address_of(number);
         let first = number as usize % self.seeds.len();
@@ -130,7 +131,7 @@ impl StubMember {
     }
 
     fn fail(&self, problem: &str) {
-        // The first tells most.
+        // Keep the first error, because later ones are usually its consequences.
         self.served.send_modify(|served| {
             served.problem.get_or_insert_with(|| problem.to_owned());
         });
@@ -169,7 +170,7 @@ impl StubMember {
         }
     }
 
-    /// Keeps a session with one seed, and opens it again when all are to come back.
+    /// Keeps a session with one seed, and reopens it after the seeds have restarted.
     async fn attend(&self, admitted: &Admitted, seed: Address) {
         let mut returns = self.returns.clone();
         let mut began = None;
@@ -177,7 +178,8 @@ impl StubMember {
             if let Err(problem) = self.hold(admitted, seed, began).await {
                 return self.fail(&problem);
             }
-            // The seeds are gone. All come back within the same second, each at a moment of its own.
+            // The seeds were killed. After their restart, each member reconnects at its own offset within
+            // `RETURN_WITHIN`.
             match returns.wait_for(Option::is_some).await {
                 Ok(at) => began = *at,
                 Err(_) => return,
@@ -188,7 +190,7 @@ impl StubMember {
         }
     }
 
-    /// Until the session ends. An error where the seed says that it is over with this member.
+    /// Opens a session and runs it until it ends. Fails if the seed closes it for a reason other than a shutdown.
     async fn hold(&self, admitted: &Admitted, seed: Address, began: Option<Instant>) -> Result<(), String> {
         let member = admitted.member;
         let life = admitted.life;
@@ -200,7 +202,7 @@ impl StubMember {
         session.say(SessionMessage::Cluster(Some(admitted.cluster)));
         let known = Epoch(epoch.load(Ordering::Relaxed));
         session.say(SessionMessage::Open { member, life, epoch: known });
-        // Each with the one before it. An overlay in pieces would keep the seeds busy.
+        // Report a link to the previous member. If the overlay were split, the seeds would be busy repairing it.
         let before = Address::new(Ipv4Addr::from_bits(ip.to_bits() - 1).into(), self.port);
         session.say(SessionMessage::Neighbours(Links { number: 1, to: vec![before] }));
         let mut ping_every = PING_EVERY;
@@ -208,7 +210,7 @@ impl StubMember {
         let mut pinged = self.clock.now();
         session.ping();
         loop {
-            // Whatever it is told meanwhile.
+            // Ping on schedule, even if messages keep arriving.
             let Ok(message) = timeout_at(self.clock.timer(pinged + ping_every), session.next()).await else {
                 pinged = self.clock.now();
                 session.ping();
@@ -245,7 +247,7 @@ fn address_of(number: u32) -> Ipv4Addr {
     Ipv4Addr::new(127, 64 + high, middle, low)
 }
 
-/// A session of one member.
+/// One member's session with a seed.
 struct MemberSession {
     outbox: Outbox,
     inbox: mpsc::Receiver<((), ConnectionEvent)>,
@@ -253,7 +255,7 @@ struct MemberSession {
 }
 
 impl MemberSession {
-    /// From the member's own address: to the seeds each is a host.
+    /// Connects from the member's own address, so that the seeds count each member as a separate host.
     async fn open(from: Ipv4Addr, seed: Address) -> Result<Self, String> {
         let open = async {
             let socket = TcpSocket::new_v4()?;
@@ -272,7 +274,7 @@ impl MemberSession {
     }
 
     fn say(&self, message: SessionMessage) {
-        // It says a few bytes a second.
+        // The outbox cannot fill up, because a stub sends only a few bytes per second.
         let _ = self.outbox.say(&Message::Session(message), Wire::Native, self.me);
     }
 

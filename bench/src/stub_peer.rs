@@ -1,4 +1,4 @@
-//! Members that answer probes in the name of a life, and do nothing else.
+//! Stub peers that only answer probes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +12,7 @@ use coterie_common::{Address, Incarnation, Life, Message};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-/// A stub. Its address answers nothing any more once it is dropped.
+/// A stub peer at one address. It stops listening when it is dropped.
 #[derive(Debug)]
 pub struct StubPeer {
     address: Address,
@@ -21,7 +21,7 @@ pub struct StubPeer {
 }
 
 impl StubPeer {
-    /// Begins to listen.
+    /// Starts listening at `address`.
     pub fn at(address: SocketAddr) -> io::Result<Self> {
         let socket = tcp::bind(address)?;
         let address = Address::new(address.ip(), socket.local_addr()?.port());
@@ -32,12 +32,12 @@ impl StubPeer {
         Ok(StubPeer { address, life, task: tokio::spawn(answering).abort_handle() })
     }
 
-    /// Where it listens.
+    /// Returns the address at which the stub listens.
     pub fn address(&self) -> Address {
         self.address
     }
 
-    /// From now on it answers in the name of `life`.
+    /// Sets the run ID with which the stub answers probes.
     pub fn live(&self, life: Life) {
         self.life.store(life.0, Ordering::Relaxed);
     }
@@ -49,7 +49,7 @@ impl Drop for StubPeer {
     }
 }
 
-/// As many as there are addresses of this host, all at one port.
+/// One listener that acts as a separate stub peer at every address of this host.
 #[derive(Debug)]
 pub struct StubPeers {
     port: u16,
@@ -57,7 +57,7 @@ pub struct StubPeers {
 }
 
 impl StubPeers {
-    /// Begins to listen.
+    /// Starts listening on a free port.
     pub fn at_any_port() -> io::Result<Self> {
         let socket = tcp::bind((Ipv4Addr::UNSPECIFIED, 0).into())?;
         let port = socket.local_addr()?.port();
@@ -65,7 +65,7 @@ impl StubPeers {
         Ok(StubPeers { port, task: tokio::spawn(answer_probes(tcp::adopt(socket)?, who)).abort_handle() })
     }
 
-    /// The port of all.
+    /// Returns the port that all the stubs share.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -77,7 +77,7 @@ impl Drop for StubPeers {
     }
 }
 
-/// The life that is lived at an address of [`StubPeers`]: another one at each.
+/// Returns the run ID with which [`StubPeers`] answers at `ip`. It differs for each address.
 pub fn life_at(ip: IpAddr) -> Life {
     match ip {
         IpAddr::V4(ip) => Life(u64::from(ip.to_bits())),
@@ -85,7 +85,7 @@ pub fn life_at(ip: IpAddr) -> Life {
     }
 }
 
-/// `who` lives at the address to which somebody has connected.
+/// Answers pings. `identity_at` maps a connection's local address to the address and run ID in the pong.
 async fn answer_probes(socket: TcpListener, who: impl Fn(SocketAddr) -> (Address, Life)) {
     let (events, mut inbox) = mpsc::channel(64);
     let mut outboxes = BTreeMap::new();
@@ -93,7 +93,7 @@ async fn answer_probes(socket: TcpListener, who: impl Fn(SocketAddr) -> (Address
     loop {
         tokio::select! {
             stream = listener::accept(&socket) => {
-                // One that has gone already asks nothing.
+                // This fails if the connection is already closed.
                 let Ok(at) = stream.local_addr() else { continue };
                 last += 1;
                 outboxes.insert(last, (at, connection::spawn(last, &Guard::default(), stream, events.clone())));

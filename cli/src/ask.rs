@@ -1,4 +1,5 @@
-//! Questions to a running cluster, through a seed's main port.
+//! Seed selection for the operator commands, and the commands `send`, `status`, `seed-add`, `seed-remove` and
+//! `seed-replace`. Each opens an observer session on a seed's cluster port.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
 
-/// How long a change of the seeds may take before it is said what it waits for.
+/// How long a change to the seed set may take before the command prints what it is waiting for.
 const WAITS_IN_SILENCE: Duration = Duration::from_secs(2);
 
 /// Options that select the seed to contact and the credentials to present.
@@ -45,7 +46,7 @@ pub struct AnySeed {
 }
 
 impl AnySeed {
-    /// Whom to ask, in turn.
+    /// Returns the addresses of the seeds to try, in order.
     pub(crate) fn names(&self) -> Result<Vec<String>, Failure> {
         if let Some(seed) = &self.seed {
             return Ok(vec![seed.clone()]);
@@ -60,7 +61,8 @@ impl AnySeed {
         SeedList::parse(&file, &text).map_err(|e| Failure::usage(e.to_string()))
     }
 
-    /// What the list tells of keys. Who names one seed and has no list is with an open cluster.
+    /// Builds the authenticator from the seed list's keys and the join token. With `--seed` and no seed list, the
+    /// cluster is assumed to be insecure.
     pub(crate) fn guard(&self) -> Result<Guard, Failure> {
         let guard = match find_seed_list(self.config.as_deref()) {
             Err(_) if self.seed.is_some() => Guard::default(),
@@ -72,7 +74,7 @@ impl AnySeed {
         Ok(guard)
     }
 
-    /// The guard for a session with the seed `name`. It presents a seed's key if this host has one.
+    /// Builds the authenticator for a session with the seed `name`. It presents a seed's key if this host has one.
     pub(crate) fn guard_for(&self, name: &str) -> Result<Guard, Failure> {
         let guard = self.guard()?;
         if guard.is_closed() {
@@ -89,8 +91,10 @@ impl AnySeed {
         Ok(guard)
     }
 
-    /// Asks one after the other, until one answers. Else what the last one said; that another is not reached tells
-    /// less.
+    /// Runs `request` against each seed in turn and returns the first success.
+    ///
+    /// If all fail, returns the error of the last seed that was reached, because it is more informative than a
+    /// connection error.
     pub(crate) async fn ask<T>(
         &self,
         question: impl AsyncFn(Observer) -> Result<T, Failure>,
@@ -109,10 +113,10 @@ impl AnySeed {
         Err(said.or(unreached).unwrap_or_else(no_seed))
     }
 
-    /// The members, and how the seed is that tells of them.
+    /// Fetches the member list, and the status of the seed that served it.
     pub(crate) async fn members(&self, linearizable: bool) -> Result<(Roster, SeedStatus), Failure> {
         let question = async |mut session: Observer| {
-            // The answer to a ping may come first.
+            // A pong may arrive before the answer.
             let is_answer = |message| match message {
                 SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
                 _ => None,
@@ -123,8 +127,9 @@ impl AnySeed {
         self.ask(question).await
     }
 
-    /// Where a node listens that is named by its address, or as `coterie up` calls it, if the seed list is of a cluster
-    /// that it made. `other` is what else the word might have been, in the words of the error.
+    /// Resolves an address, or a node name such as `p3` if `coterie up` created the seed list.
+    ///
+    /// `other` lists the caller's other accepted forms, for the error message.
     pub(crate) fn place_of(&self, word: &str, other: &str) -> Result<Address, Failure> {
         if let Ok(address) = word.parse() {
             return Ok(address);
@@ -141,7 +146,7 @@ impl AnySeed {
         })
     }
 
-    /// Whether there is a list, and not one seed that was named instead.
+    /// Whether the seeds come from a seed list and not from `--seed`.
     pub(crate) fn has_list(&self) -> bool {
         self.seed.is_none()
     }
@@ -151,7 +156,7 @@ pub(crate) fn no_seed() -> Failure {
     Failure::usage("no seed to contact; pass --seed or --config")
 }
 
-/// Writes a line; a reader that has gone is no failure, but ends the work.
+/// Writes a line to stdout. Returns `false` if the pipe is closed, which is not an error.
 pub(crate) fn print(line: &str) -> Result<bool, Failure> {
     match writeln!(io::stdout(), "{line}") {
         Ok(()) => Ok(true),
@@ -160,14 +165,14 @@ pub(crate) fn print(line: &str) -> Result<bool, Failure> {
     }
 }
 
-/// A warning, if a seed may show old data.
+/// Returns a warning if the seed is out of sync with the cluster.
 pub(crate) fn age_of(status: &SeedStatus) -> Option<String> {
     let seed = &status.seed;
     let age = status.as_of?.as_secs();
     Some(format!("this data may be stale: for {age} s, {seed} has been out of sync with the cluster"))
 }
 
-/// Has a peer broadcast a message.
+/// Runs `coterie send`: asks a seed to pass `text` to a peer for broadcast.
 pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
     let mut said = None;
     let mut unreached = None;
@@ -181,7 +186,7 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
         };
         let via = session.me().to_string();
         session.say(SessionMessage::Say { content: text.clone().into(), via });
-        // Who does not answer may have handed it on: another one would have it said twice.
+        // If the answer is lost, the seed may still have forwarded the message. A retry could broadcast it twice.
         match session.answer().await? {
             SessionMessage::Said(Ok(peer)) => {
                 return print(&format!("passed to {peer} for broadcast")).map(|_| ());
@@ -197,7 +202,7 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
     Err(said.or(unreached).unwrap_or_else(no_seed))
 }
 
-/// Changes the seeds of a running cluster, and says what is left to do.
+/// Changes the seed set of a running cluster, and prints the operator's next step.
 pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
     ask_to_change(seed, &change).await?;
     print(&match change {
@@ -212,8 +217,9 @@ pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failu
     .map(|_| ())
 }
 
-/// Asks the first seed that can be reached, but not the one that the change is about; where that one takes no changes
-/// from here, nothing was done, and the next is asked.
+/// Sends `change` to the first reachable seed. Skips the seed that the change affects, unless `--seed` names it.
+///
+/// If a seed does not accept changes from this host, it has done nothing, so the next seed is tried.
 async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure> {
     let but = change.address();
     let is_named = seed.seed.is_some();
@@ -228,7 +234,7 @@ async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure
             }
         };
         session.say(SessionMessage::ChangeSeeds(change.clone()));
-        // It was asked: that the answer is lost does not tell that nothing happens.
+        // The request was sent, so it may take effect even if the answer is lost.
         let unknown = |failure: Failure| {
             Failure::running(format!(
                 "{failure}; the change may still take effect, so check `coterie status`"
@@ -245,7 +251,7 @@ async fn ask_to_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure
     Err(said.or(unreached).unwrap_or_else(nobody))
 }
 
-/// For as long as a seed may take to find a leader; where that takes a while, it says for what it waits.
+/// Waits for the answer for as long as a seed may take to find a leader. Prints a notice after `WAIT_NOTICE_AFTER`.
 async fn wait_for_change(session: &mut Observer) -> Result<Result<(), Refusal>, Failure> {
     let name = session.name().to_owned();
     let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX, |message| match message {
@@ -263,9 +269,9 @@ async fn wait_for_change(session: &mut Observer) -> Result<Result<(), Refusal>, 
     answered.await
 }
 
-/// Shows how a seed is; and `explains` what each of its counters counts.
+/// Runs `coterie status`. If `explains` is set, prints a description below each counter.
 pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
-    // One that waits to be let in tells of no cluster: it is shown only where there is no other.
+    // A seed that has not joined a cluster has little to report. Show it only if no other seed answers.
     let of_no_cluster = Cell::new(None);
     let ask = async |mut session: Observer| {
         let status = session.status().await?;

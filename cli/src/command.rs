@@ -1,4 +1,4 @@
-//! What the program can do: its commands, as they are typed and run.
+//! The command-line grammar of `coterie`, and the dispatch to each command.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -358,7 +358,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs it to its end.
+    /// Runs the command and returns the process's exit code.
     pub fn execute(self) -> ExitCode {
         let (name, result) = match self {
             Command::Seed(args) => ("seed", args.execute()),

@@ -1,4 +1,4 @@
-//! `coterie doctor`: what of this host and of the seed list gives trouble, and what to do about it.
+//! `coterie doctor`: checks this host, the seed list and the seeds, and prints a remedy for each problem.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,16 +16,16 @@ use coterie_common::seed_list::{parse_port, split_host_port};
 
 use crate::ask::{AnySeed, print};
 
-/// A node has a descriptor for each connection, and opens more while it doubts others.
+/// The lowest acceptable open-file limit. A node needs one descriptor per connection, and more while it probes.
 const DESCRIPTORS_MIN: u64 = 4_096;
 
-/// Where clocks differ by more, nobody can tell what came first.
+/// The largest acceptable clock skew. With more, timestamps from different hosts cannot be ordered.
 const CLOCKS_APART_MAX: Duration = Duration::from_secs(1);
 
-/// What is well, or what is not and what to do.
+/// The outcome of one check: what passed, or what failed and its remedy.
 type Finding = Result<String, String>;
 
-/// Looks at this host, at the seed list and at each seed.
+/// Runs all checks and prints the results. Fails if any check fails.
 pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
     let names = seed.names()?;
     let mut findings = vec![descriptors(), pings()];
@@ -54,8 +54,8 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
     let wrong = findings.iter().filter(|finding| finding.is_err()).count();
     for finding in &findings {
         print(&match finding {
-            Ok(said) => format!("ok    {said}"),
-            Err(said) => format!("FAIL  {said}"),
+            Ok(text) => format!("ok    {text}"),
+            Err(text) => format!("FAIL  {text}"),
         })?;
     }
     if wrong == 0 {
@@ -86,14 +86,14 @@ fn pings() -> Finding {
     }
 }
 
-/// Those that the system gives to whoever dials. Only Linux tells.
+/// Returns the ephemeral port range. It is available on Linux only.
 fn dialled_ports() -> Option<RangeInclusive<u16>> {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
     let mut ends = range.split_whitespace().map(str::parse);
     Some(ends.next()?.ok()?..=ends.next()?.ok()?)
 }
 
-/// Whether `list` reserves `port`: `5011,6001-6100`.
+/// Whether `list`, such as `5011,6001-6100`, contains `port`.
 fn is_reserved(list: &str, port: u16) -> bool {
     let parts = list.trim().split(',').map(|part| part.split_once('-').unwrap_or((part, part)));
     let mut ranges = parts.filter_map(|(first, last)| Some(first.parse().ok()?..=last.parse().ok()?));
@@ -119,7 +119,7 @@ fn port(name: &str, dialled: RangeInclusive<u16>) -> Option<Finding> {
     )))
 }
 
-/// Whether its name means the same on other hosts. Of an IP there is nothing to be said.
+/// Checks that a seed's host name resolves, and not to loopback. Returns `None` for an IP address or `localhost`.
 async fn address(name: &str) -> Option<Finding> {
     let (host, port) = split_host_port(name).ok()?;
     if host.parse::<IpAddr>().is_ok() || host == "localhost" {
@@ -138,7 +138,7 @@ async fn address(name: &str) -> Option<Finding> {
     })
 }
 
-/// What a seed says of itself against the list, and against the cluster of those before it.
+/// Checks a seed's health warnings. Compares its seed set with `list`, and its cluster ID with that of earlier seeds.
 fn agreement(status: &SeedStatus, list: Option<&BTreeSet<&str>>, cluster: Option<ClusterId>) -> Vec<Finding> {
     let seed = &status.seed;
     let troubles = status.troubles.iter().map(|(trouble, _)| {
@@ -175,13 +175,10 @@ fn agreement(status: &SeedStatus, list: Option<&BTreeSet<&str>>, cluster: Option
     findings
 }
 
-/// What is wrong with a seed's clock, if it was `there` when this host's was `here`. A seed reads the clock when it
-/// starts, and reckons from that.
+/// Checks the skew between a seed's clock and this host's. A seed reads the system clock only at startup.
 fn clock(seed: &str, there: Timestamp, here: Timestamp) -> Option<Finding> {
-    let (apart, direction) = match there > here {
-        true => (there.since(here), "ahead of"),
-        false => (here.since(there), "behind"),
-    };
+    let (apart, direction) =
+        if there > here { (there.since(here), "ahead of") } else { (here.since(there), "behind") };
     (apart > CLOCKS_APART_MAX).then(|| {
         Err(format!(
             "{seed}: its clock is {:.1} s {direction} this host's. The times that it reports are off by as much. \

@@ -1,31 +1,33 @@
-//! How a death was found, in words.
+//! Formats the evidence of a death as a text timeline.
 
 use coterie_common::Timestamp;
 use coterie_common::message::{Evidence, Stages};
 
-/// Turns the times of a death into microseconds since the first of them. Those that the reporter told are by its clock,
-/// and the others by the leader's, which may differ: so the ballot counts as opened at the moment of the report.
+/// Converts the timestamps of a death to microseconds since its first step.
+///
+/// The reporter's clock and the leader's may differ, so they are never compared. The ballot counts as opened at the
+/// moment of the report.
 pub(crate) struct DeathClock {
     began: Timestamp,
-    /// How long the jury took.
+    /// The time from the suspicion to the report, in microseconds.
     asked: u64,
     opened: Timestamp,
 }
 
 impl DeathClock {
-    /// The clock of a death with these stages.
+    /// Creates the clock for a death with these stages.
     pub(crate) fn of(stages: &Stages) -> Self {
         let began = stages.suspected.or(stages.reported).unwrap_or_default();
         let asked = stages.reported.map_or(0, |reported| between(began, reported));
         DeathClock { began, asked, opened: stages.opened }
     }
 
-    /// A time that the reporter told. None counts as later than its report.
+    /// Converts a timestamp of the reporter. The result is capped at the time of the report.
     pub(crate) fn reporter(&self, at: Timestamp) -> u64 {
         between(self.began, at).min(self.asked)
     }
 
-    /// A time that the leader told. What a seed had found before the ballot counts as found when that was opened.
+    /// Converts a timestamp of the leader. A finding from before the ballot counts as made when the ballot opened.
     pub(crate) fn leader(&self, at: Timestamp) -> u64 {
         self.asked + between(self.opened, at)
     }
@@ -35,7 +37,9 @@ fn between(from: Timestamp, to: Timestamp) -> u64 {
     to.as_micros().saturating_sub(from.as_micros())
 }
 
-/// How a death was found, step by step, in milliseconds from the first, and when which node was told.
+/// Returns a title and one line per step of the detection, in milliseconds since the first step.
+///
+/// `confirmed` gives the time at which each node learned of the death.
 pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -> Vec<String> {
     let Stages { suspected, reported, opened, carried, proposed } = evidence.stages;
     let clock = DeathClock::of(&evidence.stages);
@@ -97,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// The clock of the peer is an hour behind that of the leader: the ballot stood there 3,600,004 ms after the doubt.
+    /// The reporter's clock is an hour behind the leader's. That hour must not appear in the timeline.
     #[test]
     fn no_clock_is_held_against_that_of_another_host() {
         let micros = Timestamp::from_micros;
@@ -118,7 +122,7 @@ mod tests {
             reporter: Some("10.0.0.8:6001".parse().unwrap()),
             jurors: vec![JurorVote { juror: member(6004), dead: true, at: micros(11_000) }],
             ballot: BallotId { term: 2, number: 5 },
-            // The first had looked before the ballot was opened.
+            // `s1` probed before the ballot opened.
             seeds: vec![seed("s1", 12_500), seed("s2", 14_200)],
             stages: Stages {
                 suspected: Some(micros(10_000)),

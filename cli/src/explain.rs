@@ -1,4 +1,4 @@
-//! `coterie explain`: how a death was found, as long as the seeds remember it.
+//! `coterie explain`: shows how a death was detected, from the evidence that the seeds still store.
 
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -14,16 +14,16 @@ use crate::ask::{AnySeed, age_of, print};
 use crate::evidence::timeline;
 use crate::traces::{perfetto, shiviz};
 
-/// Which death is to be explained.
+/// The death that `coterie explain` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WhichDeath {
-    /// The last one of all.
+    /// The most recent death.
     Last,
-    /// The last one at an address.
+    /// The most recent death at this address.
     At(Address),
-    /// That of one life.
+    /// The death of this incarnation.
     Of(Incarnation),
-    /// The last one of a node that `coterie up` calls so.
+    /// The most recent death of the `coterie up` node with this name.
     Named(String),
 }
 
@@ -39,7 +39,7 @@ impl FromStr for WhichDeath {
 }
 
 impl WhichDeath {
-    /// The same, at the node's address where it has a name.
+    /// Resolves a node name to its address. Returns other variants unchanged.
     fn placed(self, seed: &AnySeed) -> Result<Self, Failure> {
         let WhichDeath::Named(name) = &self else { return Ok(self) };
         Ok(WhichDeath::At(seed.place_of(name, ", an incarnation such as 7, `last`,")?))
@@ -69,7 +69,7 @@ pub enum DeathFormat {
     Shiviz,
 }
 
-/// Shows how that death was found.
+/// Fetches the evidence for a death and prints it in `format`.
 pub async fn explain(seed: AnySeed, which: WhichDeath, format: DeathFormat) -> Result<(), Failure> {
     let which = which.placed(&seed)?;
     let evidence = seed.ask(async |mut session| {
@@ -78,7 +78,7 @@ pub async fn explain(seed: AnySeed, which: WhichDeath, format: DeathFormat) -> R
             return Err(session.failure("unexpected reply to a request for the member list"));
         };
         let last = ended.iter().filter(|life| which.is(life)).max_by_key(|life| life.epoch);
-        // Another seed may know of it.
+        // Returning an error moves on to the next seed, which may have the record.
         let unknown = |session: &Observer| {
             session
                 .failure("has no record of that death; `coterie members` shows whether it is still a member")

@@ -1,4 +1,4 @@
-//! `coterie keygen`: keys for the seeds of a list. A list with keys makes its cluster a closed one.
+//! `coterie keygen`: generates seed keys. A seed list with keys makes its cluster secure.
 
 use std::path::Path;
 
@@ -9,9 +9,11 @@ use coterie_common::seed_list::SeedList;
 
 use crate::ask::print;
 
-/// Makes a key for each seed of the list that has none, beside the list, and writes its public half into the third
-/// column. The seed that is to be `exchanged` gets another in place of its own. With a directory `to` put all of that
-/// into, the list stays as it is, and its copy there is what is written.
+/// Generates a key for each listed seed that has none. Writes the private key beside the list, and the public key into
+/// the list's third column.
+///
+/// If `rotated` names a seed, rotates that seed's key. If `to` is given, writes the keys and a copy of the list to that
+/// directory and leaves the original unchanged.
 pub fn keygen(list: Option<&Path>, exchanged: Option<&str>, to: Option<&Path>) -> Result<(), Failure> {
     let listed = find_seed_list(list)?;
     let file = match (to, listed.file_name()) {

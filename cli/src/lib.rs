@@ -1,6 +1,6 @@
-//! The operator's program: whole clusters on this machine, questions to a running one, measurements.
+//! The `coterie` program: runs demo clusters on this machine, inspects and changes running clusters, and benchmarks.
 //!
-//! One executable can run anything: `coterie seed` and `coterie peer` are the programs of those names.
+//! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
 pub mod ask;
 pub mod command;

@@ -1,4 +1,4 @@
-//! The program `coterie`.
+//! The entry point of the `coterie` program.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,8 @@ use coterie_common::net::process::exit;
 use coterie_local_cluster::process::die_with_parent;
 
 fn main() -> ExitCode {
-    // The processes that `up` starts die with this thread, which lives as long as this process.
+    // The kernel kills a child of `up` when the thread that spawned it exits. That is this thread, so the child runs as
+    // long as `up` does.
     if let Err(problem) = die_with_parent() {
         return exit("coterie", Err(Failure::running(problem)));
     }

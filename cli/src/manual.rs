@@ -1,4 +1,4 @@
-//! `coterie completions` and `coterie man`, both made from the commands themselves.
+//! `coterie completions` and `coterie man`. Both are generated from the clap definitions.
 
 use std::io::{self, Write};
 
@@ -8,14 +8,14 @@ use coterie_common::net::Failure;
 
 use crate::command::Cli;
 
-/// What that shell has to know to complete what is typed.
+/// Prints the completion script for `shell`.
 pub(crate) fn completions(shell: Shell) -> Result<(), Failure> {
     let mut said = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "coterie", &mut said);
     write(&said)
 }
 
-/// The manual's page of the program, or of one of its commands.
+/// Prints the man page of `command`, or of the whole program.
 pub(crate) fn man(command: Option<&str>) -> Result<(), Failure> {
     let mut program = Cli::command();
     program.build();
@@ -31,7 +31,7 @@ pub(crate) fn man(command: Option<&str>) -> Result<(), Failure> {
     write(&said)
 }
 
-/// A reader that has gone is no failure.
+/// Writes `text` to stdout. A closed pipe is not an error.
 fn write(text: &[u8]) -> Result<(), Failure> {
     match io::stdout().write_all(text) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),

@@ -1,4 +1,4 @@
-//! `coterie members`: who is in the cluster, for people and for programs.
+//! `coterie members`: lists the members as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
 use coterie_common::net::{Failure, diagnostics};
@@ -43,7 +43,7 @@ struct MemberWithDegree<'a> {
     degree: u32,
 }
 
-/// Shows the members of the view that a seed has.
+/// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, format } = args;
     let (mut roster, status) = seed.members(linearizable).await?;

@@ -1,4 +1,4 @@
-//! `coterie reach`: whether every node answers from here.
+//! `coterie reach`: checks that every node answers from this host.
 
 use std::time::Duration;
 
@@ -10,11 +10,10 @@ use tokio::task::JoinSet;
 
 use crate::ask::{AnySeed, print};
 
-/// Nodes that are asked at once.
+/// The maximum number of nodes that are checked concurrently.
 const ASKED_AT_ONCE: usize = 64;
 
-/// Asks every seed and every member, and lists those that do not answer, or answer and take part in nothing. Who they
-/// are is what the seeds say.
+/// Gets the seeds and members from one seed, checks each, and lists those that do not answer or are not ready.
 pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     let (roster, status) = seed.members(false).await?;
     let seeds = status.seeds.into_iter().map(|(seed, _)| (seed, None));
@@ -49,10 +48,9 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     let all = nodes.len();
     let well = nodes.len() - silent.len();
     let said = format!("{well} of {all} nodes are ready");
-    match silent.is_empty() {
-        true => {
-            print(&format!("{said}; the slowest answered in {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop)
-        }
-        false => Err(Failure::running(said)),
+    if silent.is_empty() {
+        print(&format!("{said}; the slowest answered in {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop)
+    } else {
+        Err(Failure::running(said))
     }
 }

@@ -1,4 +1,4 @@
-//! `coterie revoke`: of whom a closed cluster is to be rid.
+//! `coterie revoke`: revokes a member or a join token in a secure cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use coterie_common::{Refusal, Why};
 
 use crate::ask::{AnySeed, print};
 
-/// Asks each seed in turn, until a majority has recorded the revocation.
+/// Sends the revocation to each seed in turn, until a majority has recorded it.
 ///
-/// A seed that has granted the member a lease refuses at first, and sends its result when the lease has ended. The other
-/// seeds are asked meanwhile, so that their grants end at the same time.
+/// A seed that has granted the member a lease rejects the request at first, and sends its result when the lease has
+/// expired. The other seeds are contacted meanwhile, so that their grants expire at the same time.
 pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
     let revoked = match (&member, &token) {
         (Some(member), _) => the_member(&seed, member).await?,
@@ -72,7 +72,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// Adds an answer and prints it if it is a refusal. Returns whether the revocation has taken effect.
+    /// Adds an answer and prints it if it is a rejection. Returns whether the revocation has taken effect.
     fn add(&mut self, session: &Observer, answer: Answer) -> bool {
         match answer {
             Ok(Ok(missing)) => self.missing = Some(self.missing.map_or(missing, |known| known.min(missing))),

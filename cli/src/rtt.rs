@@ -1,4 +1,4 @@
-//! `coterie rtt`: how long it takes from one member to another, and back.
+//! `coterie rtt`: measures the round-trip time between two members.
 
 use coterie_common::message::LinkMessage;
 use coterie_common::net::question::ask_node;
@@ -7,7 +7,7 @@ use coterie_common::{Address, Member, Message, Wire};
 
 use crate::ask::{AnySeed, print};
 
-/// Has `from` tell how far `to` is, and the other way round: a network may be slow in one place only.
+/// Asks each of the two members to ping the other, because the network may be slow in one direction only.
 pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure> {
     let place = |word: &str| seed.place_of(word, "");
     let from = place(&from)?;

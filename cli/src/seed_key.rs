@@ -33,7 +33,7 @@ pub(crate) fn find_seed_key(
             }
         };
         if let Some(key) = key {
-            // Without the record of key exchanges. After `keygen --exchange` and before the seed's restart, that record
+            // Drop the record of key rotations. After `keygen --exchange` and before the seed's restart, that record
             // would make other seeds stop trusting the key that the running seed still uses.
             return Ok(Some(key.secret.into()));
         }

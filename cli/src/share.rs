@@ -1,14 +1,14 @@
-//! `coterie share`: a directory that everybody may write into.
+//! `coterie share`: makes a directory writable by all users.
 //!
-//! The image holds this program and nothing else, so the program itself prepares the directory of the host in which
-//! containers without privileges keep their logs.
+//! The container image contains only this program. So the program itself prepares the host directory to which
+//! unprivileged containers write their logs.
 
 use std::fs;
 use std::path::Path;
 
 use coterie_common::net::Failure;
 
-/// Makes `directory`, if it is not there, and lets everybody write into it.
+/// Creates `directory` if necessary and makes it writable by all users.
 pub fn run(directory: &Path) -> Result<(), Failure> {
     let named = |e: std::io::Error| Failure::running(format!("{}: {e}", directory.display()));
     fs::create_dir_all(directory).map_err(named)?;
@@ -19,12 +19,12 @@ pub fn run(directory: &Path) -> Result<(), Failure> {
 fn open_to_everybody(directory: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
 
-    /// Reading, writing and entering for everybody; also removing, so that whoever owns the host's side can tidy up.
+    /// Full access for all users. The sticky bit is off, so that the host's user can delete the files.
     const EVERYBODY: u32 = 0o777;
     fs::set_permissions(directory, fs::Permissions::from_mode(EVERYBODY))
 }
 
-/// Where there are no such permissions, a directory is as open as the one that it is in.
+/// Does nothing. Without Unix modes, a directory inherits its parent's permissions.
 #[cfg(not(unix))]
 fn open_to_everybody(_directory: &Path) -> std::io::Result<()> {
     Ok(())

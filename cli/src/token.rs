@@ -1,4 +1,4 @@
-//! `coterie token`: what lets peers into a closed cluster.
+//! `coterie token`: creates a join token for a secure cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use coterie_common::net::token_file::write_token;
 
 use crate::ask::print;
 
-/// Makes a token that is signed by the seed whose key is in that file; prints it, or puts it into a file.
+/// Signs a token with the seed key in `key_file`. Writes it to the file `to`, or to stdout.
 pub fn token(key_file: &Path, lasts: Duration, uses: u32, to: Option<&Path>) -> Result<(), Failure> {
     let token = Token::signed(&read_key(key_file)?.secret, rand::random(), wall().after(lasts), uses);
     match to {

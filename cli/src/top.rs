@@ -1,4 +1,4 @@
-//! `coterie top`: a cluster at a glance, again each second.
+//! `coterie top`: an overview of the seeds and members, refreshed every second.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,24 +15,24 @@ use tokio::time::sleep;
 use crate::ask::{AnySeed, print};
 use crate::screen::{Picture, Screen};
 
-/// How often the seeds are asked.
+/// The interval between queries to the seeds.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// From when on it is said how old a glance is.
+/// The age from which the screen shows how old its data is.
 const OLD_AFTER: Duration = Duration::from_secs(3);
 
-/// How soon a key has an effect.
+/// The interval between redraws, which is also the delay before a key press takes effect.
 const DRAW_EVERY: Duration = Duration::from_millis(50);
 
-/// What the seeds tell at one moment.
+/// The state of the cluster as the seeds reported it at one moment.
 struct Glance {
     at: Instant,
     roster: Roster,
-    /// Each seed, and how it is or why it does not say.
+    /// Each seed's address, with its status or the error of the query.
     seeds: Vec<(String, Result<SeedStatus, String>)>,
 }
 
-/// Shows it until somebody types `quit`; once, where nobody watches.
+/// Shows the overview until the user quits. Without a terminal, prints it once.
 pub async fn top(seed: AnySeed) -> Result<(), Failure> {
     let clock = Clock::start();
     let first = look(&seed, &clock).await?;
@@ -40,7 +40,7 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
     if !screen.is_terminal() {
         return print(&first.picture(None).text()).map(drop);
     }
-    // Also where it is told to end: the terminal is to be left as it was.
+    // Catch the stop signal, so that the terminal is restored.
     let watched = tokio::select! {
         watched = watch(&seed, &clock, &mut screen, first) => watched,
         () = stop_signal() => Ok(()),
@@ -53,7 +53,7 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance
     let mut told = first.picture(None);
     let mut before = first;
     loop {
-        // A seed that is silent takes seconds, and whoever types is not to wait for it.
+        // A query to a silent seed takes seconds, so keep handling keys meanwhile.
         let mut next = pin!(async {
             sleep(ASK_EVERY).await;
             look(seed, clock).await
@@ -78,7 +78,7 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance
                 told = glance.picture(Some((before.at, before.roster.epoch)));
                 before = glance;
             }
-            // What was known last stays on the screen.
+            // Keep the last known state on the screen.
             Err(failure) => {
                 told = Picture { alarm: Some(format!("NO ANSWER: {failure}")), ..before.picture(None) };
             }
@@ -88,7 +88,7 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance
 
 async fn look(seed: &AnySeed, clock: &Clock) -> Result<Glance, Failure> {
     let (roster, status) = seed.members(false).await?;
-    // All at once: for one that is silent the others are not to wait.
+    // Query concurrently, so that a silent seed does not delay the others.
     let mut asked = JoinSet::new();
     for (place, (name, _)) in status.seeds.into_iter().enumerate() {
         let guard = seed.guard_for(&name)?;
@@ -104,7 +104,7 @@ async fn look(seed: &AnySeed, clock: &Clock) -> Result<Glance, Failure> {
 }
 
 impl Glance {
-    /// What was known `before` tells how quickly the view changes.
+    /// Formats the overview. `before` is the previous time and epoch, from which the rate of view changes is computed.
     fn picture(&self, before: Option<(Instant, Epoch)>) -> Picture {
         let well = self.seeds.iter().filter_map(|(_, status)| status.as_ref().ok());
         let leader = well.clone().find_map(|status| Some((status.leader.clone()?, status.term)));

@@ -1,4 +1,4 @@
-//! How a death was found, for programs that draw such things.
+//! Exports the evidence of a death to trace viewers.
 
 use coterie_common::Timestamp;
 use coterie_common::message::{Evidence, Stages};
@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use crate::evidence::DeathClock;
 
-/// In the trace format of browsers, which ui.perfetto.dev opens. Whoever looked has a track, and so have the ballot and
-/// the log.
+/// Returns a trace in the Chrome trace event format, which ui.perfetto.dev opens.
+///
+/// Each step has its own track: the suspicion, each vote and probe, the ballot, the log entry and each confirmation.
 pub(crate) fn perfetto(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -> Value {
     let Stages { reported, opened, carried, proposed, .. } = evidence.stages;
     let clock = DeathClock::of(&evidence.stages);
@@ -42,8 +43,9 @@ pub(crate) fn perfetto(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
     json!({ "traceEvents": events })
 }
 
-/// As ShiViz reads it with its default expression: who knew of what, and no clocks. Each line of a host is followed by
-/// what happened there.
+/// Returns a log for ShiViz's default parser. It has causal order but no timestamps.
+///
+/// Each event takes two lines: the host with its vector clock, then the description.
 pub(crate) fn shiviz(evidence: &Evidence) -> Vec<String> {
     const LEADER: &str = "leader";
     let mut lines = Vec::new();

@@ -1,4 +1,4 @@
-//! The view of a running cluster as it changes, for people.
+//! `coterie watch`: prints the changes of a running cluster's view.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::ask::{AnySeed, age_of, no_seed, print};
 
-/// How long until a seed that has gone is asked again.
+/// The pause before the seeds are tried again.
 const REOPEN_EVERY: Duration = Duration::from_secs(1);
 
-/// Shows the changes of the view as they come, until `limit` or until it is told to stop.
+/// Prints view changes until `limit` expires or a stop signal arrives.
 pub async fn watch(seed: AnySeed, limit: Option<Duration>) -> Result<(), Failure> {
-    // As the only process of a container it would not hear Ctrl-C without listening for it.
+    // As PID 1 of a container, the process would ignore Ctrl-C without a handler.
     tokio::select! {
         watched = keep_watching(&seed, limit) => watched,
         () = stop_signal() => Ok(()),
     }
 }
 
-/// Where a seed goes, another is asked; where there is none, until one is back.
+/// Follows one seed at a time. If the session ends, tries the seeds in turn until one answers.
 async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Failure> {
     let clock = Clock::start();
     let end = limit.map(|limit| clock.now() + limit);
@@ -51,7 +51,7 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
             }
             said = Some(failure);
         }
-        // Whoever names no seed that answers at all is told so, and not left to wait.
+        // If no seed has ever answered, the configuration is probably wrong. Fail instead of waiting.
         if !shown.has_begun {
             return Err(said.or(unreached).unwrap_or_else(no_seed));
         }
@@ -59,8 +59,9 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
     }
 }
 
-/// Shows what a session tells, until `end`; an error says why it ended before. The first view may come later: the seeds
-/// that were asked in vain may have taken all of the time.
+/// Prints the changes from one session until `end`. Returns an error if the session ends first.
+///
+/// The first view may arrive after `end`, because attempts on other seeds may have used up the time.
 async fn follow(
     session: &mut Observer,
     shown: &mut Shown,
@@ -79,8 +80,8 @@ async fn follow(
         match timeout_at(clock.timer(until), session.next()).await {
             Ok(message) => {
                 let message = message?;
-                // A seed that has just started names its cluster, and then refuses, for it knows no leader yet. So
-                // only the members count as an answer.
+                // A seed that has just started sends its cluster ID and then rejects the session, because it knows no
+                // leader yet. So only a member list counts as a reconnection.
                 let tells = matches!(message, SessionMessage::Whole { .. });
                 if tells && std::mem::take(&mut shown.is_interrupted) {
                     diagnostics::say(&format!("coterie: reconnected to {}", session.name()));
@@ -98,7 +99,7 @@ async fn follow(
                     Err(session.failure("did not send the member list in time"))
                 };
             }
-            // Where nothing is told, it may be that nothing is decided any more.
+            // The seed may be quiet because it is out of sync, so request its status too.
             Err(_) => {
                 session.ping()?;
                 session.say(SessionMessage::StatusRequest);
@@ -107,25 +108,25 @@ async fn follow(
     }
 }
 
-/// What was shown last.
+/// The state that was last printed. It persists across sessions.
 #[derive(Default)]
 struct Shown {
     cluster: Option<ClusterId>,
     view: View,
-    /// Whether a view was shown at all. It may be one without members.
+    /// Whether any view was printed. That view may be empty.
     has_begun: bool,
-    /// Whether a session was lost since.
+    /// Whether the session was lost and no new one has sent a view yet.
     is_interrupted: bool,
-    /// Whether the seed did not know what is decided.
+    /// Whether the seed last reported that it is out of sync with the cluster.
     is_old: bool,
-    /// Whether the seed's view was older than the one shown. A linearizable read tells a lag from a restore.
+    /// Whether the seed's view was older than the one shown. A linearizable read distinguishes lag from a restore.
     is_checking: bool,
 }
 
 fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Vec<String> {
     let view = &mut shown.view;
     match message {
-        // The seed has begun anew: no epoch of the former log is held against one of this.
+        // Epochs of different clusters cannot be compared, so a new cluster ID resets the view.
         SessionMessage::Cluster(Some(cluster)) => match shown.cluster.replace(cluster) {
             Some(former) if former != cluster => {
                 *view = View::default();
@@ -134,7 +135,7 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
             Some(_) | None => Vec::new(),
         },
         SessionMessage::Whole { roster, ended } if view.epoch != Epoch(0) => {
-            // Asked again after a break: what was missed, or an older tale than the one before.
+            // After a reconnection, the view may be newer or older than the one shown.
             let next = roster.view();
             let is_consistent = view.is_consistent_with(&next, &ended);
             shown.is_checking = is_consistent && next.epoch < view.epoch;
@@ -173,7 +174,7 @@ fn changed(shown: &mut Shown, message: SessionMessage, session: &Observer) -> Ve
         }
         SessionMessage::Changes { epoch, changes, .. } => {
             let mut lines = Vec::new();
-            // Epoch by epoch, so that each line tells how many members there were then.
+            // Apply one epoch at a time, so that each line shows the member count at that epoch.
             for step in changes.chunk_by(|a, b| a.epoch == b.epoch) {
                 let news = view.apply(step[0].epoch, step.to_vec());
                 lines.extend(news.iter().map(|change| tell(change, view, session)));
@@ -203,7 +204,7 @@ fn reset_line(shown: Epoch) -> String {
     format!("epochs were reset: the seeds were restored from a copy older than epoch {shown}")
 }
 
-/// One change in words; of a death it is asked how it was found.
+/// Describes one change. For a death, also requests its evidence from the seed.
 fn tell(change: &Change, view: &View, session: &Observer) -> String {
     if let Event::Died(dead, _) = change.event {
         session.say(SessionMessage::EvidenceRequest(dead));

@@ -1,4 +1,4 @@
-//! When each node of a cluster was told of a death.
+//! Queries the nodes for the time at which each learned of a death.
 
 use coterie_common::clock::wall;
 use coterie_common::message::SeedStatus;
@@ -7,11 +7,12 @@ use coterie_common::net::{Guard, Whom};
 use coterie_common::{Address, Life, Member, MemberId, Message, Timestamp, Wire};
 use futures_util::future::join_all;
 
-/// So many nodes are asked, the first: of more nobody reads.
+/// The maximum number of nodes to query. A longer list would be too long to read.
 const ASKED_MAX: usize = 100;
 
-/// Asks the seeds that `status` tells of, and `members`, when they were told that `dead` is. By the clock of the seed
-/// that leads, and only of those that know.
+/// Asks the seeds in `status` and the `members` when they learned of the death of `dead`.
+///
+/// Returns the times converted to the leader's clock. Omits nodes that do not answer or have no record.
 pub fn when_confirmed<'a, M: Iterator<Item = &'a Member>>(
     guard: &Guard,
     status: &SeedStatus,
@@ -27,14 +28,14 @@ pub fn when_confirmed<'a, M: Iterator<Item = &'a Member>>(
     ask_all(guard.clone(), nodes.take(ASKED_MAX).collect(), status.leader.clone(), dead)
 }
 
-/// What a node answered: when it was told, and how far its clock is ahead.
+/// One node's answer: when it learned of the death, and how many microseconds its clock is ahead of this host's.
 struct Confirmation {
     node: String,
     at: Option<Timestamp>,
     ahead: i64,
 }
 
-/// A node, as lists name it; of a member, which life it is.
+/// A node to query: its address as text and, for a member, its address and run ID.
 type Asked = (String, Option<(Address, Life)>);
 
 async fn ask_all(
@@ -66,7 +67,9 @@ async fn ask(guard: &Guard, (node, life): Asked, dead: MemberId) -> Option<Confi
     Some(Confirmation { node, at, ahead: ahead(clock, (asked, wall())) })
 }
 
-/// How many microseconds a clock is ahead of this host's, at least, that showed `clock` at some moment `between` these.
+/// Returns the smallest offset from this host's clock, in microseconds, that explains the reading `clock`.
+///
+/// The node read its clock at some moment between the request and the answer.
 fn ahead(clock: Timestamp, (asked, answered): (Timestamp, Timestamp)) -> i64 {
     let nearest = clock.clamp(asked, answered.max(asked));
     clock.as_micros().wrapping_sub(nearest.as_micros()).cast_signed()

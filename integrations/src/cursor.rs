@@ -1,21 +1,22 @@
-//! What a reader was told last.
+//! A reader's position in the stream of view changes.
 
 use std::fmt;
 use std::str::FromStr;
 
 use coterie_common::Epoch;
 
-/// Up to where a reader was told everything. It names this when it comes back. The epoch alone would not do: seeds that
-/// have lost everything begin anew, and come to the same epochs again.
+/// The position up to which a reader has received all changes. The reader presents it to resume.
+///
+/// The epoch alone is not enough, because seeds that lost their data reuse epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bookmark {
     pub(crate) epoch: Epoch,
-    /// The number that `KnownMembers` drew when its steps last began anew.
+    /// The random ID that `KnownMembers` generated when it last reset its history.
     pub(crate) story: u64,
 }
 
 impl fmt::Display for Bookmark {
-    /// `9-4f2a77c01b3e6d58`.
+    /// Formats the cursor as the epoch and the history ID in hex, such as `9-4f2a77c01b3e6d58`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{:x}", self.epoch, self.story)
     }

@@ -1,4 +1,6 @@
-//! The members as a seed tells them: over a session with itself, for a seed pushes to sessions and keeps no other list.
+//! Follows a seed's view through an observer session.
+//!
+//! A seed uses this on itself, because it publishes view changes only to its sessions.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,10 +13,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::known::KnownMembers;
 
-/// How long until a session that has ended is opened again. A seed that has not been led yet ends each at once.
+/// The pause before a session is reopened. A seed rejects sessions until it has known a leader.
 const REOPEN_EVERY: Duration = Duration::from_millis(100);
 
-/// Keeps `known` as that seed has it, for ever.
+/// Keeps `known` equal to the view of `seed`. Never returns.
 pub async fn follow_seed(guard: Guard, seed: String, known: std::sync::Arc<watch::Sender<KnownMembers>>) {
     loop {
         if let Ok(mut session) = Observer::open(&guard, &seed).await {

@@ -1,4 +1,7 @@
-//! The members as the node knows them, and how that came about lately.
+//! The node's view and its recent changes, which the HTTP server and the hooks read.
+//!
+//! Each reader keeps a cursor and reads at its own pace. If the changes after its cursor are no longer kept, it gets
+//! the whole view.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,47 +11,47 @@ use coterie_common::{Change, Epoch, Event, View};
 
 use crate::cursor::Bookmark;
 
-/// Steps that are kept for readers that were away.
+/// The maximum number of steps kept for readers that fall behind.
 const STEPS_KEPT: usize = 1_024;
 
-/// What led from one view to the next.
+/// The changes from one view to the next.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step {
     pub(crate) epoch: Epoch,
     pub(crate) changes: Arc<[Change]>,
-    /// How many members there are after it.
+    /// The number of members after the changes.
     pub(crate) members: usize,
 }
 
-/// What a reader is told next.
+/// The next update for a reader.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Next {
-    /// Everything: it is new here, or was away for too long.
+    /// The whole view, for a reader that is new or too far behind.
     View(Arc<View>),
-    /// What has changed since it was told last.
+    /// The step that follows the reader's cursor.
     Step(Step),
 }
 
-/// The members, and the latest steps that led there.
+/// The current view and the most recent steps that led to it.
 #[derive(Clone, Debug, Default)]
 pub struct KnownMembers {
     view: Arc<View>,
     steps: VecDeque<Step>,
-    /// A reader that was told of less needs the whole view.
+    /// The oldest epoch from which the kept steps lead on. A reader at an earlier epoch needs the whole view.
     floor: Epoch,
-    /// Drawn whenever the steps begin anew. Who was told something under another number needs the whole view.
+    /// A random ID, generated at each reset. A reader whose cursor has another ID needs the whole view.
     story: u64,
-    /// Whether `view` came from the node. The view of a cluster that nobody has joined yet is empty, at epoch 0.
+    /// Whether `view` came from the node. A cluster that has never had a member has an empty view at epoch 0.
     is_loaded: bool,
     /// The last epoch after which the steps omit members that joined and ended in between.
     skipped_after: Option<Epoch>,
 }
 
 impl KnownMembers {
-    /// These are the members now. How that came about is not known.
+    /// Replaces the view and discards the steps, because the changes that led to `view` are unknown.
     pub fn begin(&mut self, view: View) {
         self.is_loaded = true;
-        // The same is told again: no reader has to begin anew.
+        // If the view is unchanged, keep the readers' cursors valid.
         if *self.view == view {
             return;
         }
@@ -63,10 +66,10 @@ impl KnownMembers {
         };
     }
 
-    /// This has changed.
+    /// Applies the changes up to `epoch` and records them as one step.
     pub fn change(&mut self, epoch: Epoch, changes: &[Change]) {
         if self.view.epoch == Epoch(0) {
-            // The first that it hears of members. Who was told by an earlier process is told everything.
+            // This is the first view. Reset, so that a reader with an earlier process's cursor gets the whole view.
             let mut view = View::default();
             view.apply(epoch, changes.to_vec());
             return self.begin(view);
@@ -94,12 +97,12 @@ impl KnownMembers {
         self.is_loaded
     }
 
-    /// All members.
+    /// Returns the current view.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// The bookmark of a reader that was told everything.
+    /// Returns the cursor of a reader that is up to date.
     pub(crate) fn newest(&self) -> Bookmark {
         Bookmark { epoch: self.view.epoch, story: self.story }
     }
@@ -108,7 +111,7 @@ impl KnownMembers {
         told.story == self.story && (self.floor..=self.view.epoch).contains(&told.epoch)
     }
 
-    /// Whether somebody has died since a reader was told everything, or may have.
+    /// Whether a member has died since `cursor`. Also returns `true` if steps are missing.
     pub(crate) fn may_have_died_since(&self, told: Option<Bookmark>) -> bool {
         let Some(told) = told.filter(|told| self.has_steps_since(told)) else { return true };
         if self.skipped_after >= Some(told.epoch) {
@@ -118,7 +121,7 @@ impl KnownMembers {
         later.flat_map(|step| step.changes.iter()).any(|change| matches!(change.event, Event::Died(..)))
     }
 
-    /// What a reader with this bookmark is told next, and its bookmark after that; none, if it was told everything.
+    /// Returns the next update after `cursor`, with the new cursor. Returns `None` if the reader is up to date.
     pub(crate) fn after(&self, told: Option<Bookmark>) -> Option<(Bookmark, Next)> {
         match told.filter(|told| self.has_steps_since(told)) {
             None if self.view.epoch == Epoch(0) => None,
@@ -147,7 +150,7 @@ mod tests {
     #[test]
     fn a_reader_is_told_each_step_or_everything() {
         let mut known = KnownMembers::default();
-        assert_eq!(known.after(None), None, "nobody has told of members yet");
+        assert_eq!(known.after(None), None, "there is no view yet");
         known.begin(View::new(Epoch(4), []));
         assert!(matches!(known.after(None), Some((_, Next::View(view))) if view.epoch == Epoch(4)));
         (5..=7).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
@@ -166,7 +169,7 @@ mod tests {
         let before = Some(known.newest());
         known.change(Epoch(5), &left(5));
         assert!(!known.may_have_died_since(before));
-        let [Change { event: Event::Left(id), .. }] = left(6) else { panic!("somebody has left") };
+        let [Change { event: Event::Left(id), .. }] = left(6) else { panic!("expected a Left event") };
         known.change(Epoch(6), &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }]);
         assert!(known.may_have_died_since(before) && known.may_have_died_since(None));
         let before = Some(known.newest());
@@ -176,16 +179,16 @@ mod tests {
         assert!(known.may_have_died_since(before) && !known.may_have_died_since(Some(known.newest())));
     }
 
-    /// The reader was told only what came later, and kept the dead of the former cluster for ever.
+    /// The new cluster passes the cursor's epoch. With only the later steps, the reader would keep the old members.
     #[test]
     fn who_was_told_of_a_cluster_is_told_everything_of_the_next_though_it_counts_past_that_epoch() {
         let mut known = KnownMembers::default();
         known.begin(View::new(Epoch(500), []));
         let told = known.newest();
         assert_eq!(told.to_string().parse(), Ok(told));
-        assert_eq!("500".parse::<Bookmark>(), Err(()), "as an older node wrote it");
+        assert_eq!("500".parse::<Bookmark>(), Err(()), "an older node's cursor has no history ID");
         known.begin(View::new(Epoch(500), []));
-        assert_eq!(known.after(Some(told)), None, "it was told the same again");
+        assert_eq!(known.after(Some(told)), None, "an identical view keeps the cursor valid");
         known.begin(View::new(Epoch(40), []));
         (41..=700).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
         assert_eq!(known.after(Some(told)), Some((known.newest(), Next::View(Arc::clone(known.view())))));

@@ -1,11 +1,12 @@
-//! What a node tells other programs: over HTTP, in files, and by running a command.
+//! Exposes a node to other programs: an HTTP API, a web page, generated files and shell commands.
 //!
-//! Threads of their own do all of it, so that no reader takes the node's time. The node tells of its members once,
-//! however many listen ([`KnownMembers`]); beside that it is asked for its numbers when somebody reads them. Who reads
-//! slowly misses nothing and holds up nobody: each reader takes up what is new when it has taken the last, and one
-//! that was away for long is told the whole view.
+//! The integrations run in their own threads, so readers do not slow the node. The node publishes each view change once
+//! to [`KnownMembers`], however many readers there are. Metrics are collected only when they are scraped.
 //!
-//! `access` says who may read and write over HTTP.
+//! A slow reader blocks neither the node nor other readers. It reads the changes at its own pace, and gets the whole
+//! view if it falls too far behind.
+//!
+//! A seed or peer implements `NodeApi`. `http::access` defines which HTTP clients may read and write.
 
 mod confirmed;
 mod cursor;

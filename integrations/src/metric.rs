@@ -129,7 +129,7 @@ impl Number {
                 gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
             }
             NumberValue::Times(times) => {
-                // The encoder adds them up, and writes infinity as `+Inf`.
+                // The encoder makes the counts cumulative, and writes infinity as `+Inf`.
                 let bound =
                     |bound: Option<Duration>| bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64());
                 let buckets: Vec<(f64, u64)> =

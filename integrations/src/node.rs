@@ -1,4 +1,4 @@
-//! The node behind it.
+//! The interface through which the HTTP server and the hooks query a seed or peer.
 
 use std::fmt;
 use std::future::Future;
@@ -11,26 +11,26 @@ use tokio::sync::watch;
 use crate::known::KnownMembers;
 use crate::metric::Number;
 
-/// What a node answers, some time.
+/// A boxed future with a node's answer.
 pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A peer or a seed, as it is asked from here.
+/// The operations that a seed or peer provides to the integrations.
 pub trait AskedNode: fmt::Debug + Send + Sync + 'static {
     /// Keeps `known` up to date, for as long as the node runs.
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> Later<()>;
 
-    /// What it counts and measures now.
+    /// Returns the node's current metrics.
     fn numbers(&self) -> Later<Vec<Number>>;
 
-    /// The seeds that answer what seeds alone know, as lists name them: asked one after the other.
+    /// Returns the addresses of the seeds to query, in the order in which to try them.
     fn seeds(&self) -> Later<Vec<String>>;
 
-    /// Has something said to every member, or says why not.
+    /// Broadcasts `content` to all members.
     fn say(&self, content: Bytes) -> Later<Result<(), String>>;
 
-    /// Sets or clears the node's health warning about `what`.
+    /// Sets the node's health warning about `subject`, or clears it if `reason` is `None`.
     fn set_warning(&self, what: String, why: Option<String>) -> Later<()>;
 
-    /// Has it leave, or stop.
+    /// Shuts the node down gracefully. A peer leaves the cluster first.
     fn leave(&self) -> Later<()>;
 }

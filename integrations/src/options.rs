@@ -1,4 +1,4 @@
-//! What is typed about them.
+//! The command-line options of the HTTP server and the hooks, and their validation.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -75,8 +75,9 @@ pub struct OutletArgs {
 }
 
 impl OutletArgs {
-    /// Binds the port, and reads the token and the templates. Of a closed cluster nothing is told over a network that
-    /// anybody may read.
+    /// Binds the HTTP port and reads the token, the templates and the checkpoint.
+    ///
+    /// A secure cluster may serve HTTP only on loopback, because HTTP is not encrypted.
     pub fn prepare(&self, guard: &Guard) -> Result<Outlets, Failure> {
         if let Some(at) = self.http.filter(|at| guard.is_closed() && !at.ip().is_loopback()) {
             return Err(Failure::usage(format!(
@@ -117,7 +118,7 @@ fn read_token(file: &Path) -> Result<String, Failure> {
     }
 }
 
-/// A port is one of this host alone; 0 is any that is free.
+/// Parses the value of `--http`. A bare port binds to 127.0.0.1, and port 0 picks a free port.
 fn parse_http(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),

@@ -1,4 +1,4 @@
-//! All that tells other programs of one node, in threads beside the node's own.
+//! Starts a node's integrations in threads separate from the node's own.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::hooks::view_hooks::Keeper;
 use crate::http::server::{HttpOptions, serve};
 use crate::node::AskedNode;
 
-/// What was asked for, checked and bound, so that what is wrong is said before the node starts.
+/// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
 #[derive(Debug)]
 pub struct Outlets {
     http: Option<BoundHttp>,
@@ -26,13 +26,13 @@ pub struct Outlets {
     on_death: Option<DeathCommand>,
 }
 
-/// HTTP that is not served yet.
+/// An HTTP listener that is bound but not serving yet.
 #[derive(Debug)]
 pub(crate) struct BoundHttp {
     pub(crate) listener: Bound,
     /// The bearer token that writes need.
     pub(crate) token: Option<String>,
-    /// The file that says where orders go.
+    /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
 }
 
@@ -41,12 +41,12 @@ impl Outlets {
         Outlets { http, keeper, on_death }
     }
 
-    /// Where it is asked over HTTP, if it is.
+    /// Returns the HTTP server's address, if HTTP is enabled.
     pub fn http(&self) -> Option<SocketAddr> {
         self.http.as_ref().and_then(|http| http.listener.local_addr().ok())
     }
 
-    /// Tells of `node`, which speaks with other nodes at `local`, for as long as this process lives.
+    /// Starts the integrations for `node`, whose cluster address is `local`. They run until the process exits.
     pub fn open(
         self,
         role: Role,
@@ -61,7 +61,7 @@ impl Outlets {
         let known = Arc::new(watch::Sender::default());
         let hooks = Arc::new(HookHealth::default());
         if !self.keeper.is_idle() {
-            // In a thread apart from HTTP: a slow disk is to hold up nobody who asks.
+            // Use a separate thread, so that a slow disk does not delay HTTP requests.
             run_aside("keeper", new_runtime()?, self.keeper.follow(known.subscribe(), Arc::clone(&hooks)))?;
         }
         if let Some(command) = self.on_death {
@@ -85,7 +85,7 @@ impl Outlets {
     }
 }
 
-/// Does this work in a thread of this name.
+/// Runs `work` in a new low-priority thread called `name`.
 fn run_aside(
     name: &str,
     runtime: Runtime,
@@ -93,7 +93,7 @@ fn run_aside(
 ) -> io::Result<()> {
     let thread = std::thread::Builder::new().name(name.to_owned());
     let spawned = thread.spawn(move || {
-        // What is told of a death must not hold up the nodes that are still finding it out.
+        // Announcing a death must not take CPU from the nodes that are still detecting it.
         give_way();
         runtime.block_on(work);
     });

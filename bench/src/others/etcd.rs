@@ -1,4 +1,4 @@
-//! etcd: from the end of its leader to the next write that is committed.
+//! Measures etcd's time from the failure of its leader to the next committed write.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -17,11 +17,13 @@ use crate::logs;
 use coterie_local_cluster::NodeProcess;
 use coterie_local_cluster::process::STOP_TIME_MAX;
 
-/// For so long an answer is waited for. Meanwhile a write is asked for again and again: one that was passed on to the
-/// dead leader is answered only after seven seconds, long after another one leads.
+/// The timeout for one request.
+///
+/// New writes are sent while earlier ones are pending. A write that was forwarded to the dead leader is answered only
+/// after seven seconds, long after a new leader is elected.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
-/// Kills the leader of so many servers, or `stops` it, and starts it again; so many times.
+/// Runs `rounds` rounds on `servers` etcd servers. Each round kills or pauses the leader and then restarts it.
 pub(crate) fn failover(
     directory: &Path,
     servers: usize,
@@ -52,7 +54,7 @@ pub(crate) fn failover(
     Ok(times)
 }
 
-/// Of each server, where it listens for clients and for the others.
+/// An etcd cluster: its directory, and each server's client and peer address.
 struct Etcd<'a> {
     directory: &'a Path,
     clients: Vec<Address>,
@@ -63,8 +65,8 @@ impl Etcd<'_> {
     fn start(&self, server: usize) -> io::Result<NodeProcess> {
         let all: Vec<String> =
             self.peers.iter().enumerate().map(|(name, at)| format!("{name}=http://{at}")).collect();
-        let (client, peer) =
-            (format!("http://{}", self.clients[server]), format!("http://{}", self.peers[server]));
+        let client = format!("http://{}", self.clients[server]);
+        let peer = format!("http://{}", self.peers[server]);
         let mut command = Command::new("etcd");
         command
             .args(["--name", &server.to_string(), "--initial-cluster", &all.join(",")])
@@ -79,7 +81,7 @@ impl Etcd<'_> {
         status.is_some_and(|status| status["leader"] == status["header"]["member_id"])
     }
 
-    /// Asks until it is committed; returns when that was.
+    /// Repeats a write until one is committed, and returns the time of the answer.
     fn write(&self, server: usize, clock: Clock) -> Result<Instant, Failure> {
         let server = self.clients[server];
         let (done, written) = mpsc::channel();
@@ -94,7 +96,7 @@ impl Etcd<'_> {
     }
 }
 
-/// The answer of a server's JSON gateway; none, where that is late or an error.
+/// Sends a request to a server's JSON gateway. Returns `None` on a timeout or an error.
 fn ask(server: Address, path: &str, body: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(server.socket()).ok()?;
     stream.set_read_timeout(Some(ANSWERS_WITHIN)).ok()?;

@@ -1,4 +1,4 @@
-//! Other systems, measured in the same run where they are installed, with the settings that they come with.
+//! Comparisons with other systems. If one is installed, it is measured in the same run with its default settings.
 
 pub(super) mod etcd;
 pub(super) mod serf;
@@ -24,7 +24,9 @@ pub(super) struct OthersArgs {
 }
 
 impl OthersArgs {
-    /// Adds what `measure` finds of that program, in a directory and so many times, and how that compares with `ours`.
+    /// Measures `program` if it is on the `PATH`, and adds its times and their ratio to `ours` to `results`.
+    ///
+    /// `measure` receives a temporary directory and the number of rounds.
     pub(super) fn compare(
         self,
         results: &mut Results,
@@ -55,7 +57,7 @@ impl OthersArgs {
     }
 }
 
-/// Starts a program, all of whose output is appended to that file.
+/// Starts a program and appends its stdout and stderr to `log`.
 fn start(command: &mut Command, log: &Path) -> io::Result<NodeProcess> {
     let log = File::options().create(true).append(true).open(log)?;
     NodeProcess::spawn(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))

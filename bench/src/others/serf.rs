@@ -1,6 +1,7 @@
-//! Serf: from the end of an agent until the last of the others says that it has failed.
+//! Measures Serf's time from an agent's failure until every other agent has logged it.
 //!
-//! Its lines tell whole seconds, so the time is that at which they are read: up to 20 ms late, of some seconds.
+//! Serf's timestamps have a resolution of one second, so the benchmark uses the time at which it reads a line. That
+//! adds up to 20 ms to a result of several seconds.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,7 +19,7 @@ use crate::logs;
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{NodeProcess, Tail};
 
-/// Kills one of so many agents, or `stops` it, and starts it again; so many times.
+/// Runs `rounds` rounds on `agents` Serf agents. Each round kills or pauses a random agent and then restarts it.
 pub(crate) fn detect(
     directory: &Path,
     agents: usize,
@@ -55,7 +56,7 @@ pub(crate) fn detect(
     Ok(times)
 }
 
-/// Of each agent, where it listens and what it says.
+/// A Serf cluster: each agent's addresses and log.
 struct Serf {
     gossip: Vec<Address>,
     rpc: Vec<Address>,
@@ -64,7 +65,7 @@ struct Serf {
 }
 
 impl Serf {
-    /// It joins each of the first so many: gossip alone may leave one of them out for half a minute.
+    /// Starts an agent that joins each of the first `joins` agents. Gossip alone may miss an agent for half a minute.
     fn start(&self, agent: usize, joins: usize) -> io::Result<NodeProcess> {
         let others = (0..joins).filter(|other| *other != agent);
         let mut command = Command::new("serf");
@@ -75,7 +76,7 @@ impl Serf {
         super::start(&mut command, &self.files[agent])
     }
 
-    /// Waits until each of these has told of that event.
+    /// Waits until each agent in `by` has logged `event` for the agent `about`.
     fn until_told(
         &mut self,
         event: &str,

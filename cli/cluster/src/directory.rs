@@ -1,4 +1,4 @@
-//! The directory of a cluster: its seed list, its logs, its data, and `cluster.json` that tells where all that is.
+//! A cluster's directory: the seed list, keys, event logs, data directories, and `cluster.json`, which lists the nodes.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -24,26 +24,26 @@ const TOKEN: &str = "join.token";
 const HTTP_TOKEN: &str = "http.token";
 const LOGS: &str = "outputfile_{role}_{port}.txt";
 
-/// Ten years: longer than anybody keeps a directory of `coterie up`.
+/// The validity of the generated join token: ten years, so that it never expires in practice.
 const FOR_GOOD: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// One node, as `cluster.json` has it.
+/// One node's entry in `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// `seed` or `peer`.
     pub role: String,
-    /// Where it listens.
+    /// The node's cluster address.
     #[serde(with = "as_text")]
     pub address: Address,
-    /// Where it serves HTTP, or did when it last ran; none where that is not known.
+    /// The node's current or last HTTP address, if known.
     pub http: Option<String>,
-    /// Its process, while it has one.
+    /// The process ID, while the node runs.
     pub pid: Option<u32>,
-    /// Its log file.
+    /// The path of the node's event log.
     pub log: PathBuf,
     /// A seed's data directory.
     pub data: Option<PathBuf>,
-    /// The public half of a seed's key, in a closed cluster.
+    /// A seed's public key, in a secure cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -62,13 +62,13 @@ mod as_text {
 }
 
 impl NodeRecord {
-    /// Its role.
+    /// Returns the node's role.
     pub fn role(&self) -> Role {
         if self.role == "seed" { Role::Seed } else { Role::Peer }
     }
 }
 
-/// A cluster's directory, held by this process: nobody else runs a cluster in it.
+/// A cluster's directory. It is locked, so that no other process can run a cluster in it.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -77,7 +77,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Takes the directory, making it if it is not there. `fresh` clears what an earlier cluster left.
+    /// Creates the directory if necessary and locks it. If `fresh` is set, deletes the earlier cluster's files.
     pub fn take(path: &Path, fresh: bool) -> io::Result<Self> {
         let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
         fs::create_dir_all(path).map_err(named)?;
@@ -96,27 +96,27 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Where it is.
+    /// Returns the directory's canonical path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The file with the address at which `coterie up` takes orders that come over HTTP.
+    /// Returns the path of the file with the address at which `coterie up` accepts commands from the web page.
     pub fn orders(&self) -> PathBuf {
         self.path.join(ORDERS)
     }
 
-    /// The nodes of the cluster in it.
+    /// Returns the records of the cluster's nodes.
     pub fn nodes(&self) -> &[NodeRecord] {
         &self.nodes
     }
 
-    /// Makes the key of a seed there, where it looks for it.
+    /// Generates a seed's key and writes it to the seed's default key file.
     pub(super) fn make_key(&self, seed: Address) -> io::Result<PublicKey> {
         make_key(&self.key_of(seed)).map_err(|failure| io::Error::other(failure.to_string()))
     }
 
-    /// Makes a token there by which everybody on this machine may join, for good.
+    /// Writes a join token, signed by `seed`, that admits every peer of this cluster.
     pub(super) fn make_token(&self, seed: Address) -> io::Result<()> {
         let failed = |failure: Failure| io::Error::other(failure.to_string());
         let key = read_key(&self.key_of(seed)).map_err(failed)?;
@@ -124,12 +124,12 @@ impl Directory {
         write_token(&self.token(), &token).map_err(failed)
     }
 
-    /// Where it is, if the cluster is a closed one.
+    /// Returns the path of the join token. The file exists only in a secure cluster.
     pub(super) fn token(&self) -> PathBuf {
         self.path.join(TOKEN)
     }
 
-    /// The file with the token that HTTP writes need in a secure cluster. Creates it if it does not exist.
+    /// Returns the path of the token that HTTP writes need in a secure cluster. Creates the file if it does not exist.
     pub(super) fn http_token(&self) -> io::Result<PathBuf> {
         let file = self.path.join(HTTP_TOKEN);
         match private_file(&file) {
@@ -144,12 +144,13 @@ impl Directory {
         self.path.join(key_file_of(SEED_KEY_FILE, &seed.ip().to_string(), seed.port()))
     }
 
-    /// The record of a node that would listen at `address`.
+    /// Builds the record for a new node at `address`.
     pub fn record(&self, role: Role, address: Address) -> NodeRecord {
         record_in(&self.path, role, address)
     }
 
-    /// Writes `cluster.json` and then the seed list: one that stands there alone is somebody else's.
+    /// Writes `cluster.json` and then the seed list. The order matters, because a seed list without `cluster.json` is
+    /// assumed to belong to the user.
     pub fn write(&mut self, nodes: Vec<NodeRecord>) -> io::Result<()> {
         let seeds: String = nodes
             .iter()
@@ -167,14 +168,14 @@ impl Directory {
         Ok(())
     }
 
-    /// Removes the files that a cluster made here, and nothing else.
+    /// Removes the files that the cluster created, and no others.
     fn clear(&mut self) -> io::Result<()> {
         for node in std::mem::take(&mut self.nodes) {
             remove(fs::remove_file(&node.log))?;
             remove(fs::remove_file(stderr_of(&node)))?;
             if let Some(data) = node.data {
                 remove(fs::remove_file(data.join("log.redb")))?;
-                // What somebody else put there stays, and so does the directory then.
+                // This fails if the directory has other files, which must stay.
                 let _ = fs::remove_dir(&data);
             }
             remove(fs::remove_file(self.key_of(node.address)))?;
@@ -201,7 +202,7 @@ fn record_in(path: &Path, role: Role, address: Address) -> NodeRecord {
     }
 }
 
-/// The nodes of the cluster in a directory, whoever holds it. None, if no cluster was made there.
+/// Reads the node records in `path` without locking it. Returns an empty list if it holds no cluster.
 pub(super) fn records_in(path: &Path) -> io::Result<Vec<NodeRecord>> {
     let json = match fs::read(path.join(RECORDS)) {
         Ok(json) => json,
@@ -210,7 +211,7 @@ pub(super) fn records_in(path: &Path) -> io::Result<Vec<NodeRecord>> {
     };
     let nodes: Result<Vec<NodeRecord>, _> = serde_json::from_slice(&json);
     let nodes = nodes.map_err(|error| io::Error::other(format!("{RECORDS}: {error}")))?;
-    // Its files are here, whatever it says: where it was copied, those that it names are the original's.
+    // Recompute the paths. In a copied directory, the stored paths point to the original.
     let here = |node: NodeRecord| {
         let NodeRecord { log, data, .. } = record_in(path, node.role(), node.address);
         NodeRecord { log, data, ..node }
@@ -218,12 +219,12 @@ pub(super) fn records_in(path: &Path) -> io::Result<Vec<NodeRecord>> {
     Ok(nodes.into_iter().map(here).collect())
 }
 
-/// Where a node's diagnostics go.
+/// Returns the path of the file that receives a node's stderr.
 pub fn stderr_of(node: &NodeRecord) -> PathBuf {
     node.log.with_extension("stderr.txt")
 }
 
-/// The seed list of the cluster in `directory`.
+/// Returns the path of the seed list in `directory`.
 pub fn seeds_of(directory: &Path) -> PathBuf {
     directory.join(SEEDS)
 }
@@ -235,14 +236,14 @@ fn remove(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Replaces a file, so that a reader sees the old or the new one and nothing between.
+/// Replaces a file atomically.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     fs::write(&new, content)?;
     fs::rename(new, path)
 }
 
-/// Locks the file for as long as this process lives; fails with the pid of the one that has it.
+/// Locks the file until the returned handle is dropped. If it is locked already, the error names the holder's PID.
 fn lock(path: &Path) -> io::Result<File> {
     let mut file = File::options().create(true).truncate(false).read(true).write(true).open(path)?;
     if file.try_lock().is_err() {

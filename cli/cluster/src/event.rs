@@ -1,4 +1,4 @@
-//! Reading log lines: the other side of the contract.
+//! A parser for the text format of the event log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,22 +7,22 @@ use coterie_common::Timestamp;
 
 const DAY_MICROS: u64 = 86_400_000_000;
 
-/// One line of a log, taken apart.
+/// One parsed line of an event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEvent {
-    /// When it happened, as written; lines of one day compare as their times do.
+    /// The timestamp as written. Timestamps sort chronologically as strings.
     pub time: String,
-    /// Who wrote it.
+    /// The address of the node that wrote the line.
     pub node: String,
-    /// What happened.
+    /// The event name, such as `JOINED`.
     pub event: String,
     fields: BTreeMap<String, String>,
-    /// The line itself.
+    /// The unparsed line.
     pub line: String,
 }
 
 impl LogEvent {
-    /// The event on `line`, if it is one.
+    /// Parses a line. Returns `None` if it has fewer than four words.
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.splitn(5, ' ');
         let time = words.next()?;
@@ -39,25 +39,26 @@ impl LogEvent {
         })
     }
 
-    /// The value of `key`; empty where there is none.
+    /// Returns the value of `key`, or an empty string if the key is missing.
     pub fn get(&self, key: &str) -> &str {
         self.fields.get(key).map_or("", String::as_str)
     }
 
-    /// The value of `key` as a number.
+    /// Returns the value of `key` as a number.
     pub fn number(&self, key: &str) -> Option<u64> {
         self.get(key).parse().ok()
     }
 
-    /// How long after `moment` it happened; nothing where it happened before. Within half a day, for lines are of one
-    /// day.
+    /// Returns the time from `moment` to this event, or zero if the event came first.
+    ///
+    /// It compares only the time of day, so the two must be less than 12 hours apart.
     pub fn after(&self, moment: Timestamp) -> Duration {
         let of_day = self.micros_of_day().unwrap_or_default();
         let micros = (of_day + DAY_MICROS - moment.as_micros() % DAY_MICROS) % DAY_MICROS;
         Duration::from_micros(if micros < DAY_MICROS / 2 { micros } else { 0 })
     }
 
-    /// Microseconds since midnight.
+    /// Returns the event's time in microseconds since midnight.
     pub fn micros_of_day(&self) -> Option<u64> {
         let clock = self.time.split_once('T')?.1.strip_suffix('Z')?;
         let (hms, micros) = clock.split_once('.')?;
@@ -82,7 +83,7 @@ fn parse_fields(text: &str) -> BTreeMap<String, String> {
     fields
 }
 
-/// The JSON string at the beginning, and what follows it. Of a line that was cut off, what there is.
+/// Splits a leading JSON string from the rest. If the string is truncated, returns the remaining text as the value.
 fn unquote(quoted: &str) -> (String, &str) {
     let mut strings = serde_json::Deserializer::from_str(quoted).into_iter::<String>();
     match strings.next() {
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// What was quoted one way was read another: an escape character came back as the four letters of its number.
+        /// The writer and the parser must agree on escapes, including those of control characters.
         #[test]
         fn whatever_is_written_is_read(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
             let line = Line::new("GOSSIP").with("first", text.as_str()).with("number", number);

@@ -1,4 +1,12 @@
-//! A whole cluster of real processes on this machine.
+//! Runs a cluster of real seed and peer processes on this machine. `coterie up`, the benchmarks and the process tests
+//! use it.
+//!
+//! Lock a `Directory`, describe the cluster with a `Layout`, and pass both to `Cluster::prepare`. The `Cluster` then
+//! starts and stops the nodes and reads their event logs as `LogEvent`s. Nodes are identified by their index in
+//! `Cluster::nodes`.
+//!
+//! A directory that already holds a cluster is resumed with the same nodes and ports. Dropping the `Cluster` kills its
+//! processes. On Linux they also die if this process is killed.
 
 pub mod directory;
 pub mod event;
@@ -22,57 +30,57 @@ pub use process::{Command, NodeProcess};
 pub use tail::Tail;
 pub use times::{LeaseArgs, TimesArgs};
 
-/// What a cluster is made of.
+/// The size of a cluster and the settings with which its nodes start.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// How many seeds.
+    /// The number of seeds.
     pub seeds: usize,
-    /// How many peers.
+    /// The number of peers.
     pub peers: usize,
-    /// Where they all listen.
+    /// The IP address on which all nodes listen.
     pub ip: IpAddr,
-    /// The first of consecutive ports; none: free ones.
+    /// The first of the nodes' consecutive ports. With `None`, any free ports are used.
     pub base_port: Option<u16>,
     /// Further arguments for every seed.
     pub seed_args: Vec<String>,
     /// Further arguments for every peer.
     pub peer_args: Vec<String>,
-    /// Whether somebody watches: peers carry their names as tags, and seeds serve HTTP and take orders there.
+    /// Whether this is a demo cluster. Its peers get a `name` tag, and its seeds serve HTTP and forward commands.
     pub watched: bool,
-    /// Whether its seeds have keys.
+    /// Whether the cluster is secure, with seed keys and a join token.
     pub closed: bool,
     /// The executable that has `seed` and `peer` as commands.
     pub program: PathBuf,
-    /// As which user the nodes run; none: as the one who starts them.
+    /// The user ID under which the nodes run. With `None`, they run as the current user.
     pub uid: Option<u32>,
 }
 
-/// A node of the cluster: what it is, and its process while it has one.
+/// A node of the cluster, running or not.
 #[derive(Debug)]
 pub struct Node {
-    /// `s1`, `p3`.
+    /// The node's short name, such as `s1` or `p3`.
     pub name: String,
-    /// What stands in `cluster.json`.
+    /// The node's entry in `cluster.json`.
     pub record: NodeRecord,
-    /// Its process.
+    /// The node's process, if it was started.
     pub process: Option<NodeProcess>,
-    /// Its log, from where it was when the cluster was started.
+    /// The reader of the node's event log. It skips the events of earlier runs of the cluster.
     pub tail: Tail,
 }
 
 /// A cluster whose processes die with this one.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Where its files are.
+    /// The directory with the cluster's files.
     pub directory: Directory,
     /// The nodes, seeds first.
     pub nodes: Vec<Node>,
-    /// How its nodes are started.
+    /// The settings with which the nodes start.
     pub layout: Layout,
 }
 
 impl Cluster {
-    /// Makes the files of a cluster in `directory`, or takes those that are there; starts nothing yet.
+    /// Creates a cluster's files in `directory`, or reuses those that exist. Starts no process.
     pub fn prepare(mut directory: Directory, layout: Layout) -> io::Result<Self> {
         if directory.nodes().is_empty() {
             let records = layout.records(&directory)?;
@@ -86,12 +94,12 @@ impl Cluster {
         Ok(Cluster { directory, nodes, layout })
     }
 
-    /// Starts every node that has no process.
+    /// Starts every node that is not running.
     pub fn start_all(&mut self) -> io::Result<()> {
         (0..self.nodes.len()).try_for_each(|index| self.start(index))
     }
 
-    /// Starts a node, unless its process lives.
+    /// Starts a node, unless it is running.
     pub fn start(&mut self, index: usize) -> io::Result<()> {
         if self.is_alive(index) {
             return Ok(());
@@ -101,11 +109,10 @@ impl Cluster {
             Role::Seed => self.layout.seed_args.clone(),
             Role::Peer => self.layout.peer_args.clone(),
         };
-        // It will tell where it serves now; until then, it was there.
         let http = node.record.http.clone();
         match node.record.role() {
             Role::Seed if self.layout.watched => {
-                // At the same port as ever, for the page that is open in a browser; unless somebody else has it now.
+                // Reuse the previous port if it is free, so that an open web page keeps working.
                 let is_free = |http: &String| http.parse().is_ok_and(|http| tcp::bind(http).is_ok());
                 let http = http.filter(is_free).unwrap_or_else(|| "0".to_owned());
                 let orders = self.directory.orders().display().to_string();
@@ -140,7 +147,7 @@ impl Cluster {
         Ok(Some(std::fs::read_to_string(self.directory.http_token()?)?.trim().to_owned()))
     }
 
-    /// A node tells where it serves HTTP.
+    /// Records the HTTP address that a node has logged.
     pub fn serves(&mut self, index: usize, http: &str) -> io::Result<()> {
         self.nodes[index].record.http = Some(http.to_owned());
         self.write_records()
@@ -151,7 +158,7 @@ impl Cluster {
         self.directory.write(records)
     }
 
-    /// Adds a node at a free port, not started yet; returns its place. The cluster's seed list has it from now on.
+    /// Adds a node on a free port, without starting it, and returns its index. A seed is also added to the seed list.
     pub fn add(&mut self, role: Role) -> io::Result<usize> {
         let address = free(self.layout.ip, 1)?.remove(0);
         let mut record = self.directory.record(role, address);
@@ -165,22 +172,22 @@ impl Cluster {
         Ok(self.nodes.len() - 1)
     }
 
-    /// Whether a node's process lives.
+    /// Whether a node's process is running.
     pub fn is_alive(&mut self, index: usize) -> bool {
         self.nodes[index].process.as_mut().is_some_and(NodeProcess::is_alive)
     }
 
-    /// The place of the node called `name`, such as `p3`, or listening at `name`.
+    /// Returns the index of the node with this name, such as `p3`, or this address.
     pub fn find(&self, name: &str) -> Option<usize> {
         self.nodes.iter().position(|node| node.name == name || node.record.address.to_string() == name)
     }
 
-    /// The places of the nodes of a role.
+    /// Returns the indexes of the nodes with this role.
     pub fn of(&self, role: Role) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&index| self.nodes[index].record.role() == role).collect()
     }
 
-    /// The new events of all nodes, each with its node's place, in the order of their times.
+    /// Reads the new events of all nodes. Returns them sorted by time, each with its node's index.
     pub fn events(&mut self) -> Vec<(usize, LogEvent)> {
         let mut events: Vec<(usize, LogEvent)> = Vec::new();
         for (index, node) in self.nodes.iter_mut().enumerate() {
@@ -190,7 +197,7 @@ impl Cluster {
         events
     }
 
-    /// Stops all nodes in order, peers first; those that do not stop are killed.
+    /// Stops all nodes gracefully, peers first. Kills those that do not stop in time.
     pub fn stop_all(&mut self) {
         for role in [Role::Peer, Role::Seed] {
             let places = self.of(role);
@@ -211,7 +218,7 @@ impl Cluster {
 }
 
 impl Layout {
-    /// So many nodes on loopback, at free ports, of the program that this is.
+    /// Returns a layout that runs the current executable on free loopback ports.
     pub fn of_this_program(seeds: usize, peers: usize) -> io::Result<Self> {
         Ok(Layout {
             seeds,
@@ -227,7 +234,7 @@ impl Layout {
         })
     }
 
-    /// The program, or another that becomes it.
+    /// Returns the command that runs the program, through `setpriv` if `uid` is set.
     fn command(&self) -> std::process::Command {
         let Some(uid) = self.uid else { return std::process::Command::new(&self.program) };
         let mut command = std::process::Command::new("setpriv");
@@ -262,13 +269,13 @@ impl Layout {
     }
 }
 
-/// What the first, second .. node of a role is called: `s1`, `p3`.
+/// Returns the name of the `count`th node of a role, such as `s1` or `p3`.
 fn name_of(role: Role, count: usize) -> String {
     let letter = if role == Role::Seed { 's' } else { 'p' };
     format!("{letter}{count}")
 }
 
-/// The nodes with their names, which follow from their order.
+/// Pairs each record with its name, which follows from its position.
 fn named(records: Vec<NodeRecord>) -> impl Iterator<Item = (String, NodeRecord)> {
     let mut seeds = 0;
     let mut peers = 0;
@@ -279,13 +286,13 @@ fn named(records: Vec<NodeRecord>) -> impl Iterator<Item = (String, NodeRecord)>
     })
 }
 
-/// Where the node called `name` listens, of the cluster that was made in `directory`.
+/// Returns the address of the node called `name` in the cluster in `directory`.
 pub fn address_of(directory: &Path, name: &str) -> io::Result<Option<Address>> {
     let mut nodes = named(directory::records_in(directory)?);
     Ok(nodes.find(|(called, _)| called == name).map(|(_, record)| record.address))
 }
 
-/// So many consecutive ports, all of them free now; an error names the one that is not.
+/// Returns `count` addresses with consecutive ports from `base`. Fails if one of the ports is in use.
 fn consecutive(ip: IpAddr, base: u16, count: usize) -> io::Result<Vec<Address>> {
     let mut addresses = Vec::new();
     for offset in 0..count {
@@ -300,7 +307,7 @@ fn consecutive(ip: IpAddr, base: u16, count: usize) -> io::Result<Vec<Address>> 
     Ok(addresses)
 }
 
-/// The first of so many consecutive ports that are free now, and that no dialled connection takes.
+/// Returns the first of `count` consecutive free ports outside the ephemeral range.
 pub fn free_base_port(ip: IpAddr, count: usize) -> io::Result<u16> {
     let last = u16::try_from(count).ok().and_then(|count| LISTENING.end.checked_sub(count));
     let range = LISTENING.start..last.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! One node's process.
+//! Starts, signals and stops a node's process.
 
 use std::fs::File;
 use std::io;
@@ -13,22 +13,22 @@ use coterie_common::clock::Clock;
 use super::directory::{NodeRecord, seeds_of, stderr_of};
 use super::signal::{self, NodeSignal};
 
-/// How long a node may take to stop in order.
+/// How long a node may take to stop gracefully.
 pub const STOP_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// How often an ending process is looked at.
+/// The interval between checks of whether a process has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// The variable that names the process with which a node is to die; it must be the one that starts it.
+/// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
 pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
 
-/// Has the kernel kill this process when the one that started it ends, however that ends, if it was asked to.
+/// If `DIES_WITH` is set, asks the kernel to kill this process when its parent exits for any reason.
 pub fn die_with_parent() -> Result<(), String> {
     let Ok(parent) = std::env::var(DIES_WITH) else { return Ok(()) };
     signal::die_with(&parent)
 }
 
-/// How a node is started.
+/// The command that starts a node.
 #[derive(Debug)]
 pub struct Command {
     command: std::process::Command,
@@ -36,15 +36,15 @@ pub struct Command {
 }
 
 impl Command {
-    /// The command that runs the node of `record` in `directory`. `command` is the program, or another that puts the
-    /// program in its own place.
+    /// Builds the command that runs the node of `record` in `directory`. `command` is the program itself, or a wrapper
+    /// that executes it under the same PID.
     pub fn new(
         mut command: std::process::Command,
         record: &NodeRecord,
         directory: &Path,
         args: &[String],
     ) -> Self {
-        // What somebody has set for nodes of his own is not meant for these.
+        // The user's `COTERIE_*` variables are meant for other nodes, so do not pass them on.
         let own = std::env::vars_os().map(|(name, _)| name);
         own.filter(|name| name.as_encoded_bytes().starts_with(b"COTERIE_")).for_each(|name| {
             command.env_remove(name);
@@ -67,7 +67,7 @@ impl Command {
         Command { command, stderr: stderr_of(record) }
     }
 
-    /// Starts it. It dies with the thread that calls this.
+    /// Starts the node. On Linux, it dies when the calling thread exits.
     pub fn spawn(mut self) -> io::Result<NodeProcess> {
         let stderr = File::options().create(true).append(true).open(&self.stderr);
         let stderr =
@@ -84,24 +84,24 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts any program. It is killed when this is dropped.
+    /// Starts any program. Dropping the result kills it.
     pub fn spawn(command: &mut std::process::Command) -> io::Result<Self> {
         let mut child = command.spawn()?;
         let console = child.stdin.take();
         Ok(NodeProcess { child, console })
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether it runs.
+    /// Whether the process is running.
     pub fn is_alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Types a line at its console.
+    /// Writes a line to the process's stdin.
     pub fn say(&mut self, line: &str) -> io::Result<()> {
         match &mut self.console {
             Some(console) => writeln!(console, "{line}"),
@@ -109,35 +109,35 @@ impl NodeProcess {
         }
     }
 
-    /// kill -9.
+    /// Sends SIGKILL.
     pub fn kill(&mut self) {
         self.signal(NodeSignal::Kill);
     }
 
-    /// SIGSTOP: it stands still, and its connections stay open.
+    /// Sends SIGSTOP. The process pauses, and its connections stay open.
     pub fn pause(&mut self) {
         self.signal(NodeSignal::Stop);
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&mut self) {
         self.signal(NodeSignal::Continue);
     }
 
-    /// SIGTERM: it leaves in order.
+    /// Sends SIGTERM for a graceful shutdown, then SIGCONT in case the process is paused.
     pub fn terminate(&mut self) {
         self.signal(NodeSignal::Terminate);
         self.signal(NodeSignal::Continue);
     }
 
     fn signal(&mut self, signal: NodeSignal) {
-        // Once it was waited for, its number may be another's.
+        // After the process was reaped, its PID may belong to another process.
         if self.is_alive() {
             signal::send(self.child.id(), signal);
         }
     }
 
-    /// Waits until it has ended, and kills it after `patience`. Returns its exit code, if it ended by itself.
+    /// Waits for the process to exit, and kills it after `timeout`. Returns the exit code if it exited by itself.
     pub fn wait_or_kill(&mut self, patience: Duration) -> Option<i32> {
         let clock = Clock::start();
         while let Ok(None) = self.child.try_wait() {

@@ -1,18 +1,17 @@
-//! Signals to the processes of a cluster.
+//! Sends signals to a cluster's processes.
 //!
-//! On Linux and macOS they are those of the kernel. Windows has none: there a node can be killed, and neither be made
-//! to stand still nor be asked to leave.
+//! Windows has no signals. There a node can be killed, but it cannot be paused or shut down gracefully.
 
-/// What a process is told.
+/// A signal for a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeSignal {
-    /// kill -9.
+    /// SIGKILL.
     Kill,
-    /// It stands still, and its connections stay open.
+    /// SIGSTOP: the process pauses, and its connections stay open.
     Stop,
-    /// It goes on.
+    /// SIGCONT.
     Continue,
-    /// It is to leave in order.
+    /// SIGTERM: the node shuts down gracefully.
     Terminate,
 }
 
@@ -22,7 +21,7 @@ mod kernel {
 
     use super::NodeSignal;
 
-    /// Tells the process of that number, which runs.
+    /// Sends `signal` to the running process with this PID.
     pub(crate) fn send(process: u32, signal: NodeSignal) {
         let signal = match signal {
             NodeSignal::Kill => Signal::KILL,
@@ -31,7 +30,7 @@ mod kernel {
             NodeSignal::Terminate => Signal::TERM,
         };
         if let Some(pid) = i32::try_from(process).ok().and_then(Pid::from_raw) {
-            // The only failure left is that it has ended just now, and then it needs no signal.
+            // This fails only if the process has just exited, and then it needs no signal.
             let _ = kill_process(pid, signal);
         }
     }
@@ -43,7 +42,7 @@ mod kernel {
 
     use super::NodeSignal;
 
-    /// Ends the process of that number; whoever was to leave in order is found dead instead.
+    /// Kills the process on `Kill` and `Terminate`, so a terminated peer is declared dead. Ignores other signals.
     pub(crate) fn send(process: u32, signal: NodeSignal) {
         if let NodeSignal::Kill | NodeSignal::Terminate = signal {
             let id = process.to_string();
@@ -55,21 +54,21 @@ mod kernel {
 
 pub(super) use kernel::send;
 
-/// Has the kernel kill this process when the one that started it ends, however that ends. Only Linux can; elsewhere a
-/// node may outlive an `up` that is killed.
+/// Asks the kernel to kill this process when its parent exits for any reason.
 #[cfg(target_os = "linux")]
 pub(super) fn die_with(parent: &str) -> Result<(), String> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(|e| e.to_string())?;
-    // It may have ended before the line above.
-    match getppid().map(|pid| pid.as_raw_nonzero().to_string()).as_deref() == Some(parent) {
-        true => Ok(()),
-        false => Err("the parent process has exited".to_owned()),
+    // The parent may have exited before the call above.
+    if getppid().map(|pid| pid.as_raw_nonzero().to_string()).as_deref() == Some(parent) {
+        Ok(())
+    } else {
+        Err("the parent process has exited".to_owned())
     }
 }
 
-/// Nothing can be done about it here.
+/// Does nothing, because only Linux has a parent-death signal. Elsewhere a node may outlive a killed `coterie up`.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn die_with(_parent: &str) -> Result<(), String> {
     Ok(())

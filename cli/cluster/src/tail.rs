@@ -1,4 +1,4 @@
-//! Following a file that grows.
+//! Follows a growing file, like `tail -f`.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::event::LogEvent;
 
-/// A file of lines, and how far it was read.
+/// A reader that returns the lines appended to a file since the last read.
 #[derive(Debug)]
 pub struct Tail {
     path: PathBuf,
@@ -15,25 +15,25 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// Follows a file from its present end on; it need not exist yet.
+    /// Follows a file from its current end. The file need not exist yet.
     pub fn from_end(path: &Path) -> Self {
         let offset = std::fs::metadata(path).map_or(0, |file| file.len());
         Tail { path: path.to_owned(), offset, rest: Vec::new() }
     }
 
-    /// Follows a file from its beginning on.
+    /// Follows a file from its start.
     pub fn from_start(path: &Path) -> Self {
         Tail { path: path.to_owned(), offset: 0, rest: Vec::new() }
     }
 
-    /// The events of a log that were not read yet.
+    /// Reads the new lines and parses them as events.
     pub fn events(&mut self) -> Vec<LogEvent> {
         self.lines().iter().filter_map(|line| LogEvent::parse(line)).collect()
     }
 
-    /// The lines that are whole and were not read yet.
+    /// Reads the new complete lines.
     pub fn lines(&mut self) -> Vec<String> {
-        // A file that cannot be read now may be readable later: it may not have been made yet.
+        // The file may not exist yet.
         let Ok(mut file) = File::open(&self.path) else { return Vec::new() };
         if file.seek(SeekFrom::Start(self.offset)).is_err() {
             return Vec::new();

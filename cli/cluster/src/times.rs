@@ -1,5 +1,6 @@
-//! The options that set the times of a whole cluster. They are checked here: a node that refuses one would only be
-//! missed.
+//! Timing options for a whole cluster.
+//!
+//! They are validated here, because a node that rejects an option would only show up as missing from the cluster.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,22 +20,22 @@ pub struct TimesArgs {
 }
 
 impl TimesArgs {
-    /// How long a lease lasts; zero without one.
+    /// Returns the lease duration, or zero without leases.
     pub fn lease(self) -> Duration {
         self.lease.lease.unwrap_or_default()
     }
 
-    /// What the seeds are started with.
+    /// Returns the command-line arguments for seeds.
     pub fn for_seeds(self) -> Vec<String> {
         [self.for_peers(), self.lease.for_seeds()].concat()
     }
 
-    /// What the peers are started with.
+    /// Returns the command-line arguments for peers.
     pub fn for_peers(self) -> Vec<String> {
         vec!["--network".to_owned(), as_typed(&self.network)]
     }
 
-    /// The same for peers that are measured: they say nothing by themselves.
+    /// Returns the command-line arguments for benchmarked peers, which generate no broadcasts.
     pub fn for_quiet_peers(self) -> Vec<String> {
         [self.for_peers(), vec!["--messages".to_owned(), "0".to_owned()]].concat()
     }
@@ -58,7 +59,7 @@ pub struct LeaseArgs {
 }
 
 impl LeaseArgs {
-    /// What the seeds are started with.
+    /// Returns the command-line arguments for seeds.
     pub fn for_seeds(self) -> Vec<String> {
         self.lease.iter().flat_map(|time| ["--lease".to_owned(), format!("{}ms", time.as_millis())]).collect()
     }

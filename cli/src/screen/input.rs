@@ -1,27 +1,27 @@
-//! The line at the bottom: what is typed, what was typed before, and what a word can become.
+//! The prompt: line editing, history and tab completion.
 
 use crossterm::event::{Event, KeyEvent};
 use ratatui_core::text::Span;
 use tui_input::backend::crossterm::to_input_request;
 
-/// What stands before it.
+/// The text shown before the input.
 const PROMPT: &str = "> ";
 
-/// A line that is being typed.
+/// The line being edited, and the history of entered lines.
 #[derive(Debug, Default)]
 pub(super) struct Input {
     typed: tui_input::Input,
-    /// What was entered, the last at the end.
+    /// The entered lines, oldest first.
     entered: Vec<String>,
-    /// Which of them is looked at; as many as there are: none.
+    /// The index of the history entry being shown. It equals the history's length for a new line.
     place: usize,
 }
 
 impl Input {
-    /// So much of it as `width` has room for, around the cursor, and where that is.
+    /// Returns the prompt with the text around the cursor that fits in `width`, and the cursor's column.
     pub(super) fn shown(&self, width: usize) -> (String, u16) {
         let most = self.typed.visual_scroll(width.saturating_sub(PROMPT.len() + 1));
-        // In columns, of which a letter may take two.
+        // Count columns, because a character may be two columns wide.
         let mut hidden = 0;
         let is_hidden = |letter: &char| {
             let hides = hidden < most;
@@ -33,14 +33,14 @@ impl Input {
         (format!("{PROMPT}{text}"), u16::try_from(column).unwrap_or(u16::MAX))
     }
 
-    /// A letter, or a key that moves or deletes, as shells know them.
+    /// Applies a key that inserts, moves or deletes, with the usual shell bindings.
     pub(super) fn edit(&mut self, key: KeyEvent) {
         if let Some(request) = to_input_request(&Event::Key(key)) {
             self.typed.handle(request);
         }
     }
 
-    /// The line is done, and remembered.
+    /// Takes the current line and adds it to the history.
     pub(super) fn enter(&mut self) -> String {
         let line = self.typed.value_and_reset();
         if !line.trim().is_empty() && self.entered.last() != Some(&line) {
@@ -50,12 +50,12 @@ impl Input {
         line
     }
 
-    /// The line before the one that is looked at.
+    /// Shows the previous history entry.
     pub(super) fn back(&mut self) {
         self.look_at(self.place.saturating_sub(1));
     }
 
-    /// The line after it; after the last an empty one.
+    /// Shows the next history entry, or an empty line after the last.
     pub(super) fn forth(&mut self) {
         self.look_at((self.place + 1).min(self.entered.len()));
     }
@@ -65,7 +65,9 @@ impl Input {
         self.typed = self.entered.get(place).cloned().unwrap_or_default().into();
     }
 
-    /// The last word becomes what it can only be, or as much of it as all that it can be have in common.
+    /// Extends the last word to the longest common prefix of its candidates.
+    ///
+    /// The candidates are `words` for the first word, and the node names for later words.
     pub(super) fn complete(&mut self, words: &[&str], names: &[(String, String)]) {
         let typed = self.typed.value();
         let begin = typed.rfind(' ').map_or(0, |space| space + 1);

@@ -1,6 +1,6 @@
-//! A screen that lives: a table above, the last events beneath, a line to type on at the bottom.
+//! A live terminal screen: a table at the top, recent events below it, and a prompt at the bottom.
 //!
-//! Who wants no colours sets `NO_COLOR`.
+//! Setting `NO_COLOR` disables colours.
 
 mod input;
 mod scene;
@@ -20,27 +20,27 @@ use input::Input;
 pub(crate) use scene::Picture;
 use scene::{Scene, put};
 
-/// Lines that are gone back at once.
+/// The number of lines that the Page Up and Page Down keys scroll.
 const PAGE: isize = 10;
 
-/// Events that stay on the terminal when it is given back.
+/// The number of recent events that are printed after the terminal is restored.
 const LEFT_BEHIND: usize = 40;
 
-/// Draws on a terminal, where there is one.
+/// The live screen. It draws nothing unless stdin and stdout are terminals.
 #[derive(Debug)]
 pub(crate) struct Screen {
     terminal: Option<Terminal<CrosstermBackend<Stdout>>>,
     scene: Scene,
     input: Input,
-    /// The address of each node, and what it is called.
+    /// The address and name of each node.
     names: Vec<(String, String)>,
-    /// What can be typed: the words that a line can begin with, and all of it in a line.
+    /// The commands that tab completion offers.
     words: &'static [&'static str],
     help: &'static str,
 }
 
 impl Screen {
-    /// Takes the terminal, if somebody is there to watch and to type.
+    /// Enters raw mode and the alternate screen, if stdin and stdout are terminals.
     pub(crate) fn open(
         names: Vec<(String, String)>,
         words: &'static [&'static str],
@@ -55,7 +55,7 @@ impl Screen {
         self.terminal.is_some()
     }
 
-    /// Gives the terminal back, and leaves the last events on it.
+    /// Restores the terminal and prints the most recent events.
     pub(crate) fn close(&mut self) {
         if self.terminal.take().is_none() {
             return;
@@ -66,17 +66,17 @@ impl Screen {
         }
     }
 
-    /// One more event, told by the names of the nodes.
+    /// Adds an event, with node addresses replaced by names.
     pub(crate) fn note(&mut self, line: String) {
         self.scene.note(with_names(line, &self.names));
     }
 
-    /// The lines that were typed since the last time.
+    /// Handles pending key presses and returns the lines that they completed.
     pub(crate) fn lines(&mut self) -> io::Result<Vec<String>> {
         let mut lines = Vec::new();
         while poll(Duration::ZERO)? {
             match read()? {
-                // Windows also tells when a key is let go.
+                // Windows also reports key releases.
                 Event::Key(key) if key.kind != KeyEventKind::Release => lines.extend(self.key(key)),
                 _ => {}
             }
@@ -88,7 +88,7 @@ impl Screen {
         let is_shifted = key.modifiers.contains(KeyModifiers::SHIFT);
         match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
             (KeyCode::Char('c' | 'd'), true) => return Some("quit".to_owned()),
-            // A line feed, as programs that type send it.
+            // Ctrl-J is a line feed, which scripts send in place of Enter.
             (KeyCode::Enter, _) | (KeyCode::Char('j'), true) => return Some(self.input.enter()),
             (KeyCode::Up, _) if is_shifted => self.scene.move_rows(-1),
             (KeyCode::Down, _) if is_shifted => self.scene.move_rows(1),
@@ -102,7 +102,7 @@ impl Screen {
         None
     }
 
-    /// Draws that, the events, and the line that is typed.
+    /// Draws `picture`, the events and the prompt.
     pub(crate) fn draw(&mut self, picture: &Picture) -> io::Result<()> {
         let Some(terminal) = &mut self.terminal else { return Ok(()) };
         terminal.draw(|frame| {
@@ -124,14 +124,14 @@ impl Screen {
 }
 
 fn take_terminal() -> io::Result<Terminal<CrosstermBackend<Stdout>>> {
-    // Who reads why the program failed needs a terminal that is as it was.
+    // Restore the terminal on a panic, so that the panic message is readable.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         give_terminal_back();
         hook(panic);
     }));
     let taken = terminal::enable_raw_mode().and_then(|()| {
-        // A letter that is wider than it is counted must not move everything else.
+        // Without line wrap, a character that is wider than expected cannot shift the other lines.
         execute!(io::stdout(), terminal::EnterAlternateScreen, terminal::DisableLineWrap)?;
         Terminal::new(CrosstermBackend::new(io::stdout()))
     });
@@ -141,20 +141,20 @@ fn take_terminal() -> io::Result<Terminal<CrosstermBackend<Stdout>>> {
     taken
 }
 
-/// A terminal that is gone needs nothing given back.
+/// Restores the terminal. Ignores errors, because the terminal may be gone.
 fn give_terminal_back() {
     let _ = execute!(io::stdout(), terminal::EnableLineWrap, terminal::LeaveAlternateScreen, cursor::Show);
     let _ = terminal::disable_raw_mode();
 }
 
-/// The line with the names of nodes for their addresses. In a column they are as wide as these.
+/// Replaces node addresses in `line` with names. In a table column, pads the name to the width of the address.
 fn with_names(line: String, names: &[(String, String)]) -> String {
     names.iter().fold(line, |line, (address, name)| {
         let mut parts = line.split(address.as_str());
         let mut named = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             match part.chars().next() {
-                // Another one, whose port begins with this one's.
+                // This is a different address, whose port starts with the same digits.
                 Some('0'..='9') => named += address,
                 _ if part.starts_with("  ") => named += &format!("{name:<width$}", width = address.len()),
                 _ => named += name,

@@ -1,4 +1,4 @@
-//! What stands where: the table above, the last events beneath.
+//! Screen layout and scrolling: the table at the top and recent events below it.
 
 use std::collections::VecDeque;
 
@@ -8,40 +8,40 @@ use ratatui_core::style::{Color, Modifier, Style};
 use ratatui_core::text::Line;
 use ratatui_core::widgets::Widget;
 
-/// Events that are kept, for who reads what was before.
+/// The maximum number of events kept for scrolling back.
 const NOTES_MAX: usize = 1_000;
 
-/// What stands above the events.
+/// The content above the events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Picture {
-    /// What nobody may overlook.
+    /// A critical message, shown as a red banner.
     pub(crate) alarm: Option<String>,
-    /// Always there: how it is altogether, and the names of the columns last.
+    /// The lines that are always shown: a summary, then the column headings.
     pub(crate) head: Vec<String>,
-    /// Shown as far as there is room.
+    /// The table rows. They scroll if they do not fit.
     pub(crate) rows: Vec<String>,
 }
 
 impl Picture {
-    /// All of it, where nobody watches.
+    /// Returns the whole content as plain text, for output that is not a terminal.
     pub(crate) fn text(&self) -> String {
         let lines = self.alarm.iter().chain(&self.head).chain(&self.rows);
         lines.map(String::as_str).collect::<Vec<_>>().join("\n")
     }
 }
 
-/// The events, and how far somebody has gone back in what does not fit.
+/// The recent events, and the scroll positions of the events and the table.
 #[derive(Debug, Default)]
 pub(super) struct Scene {
     notes: VecDeque<String>,
-    /// How many of the last events are not shown.
+    /// The number of newest events that are scrolled out of view.
     back: usize,
-    /// How many of the first rows are not shown.
+    /// The number of leading table rows that are scrolled out of view.
     down: usize,
 }
 
 impl Scene {
-    /// One more event. Who reads what was before goes on reading it.
+    /// Adds an event. If the user has scrolled back, the visible events stay in place.
     pub(super) fn note(&mut self, line: String) {
         self.notes.push_back(line);
         self.back += usize::from(self.back > 0);
@@ -50,21 +50,22 @@ impl Scene {
         }
     }
 
-    /// The last events, the newest at the end.
+    /// Returns up to `most` of the newest events, oldest first.
     pub(super) fn last(&self, most: usize) -> impl Iterator<Item = &String> {
         self.notes.iter().skip(self.notes.len().saturating_sub(most))
     }
 
-    /// Goes so many rows down in the table, or up.
+    /// Scrolls the table down by `by` rows, or up if `by` is negative.
     pub(super) fn move_rows(&mut self, by: isize) {
         self.down = self.down.saturating_add_signed(by);
     }
 
-    /// Goes so many events back, or forth. Where there are none, in the table.
+    /// Scrolls back by `back` events, or forward if `back` is negative. Without events, scrolls the table instead.
     pub(super) fn move_events(&mut self, back: isize) {
-        match self.notes.is_empty() {
-            true => self.move_rows(-back),
-            false => self.back = self.back.saturating_add_signed(back),
+        if self.notes.is_empty() {
+            self.move_rows(-back);
+        } else {
+            self.back = self.back.saturating_add_signed(back);
         }
     }
 
@@ -80,7 +81,7 @@ impl Scene {
             picture.head.split_last().map_or((None, &[][..]), |(last, all)| (Some(last), all));
         lines.extend(above.iter().map(|line| Line::styled(line.clone(), Modifier::BOLD)));
         lines.extend(columns.map(|line| Line::styled(line.clone(), Modifier::DIM)));
-        // Where things happen a third of the screen is for them, however many nodes there are.
+        // If there are events, reserve a third of the screen for them, however many nodes there are.
         let height = usize::from(area.height);
         let most = if self.notes.is_empty() { height } else { 2 * height / 3 };
         lines.extend(self.rows(&picture.rows, most.saturating_sub(lines.len())));
@@ -96,7 +97,7 @@ impl Scene {
         area.rows().zip(lines).for_each(|(row, line)| put(&line, row, buffer));
     }
 
-    /// The rows for which there is room, and where in the table they are if that is not all of it.
+    /// Returns the rows that fit in `free_lines`. If some do not fit, the last line counts them.
     fn rows(&mut self, rows: &[String], room: usize) -> Vec<Line<'static>> {
         let shown = if rows.len() <= room { rows.len() } else { room.saturating_sub(1) };
         self.down = self.down.min(rows.len() - shown);
@@ -111,7 +112,7 @@ impl Scene {
     }
 }
 
-/// Writes a line into a row. What does not fit ends with a sign of that: half a port would pass for another one.
+/// Draws `line` in `row`. Marks truncation with an ellipsis, because a truncated port looks like another port.
 pub(super) fn put(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
     if line.width() <= usize::from(row.width) {
         return line.render(row, buffer);
@@ -121,14 +122,17 @@ pub(super) fn put(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
     buffer[(row.x + room, row.y)].set_symbol("…");
 }
 
-/// What peers suspect is yellow, what seeds decide of it is red.
+/// Picks a line's colour: red for deaths and lost quorum, yellow for suspicions and pauses, green for joins.
 fn colour(line: &str) -> Color {
     let says = |words: &[&str]| words.iter().any(|word| line.contains(word));
-    match () {
-        () if says(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) => Color::Red,
-        () if says(&["SUSPICION", " paused ", "SEED_LOST"]) => Color::Yellow,
-        () if says(&[" JOINED "]) => Color::Green,
-        () => Color::Reset,
+    if says(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) {
+        Color::Red
+    } else if says(&["SUSPICION", " paused ", "SEED_LOST"]) {
+        Color::Yellow
+    } else if says(&[" JOINED "]) {
+        Color::Green
+    } else {
+        Color::Reset
     }
 }
 

@@ -1,6 +1,6 @@
-//! What can be typed while the cluster runs.
+//! The commands of the `coterie up` prompt, and their parser.
 
-/// All of it, in a line.
+/// The one-line help above the prompt.
 pub(super) const HELP: &str = "kill|stop|resume|restart|leave NODE.., why [NODE], send TEXT, help, quit";
 
 /// The output of the `help` command.
@@ -15,11 +15,11 @@ send TEXT       broadcast TEXT from one of the peers
 quit            stop all nodes and exit
 NODE is a name from the table, such as s1 or p3, or an address";
 
-/// The words that a line can begin with.
+/// The commands that tab completion offers.
 pub(super) const WORDS: [&str; 9] =
     ["kill", "stop", "resume", "restart", "leave", "why", "send", "help", "quit"];
 
-/// What was typed.
+/// A parsed prompt command, for at most one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Kill(String),
@@ -27,7 +27,7 @@ pub(super) enum Action {
     Resume(String),
     Restart(String),
     Leave(String),
-    /// All that is known of how its death was found, or the last one.
+    /// Shows the full timeline of the named peer's death, or of the last death.
     Why(Option<String>),
     Say(String),
     Help,
@@ -36,15 +36,17 @@ pub(super) enum Action {
     Wrong(String),
 }
 
-/// What a line means: one thing for each node that it names. The first letter of a word is enough, except where two
-/// begin with the same one.
+/// Parses a line into one action per node that it names. Most commands have a one-letter abbreviation.
 pub(super) fn parse(line: &str) -> Vec<Action> {
     let line = line.trim();
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let rest = rest.trim().to_owned();
-    let wants_node = |action: fn(String) -> Action| match rest.is_empty() {
-        true => vec![Action::Wrong(format!("{word} needs a node name, such as s1 or p3"))],
-        false => rest.split_whitespace().map(|node| action(node.to_owned())).collect(),
+    let wants_node = |action: fn(String) -> Action| {
+        if rest.is_empty() {
+            vec![Action::Wrong(format!("{word} needs a node name, such as s1 or p3"))]
+        } else {
+            rest.split_whitespace().map(|node| action(node.to_owned())).collect()
+        }
     };
     let action = match word.to_lowercase().as_str() {
         "" => Action::Nothing,

@@ -1,4 +1,4 @@
-//! Until the cluster has formed: how far it is, and who ended instead.
+//! Tracks the startup of the cluster: prints its progress and detects nodes that exit early.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use coterie_common::{Instant, Role, majority};
 
 use super::Up;
 
-/// How long a cluster may take to form before it is said that something is wrong.
+/// How long the cluster may take to form before the command fails.
 const FORMING_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl Up {
-    /// Says how far it is, or that it has formed; an error, where it cannot.
+    /// Prints the startup progress if it has changed. Fails on a timeout, or if a required node has exited.
     pub(super) fn look_at_forming(&mut self, now: Instant) -> Result<(), Failure> {
         if self.formed.is_some() {
             return Ok(());
@@ -38,8 +38,7 @@ impl Up {
             let Some(token) = self.cluster.http_token()? else { return Ok(()) };
             return self.say(format!("to use the page's controls, open http://{address}/#token={token}"));
         }
-        // A cluster begins with all its seeds; one that has begun goes on with a majority of them, and one that is
-        // resumed has mostly begun.
+        // Bootstrap needs every seed, but after that a majority is enough. A resumed cluster has usually bootstrapped.
         let most = majority(seeds.len());
         let goes_on = led >= most || self.resumed && running.len() >= most;
         let needed = if goes_on { peers } else { [seeds, peers].concat() };
@@ -63,7 +62,7 @@ impl Up {
         Ok(())
     }
 
-    /// A node that ended while the cluster was forming: its own last words tell why.
+    /// Builds the error for a node that exited during startup, from the last line of its stderr.
     fn died_early(&self, index: usize) -> Failure {
         let record = &self.cluster.nodes[index].record;
         let said =

@@ -1,4 +1,7 @@
-//! `coterie up`: a whole cluster of real processes on this machine, to be watched and to be broken.
+//! `coterie up`: runs a demo cluster of real processes on this machine, and lets the user inject failures.
+//!
+//! The command follows the nodes' event logs to learn their state. It takes commands from the prompt and, through the
+//! seeds, from the web page.
 
 mod command;
 mod forming;
@@ -28,13 +31,13 @@ use status::Board;
 use table::table;
 use timeline::{Blow, Timeline};
 
-/// How often the logs are read.
+/// The interval between reads of the event logs.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long a death may take, beyond a lease, before its timeline is printed as it is.
+/// How long to wait for a death, in addition to one lease, before printing an incomplete timeline.
 const DEATH_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Runs a cluster until its time is over or somebody stops it.
+/// Runs a cluster until `--for` expires, the user quits, or a stop signal arrives.
 pub async fn run(args: UpArgs) -> Result<(), Failure> {
     args.check()?;
     let directory = Directory::take(&args.dir, args.fresh)?;
@@ -84,20 +87,20 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
 
 struct Up {
     args: UpArgs,
-    /// Whether the cluster was there before.
+    /// Whether the directory already held a cluster.
     resumed: bool,
     cluster: Cluster,
-    /// What is asked by way of the page.
+    /// The commands that arrive from the web page.
     orders: Orders,
     board: Board,
     clock: Clock,
     screen: Screen,
     formed: Option<Instant>,
     said_forming: String,
-    /// Nodes that somebody has killed, stopped or told to leave: nobody waits for them.
+    /// The nodes that were killed, paused or shut down on purpose. Startup does not wait for them.
     away: BTreeSet<usize>,
     death: Option<(Instant, Timeline)>,
-    /// The deaths that were told, with all steps, the last at the end.
+    /// The timelines that were printed, oldest first, for the `why` command.
     told: Vec<Timeline>,
     killed: bool,
 }
@@ -127,7 +130,7 @@ impl Up {
         }
     }
 
-    /// Takes in what has happened; false when it is time to end.
+    /// Handles new events and commands, and redraws the screen. Returns `false` when the command should exit.
     fn look(&mut self) -> Result<bool, Failure> {
         for (index, event) in self.cluster.events() {
             self.take(index, &event)?;
@@ -159,7 +162,7 @@ impl Up {
         }
     }
 
-    /// The time is over: an error, if what was to be seen was not there by then.
+    /// Handles the expiry of `--for`. Fails if the cluster has not formed or `--kill-after` has not fired.
     fn end_in_time(&self, limit: Duration) -> Result<(), Failure> {
         match (self.formed, self.args.kill_after, self.killed) {
             (None, ..) => {
@@ -177,7 +180,7 @@ impl Up {
         if event.event == "LISTENING" && event.get("http").contains(':') {
             self.cluster.serves(index, event.get("http"))?;
         }
-        // The timeline tells of all others who found the same.
+        // On a terminal, show only the first event of each kind about a death. The timeline has the rest.
         let is_told = self.death.as_mut().is_some_and(|(_, timeline)| timeline.take(event));
         if status::is_news(event) && !(is_told && self.screen.is_terminal()) {
             let line = if self.screen.is_terminal() { status::short(event) } else { event.line.clone() };
@@ -218,7 +221,7 @@ impl Up {
         self.say(line)
     }
 
-    /// That is about to be done to a node: if it is a peer, how its death is found will be told.
+    /// Starts a timeline if `victim` is a peer. Call this just before injecting `fault`.
     fn begin_timeline(&mut self, now: Instant, victim: usize, blow: Blow) {
         let survivors = (0..self.cluster.nodes.len())
             .filter(|&index| index != victim && self.board.is_up(index))
@@ -249,7 +252,7 @@ impl Up {
         lines.into_iter().try_for_each(|line| self.say(line))
     }
 
-    /// Every step of how a death was found.
+    /// Returns the full timeline of the named peer's death, or of the last death.
     fn explain(&mut self, name: Option<&str>) -> Result<String, String> {
         let address = match name.map(|name| self.cluster.find(name).ok_or(name)).transpose() {
             Ok(index) => index.map(|index| self.cluster.nodes[index].record.address.to_string()),
@@ -261,20 +264,20 @@ impl Up {
         lines.ok_or_else(|| "no timeline yet; kill or stop a peer first, or use `coterie explain`".to_owned())
     }
 
-    /// Does what was typed, here or on the page, and says what came of it; nothing, if it is to end.
+    /// Executes a line from the prompt or the web page, and prints and returns the result. Returns `None` to quit.
     fn obey(&mut self, line: &str) -> Result<Option<Result<String, String>>, Failure> {
         let mut said = Ok(String::new());
         for action in command::parse(line) {
-            let Some(told) = self.act(action)? else { return Ok(None) };
-            let (Ok(text) | Err(text)) = &told;
+            let Some(outcome) = self.act(action)? else { return Ok(None) };
+            let (Ok(text) | Err(text)) = &outcome;
             text.lines().try_for_each(|line| self.say(line.to_owned()))?;
-            // Of several nodes the first that was not to be had is told.
-            said = said.and(told);
+            // If the line names several nodes, return the first error.
+            said = said.and(outcome);
         }
         Ok(Some(said))
     }
 
-    /// What came of it, or why it is not done; nothing, if it is to end.
+    /// Executes one action and returns its output or its error. Returns `None` to quit.
     fn act(&mut self, action: Action) -> Result<Option<Result<String, String>>, Failure> {
         let now = self.clock.now();
         let place = |up: &Up, name: &str| {
@@ -282,10 +285,7 @@ impl Up {
         };
         let running = |up: &mut Up, name: &str| {
             let index = place(up, name)?;
-            match up.cluster.is_alive(index) {
-                true => Ok(index),
-                false => Err(format!("{name} is not running")),
-            }
+            if up.cluster.is_alive(index) { Ok(index) } else { Err(format!("{name} is not running")) }
         };
         let result: Result<String, String> = match action {
             Action::Quit => return Ok(None),
@@ -323,7 +323,7 @@ impl Up {
             process.resume();
         }
         self.away.remove(&index);
-        // Nobody may have missed it.
+        // If the pause was too short for the death to be confirmed, discard its timeline.
         let address = self.cluster.nodes[index].record.address.to_string();
         self.death.take_if(|(_, timeline)| timeline.dead() == address && !timeline.is_confirmed());
         self.board.paused(index, false);
@@ -349,9 +349,9 @@ impl Up {
         Ok(format!("{} restarted", self.cluster.nodes[index].name))
     }
 
-    /// Has the first peer that can say it say it.
+    /// Broadcasts `text` from the first running member that accepts it.
     fn send(&mut self, text: &str) -> Result<String, String> {
-        // It is typed at that peer's console.
+        // The text goes to the peer's console, which has commands of its own.
         if text.trim() == "exit" || text.starts_with('/') {
             return Err(format!("the peer's console would take {text:?} as a command; use `coterie send`"));
         }

@@ -1,4 +1,4 @@
-//! What is typed after `coterie up`.
+//! The command-line options of `coterie up`, and their validation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use coterie_common::net::options::parse_duration;
 
 use coterie_local_cluster::{Directory, TimesArgs};
 
-/// Seeds and peers of a new cluster, where nothing else is wished.
+/// The default numbers of seeds and peers in a new cluster.
 const SEEDS: u16 = 3;
 const PEERS: u16 = 6;
 
@@ -49,12 +49,12 @@ pub struct UpArgs {
 }
 
 impl UpArgs {
-    /// Seeds and peers of a new cluster.
+    /// Returns the numbers of seeds and peers for a new cluster.
     pub(super) fn counts(&self) -> (u16, u16) {
         (self.seeds.unwrap_or(SEEDS), self.peers.unwrap_or(PEERS))
     }
 
-    /// What contradicts itself is refused before anything is made.
+    /// Rejects contradictory options. It runs before any file is created.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let count = self.counts().0 + self.counts().1;
         if let Some(base) = self.base_port.filter(|base| base.checked_add(count - 1).is_none()) {
@@ -73,7 +73,7 @@ impl UpArgs {
         }
     }
 
-    /// What was asked for must be what is there: a cluster that is resumed keeps its nodes and its ports.
+    /// Rejects options that contradict the cluster in `directory`. A resumed cluster keeps its nodes and ports.
     pub(super) fn check_against(&self, directory: &Directory) -> Result<(), Failure> {
         let of = |role| directory.nodes().iter().filter(|node| node.role() == role).count();
         let first = directory.nodes().first().map(|node| usize::from(node.address.port()));

@@ -1,4 +1,6 @@
-//! Orders that come from the page: a seed dials, says one line, and is told what came of it.
+//! Receives prompt commands from the web page, which a seed forwards over a loopback TCP connection.
+//!
+//! The seed sends one line. The reply is a line with `done` or `refused`, followed by the output.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -10,35 +12,35 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// The longest order: what somebody says, and the word before it.
+/// The maximum size of a request: a `send` command with its message.
 const ORDER_BYTES_MAX: u64 = 1_100;
 
-/// How long whoever dials may take for its line.
+/// The timeout for one connection, from accept to reply.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Orders that wait at once; more wait to be read.
+/// The capacity of the command queue. Further connections wait.
 const WAITING_MAX: usize = 16;
 
-/// A line, and where the answer goes.
+/// A command line from the web page, and the channel for its result.
 pub(super) struct Order {
     pub(super) line: String,
     answer: oneshot::Sender<Result<String, String>>,
 }
 
 impl Order {
-    /// This came of it.
+    /// Sends the command's result to the client.
     pub(super) fn answer(self, said: Result<String, String>) {
-        // Who has asked may be gone: the seed that was to be killed is.
+        // The client may be gone, for example if the command killed the seed that forwarded it.
         let _ = self.answer.send(said);
     }
 }
 
-/// The orders that came and are not obeyed yet.
+/// The queue of commands that have not been executed yet.
 pub(super) struct Orders(mpsc::Receiver<Order>);
 
 impl Orders {
-    /// Takes orders from now on, at an address that stands in `file`. An empty line asks who the nodes are, and is
-    /// answered with `names`.
+    /// Listens on a free loopback port and writes its address to `file`. An empty line is answered with `names`, the
+    /// list of nodes.
     pub(super) async fn take(file: &Path, names: String) -> Result<Self, Failure> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         std::fs::write(file, listener.local_addr()?.to_string())?;
@@ -53,13 +55,15 @@ impl Orders {
         Ok(Orders(waiting))
     }
 
-    /// The next one, if there is one.
+    /// Returns the next queued command, without blocking.
     pub(super) fn next(&mut self) -> Option<Order> {
         self.0.try_recv().ok()
     }
 }
 
-/// One line, and one answer. No browser is obeyed that was made to dial: its first line is none of ours.
+/// Reads one line and writes one reply.
+///
+/// A web page cannot make a browser send a command here, because an HTTP request line is not a valid command.
 async fn converse(mut stream: TcpStream, orders: mpsc::Sender<Order>, names: String) -> Option<()> {
     let mut line = String::new();
     BufReader::new((&mut stream).take(ORDER_BYTES_MAX)).read_line(&mut line).await.ok()?;

@@ -1,10 +1,10 @@
-//! What the logs tell about each node.
+//! The state of each node, derived from its event log.
 
 use coterie_common::Role;
 
 use coterie_local_cluster::{Cluster, LogEvent, NodeRecord};
 
-/// How a node is.
+/// The lifecycle state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeState {
     Starting,
@@ -26,7 +26,7 @@ impl NodeState {
     }
 }
 
-/// One node's line of the table.
+/// The data in one node's table row.
 #[derive(Clone, Debug)]
 pub(super) struct Status {
     pub(super) role: Role,
@@ -35,12 +35,12 @@ pub(super) struct Status {
     pub(super) leader: String,
     pub(super) degree: usize,
     pub(super) messages: usize,
-    /// Whether the cluster has removed it since it joined last.
+    /// Whether the cluster has removed the node since it last joined.
     pub(super) is_out: bool,
     address: String,
 }
 
-/// All of them, in the order of the cluster's nodes.
+/// The status of every node, indexed like `Cluster::nodes`.
 #[derive(Debug)]
 pub(super) struct Board {
     nodes: Vec<Status>,
@@ -64,12 +64,12 @@ impl Board {
     pub(super) fn take(&mut self, index: usize, event: &LogEvent) {
         if let "DEAD_CONFIRMED" | "LEFT" = event.event.as_str() {
             let gone = [event.get("dead"), event.get("peer")];
-            // Whoever was told late may have joined again since.
+            // Skip a node that is up, because it may have rejoined before a slow node logged its removal.
             let gone = self.nodes.iter_mut().find(|node| gone.contains(&node.address.as_str()));
             gone.filter(|node| node.state != NodeState::Up).into_iter().for_each(|node| node.is_out = true);
         }
         let node = &mut self.nodes[index];
-        // What it said before it was stopped is read afterwards, and does not let it go on.
+        // Events from before the pause may be read after it. They must not clear the paused state.
         let is_paused = node.state == NodeState::Paused;
         if let Some(epoch) = event.number("epoch") {
             node.epoch = node.epoch.max(epoch);
@@ -84,7 +84,10 @@ impl Board {
                 node.leader = event.get("leader").to_owned();
                 node.state = NodeState::Up;
             }
-            "JOINED" => (node.state, node.is_out) = (NodeState::Up, false),
+            "JOINED" => {
+                node.state = NodeState::Up;
+                node.is_out = false;
+            }
             "DECLARED_DEAD" => node.state = NodeState::Starting,
             "LINK_UP" => node.degree += 1,
             "LINK_DOWN" => node.degree = node.degree.saturating_sub(1),
@@ -112,7 +115,7 @@ impl Board {
     }
 
     pub(super) fn restarted(&mut self, index: usize) {
-        // What a new life catches up on is no second time.
+        // Reset the message count, because the new process receives recent messages again.
         self.nodes[index].state = NodeState::Starting;
         self.nodes[index].degree = 0;
         self.nodes[index].messages = 0;
@@ -122,12 +125,12 @@ impl Board {
         &self.nodes[index]
     }
 
-    /// How many of these seeds know a leader.
+    /// Counts the seeds in `seeds` that know a leader.
     pub(super) fn with_leader(&self, seeds: &[usize]) -> usize {
         seeds.iter().filter(|&&index| !self.nodes[index].leader.is_empty()).count()
     }
 
-    /// How many of these peers are members.
+    /// Counts the peers in `peers` that are members.
     pub(super) fn joined(&self, peers: &[usize]) -> usize {
         peers.iter().filter(|&&index| self.is_member(index)).count()
     }
@@ -140,7 +143,7 @@ impl Board {
         self.nodes[index].state == NodeState::Up
     }
 
-    /// The leader that the seeds know of.
+    /// Returns the leader according to the first running seed that knows one.
     pub(super) fn leader(&self) -> Option<String> {
         let up = |node: &&Status| {
             node.role == Role::Seed && node.state == NodeState::Up && !node.leader.is_empty()
@@ -149,7 +152,7 @@ impl Board {
     }
 }
 
-/// Whether an event is worth a line of its own to somebody who watches the whole cluster.
+/// Whether `coterie up` prints this event.
 pub(super) fn is_news(event: &LogEvent) -> bool {
     matches!(
         event.event.as_str(),
@@ -172,7 +175,7 @@ pub(super) fn is_news(event: &LogEvent) -> bool {
     )
 }
 
-/// The event without its date, for a narrow screen.
+/// Formats an event without its date and role, for a narrow screen.
 pub(super) fn short(event: &LogEvent) -> String {
     let time = event.time.get(11..23).unwrap_or_default();
     let body = event.line.splitn(4, ' ').nth(3).unwrap_or_default();

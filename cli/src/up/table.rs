@@ -1,4 +1,4 @@
-//! The nodes of a cluster that `up` runs, a line each.
+//! The node table of `coterie up`.
 
 use coterie_common::{Role, majority};
 
@@ -6,7 +6,7 @@ use super::status::{Board, NodeState};
 use crate::screen::Picture;
 use coterie_local_cluster::Cluster;
 
-/// Narrow enough for a terminal of 80 columns, as long as addresses are those of loopback.
+/// Builds the table. With loopback addresses it fits in 80 columns.
 pub(super) fn table(cluster: &mut Cluster, board: &Board) -> Picture {
     let columns = format!(
         "{:<4} {:<4} {:<15} {:>7} {:<17} {:>5} {:<6} {:>6} {:>8}",
@@ -45,7 +45,7 @@ pub(super) fn table(cluster: &mut Cluster, board: &Board) -> Picture {
     Picture { alarm, head, rows }
 }
 
-/// Whether all that run agree, and who leads, if anybody can.
+/// Returns the summary line: how many running nodes have the newest epoch, and the leader if there is a quorum.
 fn agreement(cluster: &mut Cluster, board: &Board, decides: bool) -> String {
     let running: Vec<usize> = (0..cluster.nodes.len()).filter(|index| cluster.is_alive(*index)).collect();
     let epochs = running.iter().map(|index| board.get(*index).epoch);

@@ -1,4 +1,4 @@
-//! How a death was found out, step by step, in milliseconds from the moment in which somebody caused it.
+//! The timeline of a death that the user caused, built from the event logs. Times count from the kill or pause.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,12 @@ use coterie_common::{Address, Timestamp};
 
 use coterie_local_cluster::LogEvent;
 
-/// What was done to a peer.
+/// The failure that was injected into a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blow {
-    /// Its process is gone.
+    /// The process was killed with SIGKILL.
     Kill,
-    /// It stands still, and its sockets stay open.
+    /// The process was paused with SIGSTOP, so its sockets stay open.
     Stop,
 }
 
@@ -24,14 +24,14 @@ pub(super) struct Timeline {
     leader: Option<String>,
     rows: Vec<(u64, String, String)>,
     not_confirmed: BTreeSet<String>,
-    /// The kinds of events that it has taken.
+    /// The names of the events about this death that were seen so far.
     kinds: BTreeSet<String>,
 }
 
 const DAY_MICROS: u64 = 86_400_000_000;
 
 impl Timeline {
-    /// That was done to a peer, and these nodes have to hear of it.
+    /// Starts a timeline. It is complete when all `survivors` have confirmed the death.
     pub(super) fn new(
         blow: Blow,
         killed: Timestamp,
@@ -56,7 +56,7 @@ impl Timeline {
         }
     }
 
-    /// Takes an event, if it is about this death. Returns whether one of its kind has been there before.
+    /// Records `event` if it concerns this death. Returns whether an event of the same kind was seen before.
     pub(super) fn take(&mut self, event: &LogEvent) -> bool {
         self.note(event);
         self.is_about_it(event) && !self.kinds.insert(event.event.clone())
@@ -73,7 +73,7 @@ impl Timeline {
         let Some(micros) = event.micros_of_day() else { return };
         let after = (micros + DAY_MICROS - self.killed_at_micros) % DAY_MICROS;
         if after > DAY_MICROS / 2 {
-            // Of a moment before the kill.
+            // The event happened before the kill.
             return;
         }
         self.rows.push((after, event.node.clone(), step));
@@ -103,7 +103,7 @@ impl Timeline {
             "DEAD_PROPOSAL" if from_leader => format!("opens ballot {}", event.get("ballot")),
             "DEAD_VOTE" if from_leader => {
                 let vote = if event.get("vote") == "yes" { "dead" } else { "not dead" };
-                // Who votes without a probe says why.
+                // A vote without a probe has a `reason` instead.
                 let found = [event.get("probe"), event.get("reason")].join("");
                 format!("vote of seed {}: {vote} ({found})", event.get("voter"))
             }
@@ -116,17 +116,17 @@ impl Timeline {
         })
     }
 
-    /// Whose death it is.
+    /// Returns the victim's address.
     pub(super) fn dead(&self) -> &str {
         &self.dead
     }
 
-    /// Whether anybody has confirmed it.
+    /// Whether any node has confirmed the death.
     pub(super) fn is_confirmed(&self) -> bool {
         self.kinds.contains("DEAD_CONFIRMED")
     }
 
-    /// Whether every survivor has confirmed it and purged it.
+    /// Whether every survivor has confirmed the death and removed the member from its view.
     pub(super) fn is_complete(&self) -> bool {
         let confirmed = self.rows.iter().filter(|(_, _, step)| step.contains("confirmed")).count();
         let purged = self.rows.iter().filter(|(_, _, step)| step.starts_with("view updated")).count();
@@ -141,8 +141,10 @@ impl Timeline {
         self.not_confirmed.is_empty() && confirmed > 0 && (purged == 0 || peers.count() == purged)
     }
 
-    /// The table, with a sum in its last line. For a small screen the first of each kind of step will do, but
-    /// each seed's vote for the death is there: no seed decides alone.
+    /// Formats the timeline as a table that ends with a summary line.
+    ///
+    /// If `is_short` is set, keeps only the first step of each kind. Every seed's vote for the death stays, to show
+    /// that no seed decides alone.
     pub(super) fn lines(&mut self, is_short: bool) -> Vec<String> {
         self.rows.sort();
         let mut kinds = BTreeSet::from(["juror", "view"].map(str::to_owned));

@@ -1,7 +1,7 @@
-//! A file that always has the members as they are.
+//! A file that is generated from the view: a hosts file or a rendered template.
 //!
-//! It is replaced as a whole, so that whoever reads it never finds half of one. Where nothing in it would change it is
-//! left alone: programs that watch it are not woken for nothing.
+//! The file is replaced atomically, so a reader never sees a partial file. If the text is unchanged, the file is not
+//! written, so that programs that watch it are not woken.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -15,15 +15,15 @@ use crate::files::template::Template;
 /// The first line of a hosts file. Every release recognises its own files by this exact text, so it must not change.
 const HOSTS_HEAD: &str = "# The members of this cluster. Written anew when they change.\n";
 
-/// A name of a host has no more.
+/// The maximum length of a host name.
 const NAME_MAX: usize = 253;
 
-/// One file, and how it is written.
+/// A generated file: its path, its format and its last content.
 #[derive(Debug)]
 pub(crate) struct KeptFile {
     path: PathBuf,
     form: Form,
-    /// What was written last.
+    /// The text that this process last wrote.
     text: Option<String>,
 }
 
@@ -34,12 +34,12 @@ enum Form {
 }
 
 impl KeptFile {
-    /// One as `/etc/hosts`.
+    /// Creates a file in `/etc/hosts` format.
     pub(crate) fn of_hosts(path: PathBuf) -> Self {
         KeptFile { path, form: Form::Hosts, text: None }
     }
 
-    /// One made from a template; both are named as `in:out`.
+    /// Creates a file from a template. `names` has the form `IN:OUT`.
     pub(crate) fn of_template(names: &str) -> Result<Self, String> {
         let (from, path) =
             names.split_once(':').ok_or("expected IN:OUT, the template file and the output file")?;
@@ -56,7 +56,7 @@ impl KeptFile {
         }
     }
 
-    /// Writes it anew, if these members make another text of it.
+    /// Renders `view`, and writes the file if the text has changed.
     pub(crate) fn update(&mut self, view: &View) -> Result<(), String> {
         let text = match &self.form {
             Form::Hosts => hosts(view),
@@ -77,12 +77,12 @@ impl KeptFile {
     }
 }
 
-/// Whether there is a file with something in it that was not written here: `/etc/hosts` itself, say.
+/// Whether `path` has content that Coterie did not write, as `/etc/hosts` itself does.
 fn is_somebody_elses(path: &Path) -> bool {
     std::fs::read(path).is_ok_and(|text| !text.is_empty() && !text.starts_with(HOSTS_HEAD.as_bytes()))
 }
 
-/// Whoever reads the file finds the old text or the new one, also after a loss of power.
+/// Replaces a file atomically. A reader sees the old text or the new one, even after a power failure.
 pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     #[cfg_attr(not(unix), allow(unused_mut, reason = "permissions are set on Unix only"))]
@@ -92,10 +92,10 @@ pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
         Ok(known) => known.permissions(),
         Err(_) => std::os::unix::fs::PermissionsExt::from_mode(0o644),
     });
-    // Only the kind: the whole error names the temporary file, another one each time, and would be told each time.
+    // Keep only the error kind. The full error names a random temporary file, so every retry would be logged.
     let mut file = builder.tempfile_in(directory).map_err(|error| error.kind())?;
     file.as_file_mut().write_all(text.as_bytes())?;
-    // The name must not be there before the text: a host that loses its power then would have an empty file.
+    // Sync before the rename. Otherwise a power failure could leave an empty file.
     file.as_file().sync_all()?;
     file.persist(path)?;
     Ok(())
@@ -107,12 +107,12 @@ fn hosts(view: &View) -> String {
         let name = member.tags.get("name").filter(|name| is_host_name(name));
         format!("{ip}\t{}\n", name.cloned().unwrap_or_else(|| numbered(ip)))
     };
-    // Members on one host may go by one name.
+    // Members on one host may have the same name, so remove duplicate lines.
     let lines: BTreeSet<String> = view.members().map(|member| line(member)).collect();
     lines.into_iter().fold(HOSTS_HEAD.to_owned(), |text, line| text + &line)
 }
 
-/// Anybody may join with any tag: one that is no name must not make lines of its own.
+/// Whether `name` is a valid host name. Tags are untrusted, so a tag must not be able to inject lines.
 fn is_host_name(name: &str) -> bool {
     let is_part = |part: &str| {
         let has_end = |c: char| c.is_ascii_alphanumeric();
@@ -198,6 +198,6 @@ mod tests {
         std::fs::write(&from, "{% for %}").unwrap();
         let told = KeptFile::of_template(&names).unwrap_err();
         assert!(told.contains("in: ") && told.contains("syntax error"), "{told}");
-        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 2, "nothing else is left there");
+        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 2, "a temporary file was left behind");
     }
 }

@@ -70,7 +70,7 @@ impl Template {
         let mut strict = Environment::empty();
         strict.set_undefined_behavior(UndefinedBehavior::Strict);
         environment.set_formatter(move |output, state, value| {
-            // `{{ "a" if false }}` is undefined too, and prints nothing. Only a strict comparison tells the two apart.
+            // `{{ "a" if false }}` is undefined too, and prints nothing. Only a strict comparison distinguishes them.
             if value.is_undefined()
                 && strict.compile_expression("v == v")?.eval(context! { v => value.clone() }).is_err()
             {

@@ -1,7 +1,7 @@
-//! The operator's commands.
+//! Runs a hook's shell command.
 //!
-//! Of each kind one runs at a time, and not for ever: however many members come and go, this host does not fill with
-//! processes. What changes meanwhile is kept, as for every other reader.
+//! Each hook runs one command at a time, with a timeout, so that heavy churn cannot fill the host with processes.
+//! Changes that arrive meanwhile wait in `KnownMembers`.
 
 use std::io;
 use std::pin::Pin;
@@ -13,14 +13,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A command that runs; in the end it tells why it failed, if it did.
+/// A running command. The future resolves when the command exits or times out.
 pub(crate) type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// Starts the command, with `event` on its stdin. It ends after `time_max`. After an error it was not started, and was
-/// told nothing.
+/// Starts `command` with `event` on its stdin. It is killed after `time_max`. An error means that it did not start.
 pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Result<Running> {
     let mut shell = Command::new("sh");
-    // The node's own stdout is its log, which other programs read.
+    // Redirect stdout, because the node's stdout is its event log, which other programs parse.
     shell.args(["-c", command]).stdin(Stdio::piped()).stdout(io::stderr()).kill_on_drop(true);
     #[cfg(unix)]
     shell.process_group(0);
@@ -31,7 +30,7 @@ pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Res
     Ok(Box::pin(async move {
         let run = async {
             if let Some(mut stdin) = stdin {
-                // Whoever does not want to know need not read it.
+                // The command need not read its stdin.
                 let _ = stdin.write_all(event.as_bytes()).await;
             }
             child.wait().await
@@ -48,7 +47,7 @@ pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Res
     }))
 }
 
-/// What the shell has started ends with it.
+/// Kills the shell's process group, which includes the processes that the shell started.
 fn end_group(group: Option<u32>) {
     #[cfg(unix)]
     if let Some(group) = group.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {

@@ -1,8 +1,10 @@
-//! The operator's command for each death: it makes sure that the dead do nothing any more.
+//! The `--on-death` hook, which runs a command for each death, typically to fence the dead member.
 //!
-//! The seeds remember deaths, and are asked for them, so none is missed for want of attention. Where a file keeps up to
-//! where they were dealt with, none is missed over a restart either. One may come twice, with the same cluster, epoch
-//! and incarnation. A command that fails is run again, and the next death waits.
+//! The hook reads deaths from the seeds' history, so a slow or disconnected node misses none. With a checkpoint file,
+//! it also misses none across a restart.
+//!
+//! Delivery is at least once: a repeated death has the same cluster, epoch and incarnation. A failed command is
+//! retried, and later deaths wait.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,37 +26,36 @@ use crate::http::seed_client::AskedSeeds;
 use crate::known::KnownMembers;
 use crate::node::AskedNode;
 
-/// How long the command may take: machines that are switched off from afar take half a minute.
+/// The timeout for the command. Powering off a machine remotely can take half a minute.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Between two tries of what failed. A guess.
+/// The pause before a retry. The value is an estimate.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How often the seeds are asked for the evidence of a death until it counts as forgotten: one may have heard of the
-/// death sooner than another.
+/// The number of requests for a death's evidence before it counts as forgotten. The queried seed may be lagging.
 const EVIDENCE_TRIES: u32 = 5;
 
-/// What is run for each death.
+/// The `--on-death` command and its progress.
 #[derive(Debug)]
 pub(crate) struct DeathCommand {
     command: String,
-    /// Where it is kept up to where all is done.
+    /// The checkpoint file.
     file: Option<PathBuf>,
     done: Option<Checkpoint>,
-    /// The node has seen that nobody died between `done` and this epoch.
+    /// The node has seen that no member died between `done` and this epoch.
     quiet_through: Epoch,
-    /// The first epoch that this node knew of. Who never ran the command begins after it.
+    /// The first epoch that this node saw. Without a checkpoint, the hook starts after it.
     first: Option<Epoch>,
 }
 
 impl DeathCommand {
-    /// With what an earlier process has left in the file. One that cannot be read is not taken for none.
+    /// Creates the hook and loads its checkpoint from `file`. A file that exists but cannot be read is an error.
     pub(crate) fn new(command: String, file: Option<PathBuf>) -> Result<Self, String> {
         let done = file.as_deref().map(Checkpoint::read).transpose()?.flatten();
         Ok(DeathCommand { command, file, done, quiet_through: Epoch(0), first: None })
     }
 
-    /// Follows `known` for as long as somebody tells of it.
+    /// Runs the command for each death, until the sender of `known` is dropped.
     pub(crate) async fn follow(
         mut self,
         (guard, node): (Guard, Arc<dyn AskedNode>),
@@ -69,7 +70,7 @@ impl DeathCommand {
             let result = if epoch == Epoch(0) {
                 Ok(())
             } else if self.done.is_some() && !latest.may_have_died_since(told) {
-                // The seeds are not asked for each join.
+                // No member died, so there is no need to query the seeds.
                 self.quiet_through = epoch;
                 Ok(())
             } else {
@@ -112,17 +113,17 @@ impl DeathCommand {
             let deaths = then.ended.iter().filter(|(life, _)| matches!(life.how, Ending::Died(_)));
             let deaths: Vec<&(Ended, Tags)> = deaths.collect();
             for (life, tags) in &deaths {
-                let told = describe(record.cluster, *life, tags.clone(), evidence(seeds, life.id).await?)?;
-                start(&self.command, &told, TIME_MAX)
+                let input = describe(record.cluster, *life, tags.clone(), evidence(seeds, life.id).await?)?;
+                start(&self.command, &input, TIME_MAX)
                     .map_err(|error| format!("cannot start sh: {error}"))?
                     .await?;
             }
-            // Only when all of them are: several may have died in one epoch.
+            // Write the checkpoint only after the whole epoch, because an epoch may contain several deaths.
             if !deaths.is_empty() {
                 self.write(Checkpoint::at(&record, then.epoch))?;
             }
         }
-        // Not in the file: without deaths it would be written for each join.
+        // Advance in memory only. An epoch without deaths does not need a disk write.
         self.done = Some(Checkpoint::at(&record, record.epoch()));
         Ok(())
     }
@@ -157,7 +158,7 @@ impl DeathCommand {
     }
 }
 
-/// How that death was found; none, if the seeds have forgotten it.
+/// Fetches the evidence for a death. Returns `None` if the seeds no longer have it.
 async fn evidence(seeds: AskedSeeds<'_>, dead: MemberId) -> Result<Option<EvidenceJson>, String> {
     for _ in 0..EVIDENCE_TRIES {
         if let Some(evidence) = seeds.evidence(dead).await.map_err(|problem| problem.1)? {
@@ -168,7 +169,7 @@ async fn evidence(seeds: AskedSeeds<'_>, dead: MemberId) -> Result<Option<Eviden
     Ok(None)
 }
 
-/// What `/v1/deaths` tells of it, and how it was found, as one object.
+/// Builds the command's input: the death as in `/v1/deaths`, plus `cluster` and `evidence`.
 fn describe(
     cluster: ClusterId,
     life: Ended,
@@ -176,10 +177,10 @@ fn describe(
     evidence: Option<EvidenceJson>,
 ) -> Result<Value, String> {
     let as_value = || {
-        let mut told = serde_json::to_value(EndedJson::new(life, tags))?;
-        told["cluster"] = cluster.to_string().into();
-        told["evidence"] = serde_json::to_value(evidence)?;
-        Ok(told)
+        let mut input = serde_json::to_value(EndedJson::new(life, tags))?;
+        input["cluster"] = cluster.to_string().into();
+        input["evidence"] = serde_json::to_value(evidence)?;
+        Ok(input)
     };
     as_value().map_err(|error: serde_json::Error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Files and commands that follow the members.
+//! The hooks that follow the view: `--hosts-file`, `--template` and `--on-event`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +25,11 @@ const FAILURES_BEFORE_SKIP: u32 = 4;
 /// How long the command for one change may take.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What is kept up to date.
+/// The files and the command that are updated or run when the view changes.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     files: Vec<KeptFile>,
-    /// What is run for each change.
+    /// The `--on-event` command.
     command: Option<String>,
 }
 
@@ -38,13 +38,15 @@ impl Keeper {
         Keeper { files, command }
     }
 
-    /// Whether there is nothing to do.
+    /// Whether no file and no command is configured.
     pub(crate) fn is_idle(&self) -> bool {
         self.files.is_empty() && self.command.is_none()
     }
 
-    /// Follows `known` for as long as somebody tells of it. The command is run once the files have what it is
-    /// told of, so that it can have a proxy read them again. While a file cannot be written, it waits.
+    /// Updates the files and runs the command, until the sender of `known` is dropped.
+    ///
+    /// The command runs only after the files contain its change, so that it can make a proxy reload them. While a file
+    /// cannot be written, the command waits.
     pub(crate) async fn follow(mut self, mut known: watch::Receiver<KnownMembers>, health: Arc<HookHealth>) {
         // The command reads from here, so it is never given a change that the files lack. `None` while a file fails.
         let written = watch::Sender::new(None);
@@ -74,7 +76,7 @@ impl Keeper {
 
     /// Writes `view` to the files. Returns whether all of them are up to date.
     fn write(&mut self, view: &View, health: &HookHealth) -> bool {
-        // Before it knows of anybody, what an earlier process wrote is nearer to the truth.
+        // Until the node has a view, the files of an earlier process are more accurate than empty ones.
         if view.epoch == Epoch(0) {
             return true;
         }
@@ -153,7 +155,7 @@ mod tests {
         timeout(Duration::from_secs(30), holds).await.unwrap();
     }
 
-    /// Starts a keeper that runs `command` in `directory`, with a view at epoch 4.
+    /// Starts view hooks that run `command` in `directory`, with a view at epoch 4.
     fn start_keeper(
         directory: &std::path::Path,
         command: &str,
@@ -195,7 +197,7 @@ mod tests {
         assert_eq!(events().matches(r#""epoch":5"#).count(), FAILURES_BEFORE_SKIP as usize);
     }
 
-    /// The command ran at once, and had a proxy read the old file, which stayed until the next change, hours later.
+    /// If the command ran first, a proxy would reload the old file and keep it until the next change.
     #[tokio::test]
     async fn a_file_that_cannot_be_written_is_tried_again_and_the_command_waits_for_it() {
         let place = tempfile::tempdir().unwrap();
@@ -207,7 +209,7 @@ mod tests {
         let following = keeper.follow(known.subscribe(), Arc::default());
         known.send_modify(|known| known.begin(View::new(Epoch(4), [])));
         tokio::spawn(following);
-        // Meanwhile the keeper runs, and cannot write the file.
+        // Let the hook run and fail to write the file.
         tokio::task::yield_now().await;
         std::fs::create_dir(&directory).unwrap();
         let has_read = async {

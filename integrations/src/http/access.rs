@@ -24,7 +24,7 @@ use axum::response::Response;
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
 
-/// The two ends of the connection on which a request has come.
+/// The IP addresses at both ends of a request's connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ends {
     pub(crate) here: IpAddr,
@@ -32,7 +32,7 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    /// Whether both are on this host: it may have dialled itself by an address that others dial, too.
+    /// Whether the client is on this host. A local client may connect through the host's external address.
     fn are_on_one_host(self) -> bool {
         self.remote.to_canonical().is_loopback() || self.remote == self.here
     }
@@ -98,7 +98,7 @@ pub(crate) async fn authorize(
     Ok(next.run(request).await)
 }
 
-/// Whether a page has sent it that is not of this server.
+/// Whether the request comes from a web page that this server did not serve.
 fn is_of_another_site(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("http://"));
@@ -178,14 +178,14 @@ mod tests {
             }
             is_of_another_site(&headers)
         };
-        assert!(!is_other(None, "127.0.0.1:8080"), "no browser sent it");
+        assert!(!is_other(None, "127.0.0.1:8080"), "a request without Origin is not from a browser");
         assert!(!is_other(Some("http://127.0.0.1:8080"), "127.0.0.1:8080"));
         assert!(!is_other(Some("http://[::1]:8080"), "[::1]:8080"));
         assert!(is_other(Some("http://evil.example"), "127.0.0.1:8080"));
         assert!(is_other(Some("null"), "127.0.0.1:8080"));
         assert!(
             is_other(Some("http://evil.example:8080"), "evil.example:8080"),
-            "a name that means this host now"
+            "a DNS name can be pointed at this host"
         );
     }
 }

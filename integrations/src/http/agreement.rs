@@ -1,4 +1,4 @@
-//! Whether all nodes have the same view, and if not, who does not.
+//! The `/v1/agreement` route: compares the views of all nodes.
 
 use std::collections::BTreeMap;
 
@@ -45,11 +45,11 @@ struct BehindJson {
     epoch: Option<u64>,
 }
 
-/// What a seed says of itself and of the members that hold sessions there.
+/// A seed's epoch and view, and the progress of the members that have sessions with it.
 struct Report {
     epoch: Epoch,
     members: Vec<MemberProgress>,
-    /// Missing if the seed refuses to list its members, as it does before it has known a leader.
+    /// `None` if the seed rejects the request, as it does before it has known a leader.
     view: Option<View>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
     let seeds = shared.seeds().any_status().await?.seeds;
     let told =
         join_all(seeds.iter().map(|(seed, _)| async { ask(&shared.options.guard, seed).await.ok() })).await;
-    // Asked last: whoever is further than this was told since.
+    // Read the local view last, so that it is as recent as possible when it is compared with the reports.
     let view = shared.view()?;
     let mut members: BTreeMap<Address, Epoch> = BTreeMap::new();
     let mut unwell: BTreeMap<String, u32> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The body of a request.
+//! An extractor that reads a request body with a timeout.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use tokio::time::timeout;
 
 use crate::http::problem::Problem;
 
-/// How long it may take to arrive: meanwhile it holds one of few connections.
+/// The timeout for the body. A slow client occupies one of a limited number of connections.
 const CONTENT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The whole body.
+/// The complete body of a request.
 pub(crate) struct Content(pub(crate) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Content {

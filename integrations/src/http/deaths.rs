@@ -1,4 +1,4 @@
-//! Who died, and how each death was found.
+//! The `/v1/ended` and `/v1/deaths` routes: departures, and the evidence for each death.
 
 use axum::Json;
 use axum::extract::rejection::PathRejection;
@@ -210,7 +210,7 @@ pub(crate) async fn death(
 }
 
 impl HttpState {
-    /// The lives that are over, the last first.
+    /// Returns the departures that the seeds remember, newest first.
     pub(crate) async fn ended(&self) -> Result<impl Iterator<Item = (Ended, Tags)>, Problem> {
         Ok(self.seeds().past().await?.into_iter().flat_map(|past| past.ended.into_iter().rev()))
     }

@@ -1,4 +1,4 @@
-//! When what happened: no view holds a time, for no two clocks agree.
+//! The `/v1/epochs` route: the creation time of each epoch. A view itself has no time, because clocks disagree.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,7 +1,7 @@
-//! The changes of the view, as server-sent events.
+//! The `/v1/events` route: view changes as server-sent events.
 //!
-//! `view` is all members, `changes` what happened since. The id is a bookmark, so that a browser that was cut off goes
-//! on where it was; one that was away for too long is told the whole view again.
+//! A `view` event has all members, and a `changes` event has one update. The event ID is a cursor, so a client that
+//! reconnects resumes where it stopped. If the node no longer has the changes after that cursor, it sends a new `view`.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,8 +20,9 @@ use crate::http::problem::Problem;
 use crate::http::server::HttpState;
 use crate::known::{KnownMembers, Next, Step};
 
-/// How long a change waits until readers are told of it. In that time all nodes of a host have heard of a death: where
-/// they share its cores, fifty readers would hold up the last of them.
+/// The delay before a change is sent to readers.
+///
+/// It lets the other nodes on this host process a death first. Otherwise 50 readers on the same cores would delay them.
 const TOLD_AFTER: Duration = Duration::from_millis(10);
 
 /// Stream membership changes
@@ -55,7 +56,7 @@ pub(crate) async fn events(
     Ok(Sse::new(stream).keep_alive(KeepAlive::default()))
 }
 
-/// The event's name, and what it tells.
+/// Returns the event's name and its JSON data.
 pub(crate) fn as_json(news: &Next) -> (&'static str, Value) {
     match news {
         Next::View(view) => ("view", json!(ViewJson::from(&**view))),
@@ -81,9 +82,9 @@ fn change(change: &Change) -> Value {
         Event::Updated(member) => json!({ "what": "updated", "member": MemberJson::from(&**member) }),
         Event::Left(id) => gone("left", id),
         Event::Died(id, certainty) => {
-            let mut told = gone("died", id);
-            told["certainty"] = certainty.to_string().into();
-            told
+            let mut died = gone("died", id);
+            died["certainty"] = certainty.to_string().into();
+            died
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The members, as JSON.
+//! The `/v1/view` and `/v1/members` routes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl<'a> From<&'a View> for ViewJson<'a> {
     }
 }
 
-/// Which view is known already, and how long to wait for a newer one.
+/// The query of `/v1/view`: the epoch that the client has, and how long to wait for a newer one.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Wish {
     epoch: Option<u64>,
@@ -96,7 +96,7 @@ pub(crate) async fn view(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let Query(wish) = wish?;
-    // A proxy that packs the answer makes a weak tag of it: `W/"9-4f"`.
+    // A proxy that compresses the response makes the ETag weak, as in `W/"9-4f"`.
     let known = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
     let tag: Option<Bookmark> = headers.get(IF_NONE_MATCH).and_then(|tag| known(tag.to_str().ok()?));
     let mut known = shared.known.subscribe();
@@ -109,11 +109,11 @@ pub(crate) async fn view(
         })?;
         let _reader = shared.read_on()?;
         let is_newer = |known: &KnownMembers| match (wish.epoch, &tag) {
-            // After the seeds have begun anew epochs count from one again.
+            // Compare whole cursors, because epochs restart if the seeds lose their data.
             (None, Some(tag)) => known.newest() != *tag,
             (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default() || has_changed(known),
         };
-        // Whoever waits in vain is told so below.
+        // A timeout is not an error. If the client's view is still current, it gets a 304 below.
         let _ = timeout(wait.min(WAIT_MAX), known.wait_for(is_newer)).await;
     }
     let view = shared.view()?;
@@ -122,9 +122,10 @@ pub(crate) async fn view(
         .epoch
         .map_or(tag == Some(newest), |epoch| epoch == view.epoch.0 && !has_changed(&known.borrow()));
     let tag = [(ETAG, format!("\"{newest}\""))];
-    Ok(match is_known {
-        true => (StatusCode::NOT_MODIFIED, tag).into_response(),
-        false => (tag, Json(ViewJson::from(&*view))).into_response(),
+    Ok(if is_known {
+        (StatusCode::NOT_MODIFIED, tag).into_response()
+    } else {
+        (tag, Json(ViewJson::from(&*view))).into_response()
     })
 }
 
@@ -182,7 +183,7 @@ pub(crate) async fn member(
     let view = shared.view()?;
     let member = view.at(parsed);
     let ended = match (shared.ended().await, member) {
-        // Of one that is none now only the seeds could tell whether it was.
+        // The address has no member now, and only the seeds know whether it had one.
         (Err(problem), None) => return Err(problem),
         (ended, _) => ended.ok(),
     };

@@ -61,11 +61,10 @@ pub(crate) async fn metrics(
     let wants_open =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));
     let mut said = String::new();
-    let (written, format) = match wants_open {
-        true => {
-            (text::encode(&mut said, &registry), "application/openmetrics-text; version=1.0.0; charset=utf-8")
-        }
-        false => (prometheus_text::encode(&mut said, &registry), prometheus_text::CONTENT_TYPE),
+    let (written, format) = if wants_open {
+        (text::encode(&mut said, &registry), "application/openmetrics-text; version=1.0.0; charset=utf-8")
+    } else {
+        (prometheus_text::encode(&mut said, &registry), prometheus_text::CONTENT_TYPE)
     };
     written.map_err(|error| Problem(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     Ok(([(CONTENT_TYPE, format)], said).into_response())

@@ -1,4 +1,14 @@
-//! The HTTP API.
+//! The HTTP API, which seeds and peers both serve.
+//!
+//! `server` accepts connections, enforces the limits and builds the router. The OpenAPI document is generated from the
+//! same routes, so the doc comments of handlers and `*Json` types are public text. So are their names.
+//!
+//! Every API request passes the checks in `access`. A handler answers from the node's own view in `KnownMembers`, or
+//! queries the seeds through `seed_client` for history, evidence and status. Errors use the RFC 9457 format of
+//! `problem`.
+//!
+//! A slow client cannot block the node. The server runs in its own thread, limits its connections, and applies timeouts
+//! to reads (`body`) and writes (`write_timeout`).
 
 pub(crate) mod access;
 pub(crate) mod agreement;

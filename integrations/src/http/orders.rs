@@ -1,4 +1,4 @@
-//! What is asked of whoever runs this node's cluster: `coterie up` kills and starts nodes, which no node can.
+//! The `/v1/orders` routes: forward commands to `coterie up`, which can kill and start nodes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,10 +18,10 @@ use crate::http::content::Content;
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
 
-/// As long as a line that somebody types.
+/// The maximum size of a command line.
 const ORDER_BYTES_MAX: usize = 1_000;
 
-/// How long an order may take: a node that is started again ends first.
+/// The timeout for a command. A restart must first wait for the old process to exit.
 const OBEYED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The state of the command interface of `coterie up`.
@@ -75,7 +75,7 @@ pub(crate) async fn order(
     hand_on(file, order).await.map_err(failed)?.map_err(|why| Problem(StatusCode::CONFLICT, why))
 }
 
-/// Says it where `coterie up` listens, which stands in `file`. What came of it, or why it was not done.
+/// Sends `order` to `coterie up`, whose address is in `file`. Returns the command's output or its error.
 async fn hand_on(file: &Path, order: &str) -> io::Result<Result<String, String>> {
     let said = async {
         let mut stream = TcpStream::connect(std::fs::read_to_string(file)?).await?;

@@ -1,4 +1,4 @@
-//! Who is linked with whom.
+//! The `/v1/overlay` route: the links between the members.
 
 use std::collections::BTreeMap;
 

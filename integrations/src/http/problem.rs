@@ -1,4 +1,4 @@
-//! What is told when something is not done: RFC 9457.
+//! Error responses in the RFC 9457 problem details format.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use utoipa::{IntoResponses, PartialSchema, ToSchema};
 
 const MEDIA_TYPE: &str = "application/problem+json";
 
-/// Why a request is not answered as wished.
+/// An error response: the HTTP status and a description.
 #[derive(Debug)]
 pub(crate) struct Problem(pub(crate) StatusCode, pub(crate) String);
 
@@ -62,7 +62,7 @@ impl IntoResponse for Problem {
 }
 
 impl IntoResponses for Problem {
-    /// Any other status is one of these.
+    /// Documents this format as the default response, which covers every status that a route does not list.
     fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
         let told = Content::new(Some(ProblemJson::schema()));
         let response = ResponseBuilder::new().description("The request failed").content(MEDIA_TYPE, told);

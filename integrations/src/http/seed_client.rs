@@ -1,4 +1,4 @@
-//! What the seeds alone know, and tell whichever node is asked for it.
+//! Queries the seeds for data that only they have: history, evidence and status.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use coterie_common::{MemberId, Past};
 use crate::http::problem::Problem;
 use crate::node::AskedNode;
 
-/// Asks a seed for a list that comes in parts, of which the last is empty.
+/// Requests a list that the seed sends in parts. An empty part ends the list.
 pub(crate) async fn ask_for_parts<T>(
     seed: &mut Observer,
     question: SessionMessage,
@@ -29,7 +29,7 @@ pub(crate) async fn ask_for_parts<T>(
     Ok(all)
 }
 
-/// The seeds of a node, which answer one after the other until one can.
+/// A client that tries the node's seeds in turn until one answers.
 #[derive(Clone, Copy)]
 pub(crate) struct AskedSeeds<'a> {
     pub(crate) guard: &'a Guard,
@@ -54,9 +54,9 @@ impl AskedSeeds<'_> {
         Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
-    /// What they remember of the epochs before, the last first.
+    /// Fetches the history of past epochs, newest first.
     pub(crate) async fn past(self) -> Result<Vec<Past>, Problem> {
-        // By their epochs: of one that has told a part and went away, another tells it again.
+        // Key by epoch to remove duplicates. If a seed fails midway, the next one sends the same parts again.
         let mut all = BTreeMap::new();
         let is_end = |message| {
             let SessionMessage::Past(part) = message else { return None };
@@ -68,7 +68,7 @@ impl AskedSeeds<'_> {
         Ok(all.into_values().rev().collect())
     }
 
-    /// How the death of that life was found, if they remember it.
+    /// Fetches the evidence for the death of `dead`, if the seed still has it.
     pub(crate) async fn evidence(self, dead: MemberId) -> Result<Option<Box<Evidence>>, Problem> {
         let is_answer = |message| match message {
             SessionMessage::Evidence(evidence) => Some(evidence),
@@ -77,7 +77,7 @@ impl AskedSeeds<'_> {
         self.ask(SessionMessage::EvidenceRequest(dead), is_answer).await
     }
 
-    /// The departures that the first seed to answer remembers.
+    /// Fetches the departures from the first seed that answers.
     pub(crate) async fn departures(self, is_linearizable: bool) -> Result<Departures, Problem> {
         let mut why = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
@@ -97,7 +97,7 @@ impl AskedSeeds<'_> {
         Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
-    /// How the first of them is that answers.
+    /// Fetches the status of the first seed that answers.
     pub(crate) async fn any_status(self) -> Result<SeedStatus, Problem> {
         let is_status = |message| match message {
             SessionMessage::Status(status) => Some(*status),

@@ -1,4 +1,4 @@
-//! The seeds, each as it is itself.
+//! The `/v1/seeds` route: the status that each seed reports about itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! HTTP, and its limits.
+//! The HTTP server: connection limits, shared state, the router, and the routes that act on the node itself.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -39,52 +39,53 @@ use crate::known::KnownMembers;
 use crate::node::AskedNode;
 use crate::ui;
 
-/// Connections at once; who comes then waits. A guess: fifty readers of events, and some scrapers.
+/// The maximum number of open connections. Further clients wait. It allows for about 50 event streams and some
+/// scrapers.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Of those so many may stay for events, or wait for a view: the others are for who asks whether this node is well.
+/// The maximum number of event streams and long polls. The remaining connections stay available for health checks.
 const READERS_MAX: usize = 192;
 
-/// How long the head of a request may take to arrive; also how long a connection may rest between two.
+/// The timeout for a request's headers. It also limits the idle time between requests.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How long `/ready` waits for a seed's status to explain a failure. Readiness probes often time out after 1 s.
 const CAUSE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Where the node is, and who may change something.
+/// The configuration of the HTTP server.
 #[derive(Debug)]
 pub(crate) struct HttpOptions {
-    /// What it is.
+    /// Whether the node is a seed or a peer.
     pub(crate) role: Role,
-    /// Where it speaks with other nodes, as this host reaches it.
+    /// The node's cluster address, as reachable from this host.
     pub(crate) local: SocketAddr,
     /// The bearer token that writes need.
     pub(crate) token: Option<String>,
-    /// The file that says where whoever runs the cluster takes orders.
+    /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
-    /// Who may be at the other end of connections with nodes.
+    /// The authenticator for connections to other nodes.
     pub(crate) guard: Guard,
     /// The failures of this node's files and commands.
     pub(crate) hooks: Arc<HookHealth>,
 }
 
-/// What answers every request.
+/// The state that all request handlers share.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpState {
     pub(crate) options: Arc<HttpOptions>,
     pub(crate) node: Arc<dyn AskedNode>,
     pub(crate) known: Arc<watch::Sender<KnownMembers>>,
-    /// Places for those who stay.
+    /// The permits for event streams and long polls.
     readers: Arc<Semaphore>,
 }
 
 impl HttpState {
-    /// Who knows what this node does not.
+    /// Returns a client for the node's seeds.
     pub(crate) fn seeds(&self) -> AskedSeeds<'_> {
         AskedSeeds { guard: &self.options.guard, node: &*self.node }
     }
 
-    /// The view. Fails until the node has one, so that no client takes the cluster for empty.
+    /// Returns the view. Fails until the node has one, so that no client mistakes the cluster for empty.
     pub(crate) fn view(&self) -> Result<Arc<View>, Problem> {
         let known = self.known.borrow();
         let unknown =
@@ -126,7 +127,7 @@ impl HttpState {
         Some(format!("{cause}; run `coterie status` for details"))
     }
 
-    /// A place for a reader that stays; it is free again when that is dropped.
+    /// Acquires a permit for an event stream or a long poll. Fails if all are in use.
     pub(crate) fn read_on(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let full = |_| {
             let detail = format!("too many event streams and long polls (limit {READERS_MAX}); retry later");
@@ -136,7 +137,7 @@ impl HttpState {
     }
 }
 
-/// Serves at `listener`, for ever.
+/// Serves HTTP on `listener`. Never returns.
 pub(crate) async fn serve(
     listener: TcpListener,
     options: HttpOptions,
@@ -145,7 +146,7 @@ pub(crate) async fn serve(
 ) {
     let readers = Arc::new(Semaphore::new(READERS_MAX));
     let state = HttpState { options: Arc::new(options), node, known, readers };
-    // Made when somebody asks: a node that nobody asks has no use for them.
+    // Build the router on the first connection, so that a node without clients does not spend memory on it.
     let mut routes = None;
     let doors = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(door) = Arc::clone(&doors).acquire_owned().await {
@@ -159,13 +160,13 @@ pub(crate) async fn serve(
     }
 }
 
-/// Whether the node is to leave once the answer is written: before, its process might end with the answer unsent.
+/// Set if the node must leave after the response is written. If it left earlier, it could exit before responding.
 #[derive(Clone, Debug, Default)]
 struct LeavesAfterwards(Arc<AtomicBool>);
 
-/// All that is asked on one connection.
+/// Serves the requests on one connection.
 async fn converse(stream: TcpStream, routes: Router, node: &dyn AskedNode) {
-    // One that is gone already asks nothing.
+    // This fails if the connection is already closed.
     let (Ok(here), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
     let leaves = LeavesAfterwards::default();
     let ends = Ends { here: here.ip(), remote: remote.ip() };
@@ -182,7 +183,7 @@ async fn converse(stream: TcpStream, routes: Router, node: &dyn AskedNode) {
     }
 }
 
-/// All that can be asked. The document that tells of it is made from the same list, so nothing is left out of it.
+/// Builds the router. The OpenAPI document comes from the same list, so it covers every API route.
 fn make_routes(shared: HttpState) -> Router {
     let (router, mut document) = OpenApiRouter::new()
         .routes(routes!(health))
@@ -256,7 +257,7 @@ async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem>
 /// The message: any bytes, from 1 byte to 1 MiB.
 #[derive(ToSchema)]
 #[schema(min_length = 1)]
-#[expect(dead_code, reason = "it describes the bytes that are taken")]
+#[expect(dead_code, reason = "it only describes the request body in the OpenAPI document")]
 struct SpokenWords(String);
 
 /// Broadcast a message

@@ -1,4 +1,4 @@
-//! A connection whose other end must read: one that takes nothing for long is over, and holds no memory here.
+//! A TCP stream whose writes time out, so that a client that stops reading cannot hold memory and a connection.
 
 use std::future::Future;
 use std::io;
@@ -10,12 +10,12 @@ use coterie_common::net::tcp::TcpStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// How long the other end may take nothing of what waits for it. A guess.
+/// How long a write may make no progress. The value is an estimate.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Impatient {
     stream: TcpStream,
-    /// While something waits to be written: when this end gives up.
+    /// The timer of the blocked write, if there is one.
     gives_up: Option<Pin<Box<Sleep>>>,
 }
 

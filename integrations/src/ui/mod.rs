@@ -1,16 +1,19 @@
-//! The page that a node shows to a browser. Its files are part of the program, and it asks for nothing from elsewhere.
+//! The web page that a node serves at `/`.
+//!
+//! The files in `page/` are compiled into the program. The page gets its data from the node's HTTP API and loads
+//! nothing from other origins, so it works without internet access.
 
 use axum::Router;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::routing::get;
 
-/// Nothing but what this node serves; so no script that somebody hides in a tag is ever run.
+/// The content security policy. It allows only this node's files, so a script injected through a tag never runs.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The layout of a graph, and what it wants; `page/d3/LICENSE`.
+/// The d3-force graph layout and its dependencies. Their licence is in `page/d3/LICENSE`.
 const D3: &str = concat!(
     include_str!("page/d3/d3-collection.min.js"),
     include_str!("page/d3/d3-dispatch.min.js"),
@@ -19,7 +22,7 @@ const D3: &str = concat!(
     include_str!("page/d3/d3-force.min.js"),
 );
 
-/// Where each is found, what it is, and what it says.
+/// The URL path, media type and content of each file.
 const FILES: [(&str, &str, &str); 13] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
@@ -36,7 +39,7 @@ const FILES: [(&str, &str, &str); 13] = [
     ("/page/LICENSE", "text/plain; charset=utf-8", include_str!("page/d3/LICENSE")),
 ];
 
-/// Serves them.
+/// Returns the routes that serve the page's files.
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES.into_iter().fold(Router::new(), |router, (path, kind, text)| {
         let headers = [(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")];
