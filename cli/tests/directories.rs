@@ -1,4 +1,4 @@
-//! What operators do with data directories: copy, restore, swap. Real processes, real disks.
+//! Data directories that were copied, restored, swapped or damaged.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ pub(crate) fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
     cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
 }
 
-/// Copies a directory of files, in place of whatever is there.
+/// Replaces the directory `to` with a copy of the files in `from`.
 pub(crate) fn copy(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).unwrap();
@@ -21,7 +21,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Has a copy count more starts than its original: so nothing but what it lacks gives it away.
+/// Raises a copy's start count above its original's, so that only missing data can reveal the copy.
 fn count_more_starts(directory: &Path) {
     let store = coterie_seed::raft::Store::open(directory).unwrap();
     let runs: Vec<u64> = (0..9).map(|_| store.begin_run().unwrap()).collect();
@@ -36,7 +36,7 @@ fn kill_and_copy(cluster: &mut TestCluster, seed: usize) -> PathBuf {
     copied
 }
 
-/// Has the first peer die and its death applied by these seeds.
+/// Kills the first peer and waits until the seeds in `by` have applied its death.
 fn have_a_death_confirmed(cluster: &mut TestCluster, by: &[usize]) {
     let mark = cluster.mark();
     let dead = cluster.peers()[0];
@@ -44,7 +44,7 @@ fn have_a_death_confirmed(cluster: &mut TestCluster, by: &[usize]) {
     cluster.wait_for_death(mark, cluster.address(dead), by);
 }
 
-/// Starts a seed, which must end with 1; returns what it said last.
+/// Starts a seed, asserts that it exits with 1, and returns the last line of its stderr.
 fn start_and_end(cluster: &mut TestCluster, seed: usize) -> String {
     cluster.start(seed);
     let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
@@ -56,15 +56,17 @@ fn start_and_end(cluster: &mut TestCluster, seed: usize) -> String {
     last
 }
 
-/// Starts a seed, and waits until another has let it in.
+/// Starts a seed and waits until the seed `by` has completed the handshake with it.
 fn start_and_be_greeted(cluster: &mut TestCluster, seed: usize, by: usize) {
     let mark = cluster.mark();
     let name = cluster.address(seed).to_string();
     cluster.start(seed);
-    cluster.wait_for("its return", mark, &[by], |_, e| e.event == "SEED_CONNECTED" && e.get("seed") == name);
+    cluster.wait_for("the seed to reconnect", mark, &[by], |_, e| {
+        e.event == "SEED_CONNECTED" && e.get("seed") == name
+    });
 }
 
-/// Until these seeds agree on what they have: a follower that was started again has caught up.
+/// Waits until all of `seeds` have applied the same index.
 fn wait_until_caught_up(cluster: &TestCluster, seeds: &[usize]) {
     wait_until("the seeds to have the same log", || {
         let applied = |seed: &usize| {
@@ -76,8 +78,7 @@ fn wait_until_caught_up(cluster: &TestCluster, seeds: &[usize]) {
     });
 }
 
-/// A follower came back with a copy of before: it stayed behind for ever, said nothing, and was counted on. With the
-/// third seed dead there were two of three seeds, no majority, and nobody said why.
+/// A follower restored from an older copy would stay behind forever while it still counted towards the quorum.
 #[test]
 fn an_older_copy_of_a_seeds_directory_is_refused_with_the_reason_and_replaced() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
@@ -86,7 +87,7 @@ fn an_older_copy_of_a_seeds_directory_is_refused_with_the_reason_and_replaced() 
     let copied = kill_and_copy(&mut cluster, old);
     start_and_be_greeted(&mut cluster, old, leader);
     have_a_death_confirmed(&mut cluster, &[0, 1, 2]);
-    // What it had acknowledged when it was killed it may have told to nobody; what it says at its start is known.
+    // A killed seed may not have reported its last log position. Its handshake after a restart does report it.
     cluster.kill(old);
     start_and_be_greeted(&mut cluster, old, leader);
     cluster.kill(old);
@@ -97,17 +98,17 @@ fn an_older_copy_of_a_seeds_directory_is_refused_with_the_reason_and_replaced() 
     let advice =
         format!("shows a leader without this seed, move the directory away, run coterie seed-replace {own}");
     assert!(said.contains(&advice) && said.contains("Otherwise keep every directory"), "{said}");
-    // As it says.
+    // Follow the advice.
     std::fs::remove_dir_all(data(&cluster, old)).unwrap();
     let list = seeds_of(cluster.path()).display().to_string();
     let replaced = run(&["seed-replace", &own, "--config", &list]);
     assert!(replaced.status.success(), "{}", String::from_utf8_lossy(&replaced.stderr));
     cluster.start(old);
     let socket = cluster.socket(leader);
-    wait_until("its vote", || status(socket).contains("3 of 3 voters"));
+    wait_until("the seed to become a voter", || status(socket).contains("3 of 3 voters"));
 }
 
-/// What the others had is remembered on disk: it is found also where all were started anew since.
+/// Seeds persist each other's log positions, so they detect a stale copy even after all of them have restarted.
 #[test]
 fn an_older_copy_is_refused_by_seeds_that_were_started_since() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
@@ -115,10 +116,10 @@ fn an_older_copy_is_refused_by_seeds_that_were_started_since() {
     start_and_be_greeted(&mut cluster, 2, 0);
     have_a_death_confirmed(&mut cluster, &[0, 1, 2]);
     wait_until_caught_up(&cluster, &[0, 1, 2]);
-    // What it has it tells ten times a second, and at its start at once.
+    // A seed reports its log position ten times a second, and at once in its handshake.
     cluster.kill(2);
     start_and_be_greeted(&mut cluster, 2, 0);
-    // In order: what was heard in the last second is on disk then.
+    // A graceful stop persists the positions that were reported in the last second.
     for seed in 0..3 {
         cluster.stop(seed);
     }
@@ -126,14 +127,13 @@ fn an_older_copy_is_refused_by_seeds_that_were_started_since() {
     count_more_starts(&data(&cluster, 2));
     cluster.start(0);
     let said = start_and_end(&mut cluster, 2);
-    // An election meanwhile has it lack a vote, too, and that is looked at first.
+    // If an election happened in between, the copy also has an old term, which the seeds check first.
     let reasons = ["its log ends at entry ", "it is in term "];
     let is_told = |reason: &str| said.contains(&format!("is a copy of another: {reason}"));
     assert!(reasons.into_iter().any(is_told), "{said}");
 }
 
-/// A directory has its number before the cluster begins. A copy of then is empty, and has the very number that the log
-/// has for the seat: it was let in, and had forgotten everything.
+/// A directory gets its ID before bootstrap. A copy from that time is empty, but its ID matches the seed record.
 #[test]
 fn a_copy_of_before_the_cluster_began_is_refused() {
     let mut cluster = TestCluster::prepare(3, 2, &[], &["--messages", "0"]);
@@ -150,7 +150,7 @@ fn a_copy_of_before_the_cluster_began_is_refused() {
     assert!(said.contains("is a copy of another: its log ends at entry 0 of term 0"), "{said}");
 }
 
-/// A copy that lacks nothing is a copy all the same: two would vote under one name.
+/// Even a complete copy is unsafe, because two processes could vote as one seed.
 #[test]
 fn of_two_copies_that_count_their_starts_alike_one_is_refused() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
@@ -161,9 +161,9 @@ fn of_two_copies_that_count_their_starts_alike_one_is_refused() {
     cluster.kill(twin);
     copy(&copied, &data(&cluster, twin));
     let said = start_and_end(&mut cluster, twin);
-    // With an election meanwhile it lacks something, too.
+    // If an election happened in between, the stated reason is missing data instead.
     assert!(said.contains("is a copy of another"), "{said}");
-    // It stays one: a supervisor that starts it again and again would have it count more starts than its original.
+    // The copy stays marked. Otherwise repeated restarts would raise its start count above the original's.
     let again = start_and_end(&mut cluster, twin);
     assert_eq!(again, said);
 }
@@ -188,7 +188,7 @@ fn two_seeds_whose_directories_were_swapped_end_with_the_names_of_both() {
         let expected = format!("it belongs to seed {}, but this seed is {}", names[of], names[seed]);
         assert!(said.contains(&expected), "{said}");
     }
-    // Each in its own again, both go on.
+    // After the directories are swapped back, both seeds work again.
     std::fs::rename(&first, &aside).unwrap();
     std::fs::rename(&second, &first).unwrap();
     std::fs::rename(&aside, &second).unwrap();
@@ -197,7 +197,7 @@ fn two_seeds_whose_directories_were_swapped_end_with_the_names_of_both() {
     have_a_death_confirmed(&mut cluster, &[0, 1, 2]);
 }
 
-/// Starts a seed that refuses its directory before it opens its log. Returns the message.
+/// Starts a seed that rejects its directory before it opens its log. Returns the message.
 fn refusal_at_start(cluster: &mut TestCluster, seed: usize) -> String {
     cluster.start(seed);
     let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
@@ -248,5 +248,5 @@ fn damaged_store_is_refused_and_the_advice_recovers_the_seed() {
     wait_for_success(&["seed-replace", &own, "--config", &seeds_of(cluster.path()).display().to_string()]);
     cluster.start(2);
     let socket = cluster.socket(0);
-    wait_until("its vote", || status(socket).contains("3 of 3 voters"));
+    wait_until("the seed to become a voter", || status(socket).contains("3 of 3 voters"));
 }

@@ -1,4 +1,4 @@
-//! The way back from a majority of the seeds that is lost for good: `--force-new-cluster`, as docs/operate/recovery.md has it.
+//! Recovery from the permanent loss of a quorum with `--force-new-cluster`, as in `docs/operate/recovery.md`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,19 +10,19 @@ fn data(cluster: &TestCluster, seed: usize) -> PathBuf {
     cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
 }
 
-/// The name of the cluster, as `status` prints it.
+/// Returns the cluster ID as `status` prints it.
 fn name(cluster: &TestCluster, seed: usize) -> String {
     let told = status(cluster.socket(seed));
     let after = told.split("cluster ").nth(1).unwrap_or_else(|| panic!("{told}"));
     after.chars().take_while(char::is_ascii_hexdigit).collect()
 }
 
-/// Whether a seed's status says this. One that starts does not answer yet.
+/// Returns whether a seed's status contains `expected`. Returns false if the seed does not answer yet.
 fn says(seed: std::net::SocketAddr, what: &str) -> bool {
     String::from_utf8_lossy(&run(&["status", "--seed", &seed.to_string()]).stdout).contains(what)
 }
 
-/// The incarnation of each member, as a seed has it, and the epoch.
+/// Returns the epoch of a seed's view and the incarnation of each member.
 fn members(cluster: &TestCluster, seed: usize) -> (u64, BTreeMap<String, String>) {
     let output = run(&["members", "--seed", &cluster.socket(seed).to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();
@@ -35,7 +35,7 @@ fn members(cluster: &TestCluster, seed: usize) -> (u64, BTreeMap<String, String>
     (epoch.and_then(|epoch| epoch.parse().ok()).unwrap_or_else(|| panic!("{text}")), all)
 }
 
-/// Starts a seed with the option, which must end with 1; returns what it said last.
+/// Starts a seed with `--force-new-cluster`, asserts that it exits with 1, and returns the last line of its stderr.
 fn refused(cluster: &mut TestCluster, seed: usize, name: &str) -> String {
     cluster.cluster.layout.seed_args = ["--force-new-cluster", name].map(str::to_owned).to_vec();
     cluster.start(seed);
@@ -55,7 +55,7 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     for seed in [1, 2] {
         cluster.kill(seed);
     }
-    // One disk is gone, and one turns up again later, when nobody expects it.
+    // One disk is lost for good. The other reappears later.
     std::fs::remove_dir_all(data(&cluster, 1)).unwrap();
     let found_again = cluster.path().join("found-again");
     std::fs::rename(data(&cluster, 2), &found_again).unwrap();
@@ -63,10 +63,10 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     let mark = cluster.mark();
     cluster.cluster.layout.seed_args = ["--force-new-cluster", &former].map(str::to_owned).to_vec();
     cluster.start(0);
-    // Members stay who they are: the same lives, with the same incarnations, and no epoch is used twice.
+    // Members keep their run IDs and incarnations, and no epoch is reused.
     let peers = cluster.peers();
     cluster.wait_for("peers to follow", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
-    // They hear of the cluster sooner than the seed leads.
+    // The peers learn of the new cluster before the seed becomes leader.
     let seed = cluster.socket(0).to_string();
     wait_for_success(&["seed", "--check", &seed]);
     let (after_epoch, after) = members(&cluster, 0);
@@ -74,11 +74,11 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     assert!(after_epoch >= epoch + 1_000_000, "{after_epoch} after {epoch}");
     let successor = name(&cluster, 0);
     assert_ne!(successor, former);
-    // It decides, and it is green; what it does not know any more it hears from those who are there.
+    // The recovered cluster commits a death and stays ready.
     cluster.kill(peers[0]);
     cluster.wait_for_death(mark, cluster.address(peers[0]), &[0, peers[1], peers[2]]);
     wait_for_success(&["seed", "--check", &seed]);
-    // Empty seeds at the old addresses are let in at the operator's word.
+    // The operator adds an empty seed at one of the old addresses.
     let list = seeds_of(cluster.path()).display().to_string();
     let second = cluster.address(1).to_string();
     let added = run(&["seed-add", &second, "--config", &list]);
@@ -86,11 +86,11 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     cluster.cluster.layout.seed_args.clear();
     cluster.start(1);
     let socket = cluster.socket(0);
-    wait_until("its vote", || says(socket, "2 of 2 voters"));
-    // The directory that turned up is of the former cluster: it is refused by name at both ends, and changes nothing.
+    wait_until("the seed to become a voter", || says(socket, "2 of 2 voters"));
+    // The directory that reappeared belongs to the former cluster, so it is rejected and changes nothing.
     std::fs::rename(&found_again, data(&cluster, 2)).unwrap();
     cluster.start(2);
-    wait_until("the refusal", || {
+    wait_until("the rejection", || {
         let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[2].record)).unwrap();
         let third = cluster.address(2);
         said.contains(&format!(
@@ -104,7 +104,8 @@ fn a_cluster_goes_on_with_its_members_when_a_majority_of_its_seeds_is_lost_for_g
     assert!(!run(&["seed", "--check", &cluster.socket(2).to_string()]).status.success());
 }
 
-/// The option holds for one cluster, once; for another it is an error, and so it is where nothing is lost.
+/// `--force-new-cluster` takes effect once. It fails for another cluster ID, for a cluster that still has a quorum, and
+/// for an empty directory.
 #[test]
 fn the_option_is_refused_where_it_would_do_harm_and_does_nothing_twice() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
@@ -121,14 +122,14 @@ fn the_option_is_refused_where_it_would_do_harm_and_does_nothing_twice() {
     assert!(said.contains("has no cluster data to recover"), "{said}");
     std::fs::remove_dir_all(data(&cluster, 0)).unwrap();
     std::fs::rename(&aside, data(&cluster, 0)).unwrap();
-    // Refused, it has changed nothing.
+    // The rejected attempts have changed nothing.
     cluster.start(0);
     let socket = cluster.socket(0);
-    wait_until("its return", || says(socket, "3 of 3 voters"));
+    wait_until("the seed to rejoin", || says(socket, "3 of 3 voters"));
     for seed in 0..3 {
         cluster.kill(seed);
     }
-    // Left in a unit file, it begins nothing more.
+    // If the option stays in a unit file, a restart does not create another cluster.
     cluster.cluster.layout.seed_args = ["--force-new-cluster", &former].map(str::to_owned).to_vec();
     cluster.start(0);
     wait_until("the seed to lead alone", || says(socket, "1 of 1 voters"));

@@ -1,4 +1,4 @@
-//! A peer within this process, as a program has it that uses the library.
+//! A peer that runs inside the test process, as it does in an application that uses the library.
 
 use std::path::Path;
 use std::time::Duration;
@@ -37,8 +37,8 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
     peer::start(listener, options).unwrap().0
 }
 
-/// Forty messages of the longest kind are more than an outbox holds. Said while a neighbour did not read for a moment,
-/// they overflowed it; the link was cut, and both ends suspected each other.
+/// Forty messages of the maximum size exceed an outbox. While the neighbour is paused, `broadcast` must wait. An
+/// overflow would close the link and make both ends suspect each other.
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_says_much_at_once_waits_for_its_neighbours_and_nobody_is_suspected() {
     let mut cluster = TestCluster::form_with_long_timeouts(3, 1, &["--log-events", "membership"]);
@@ -51,7 +51,7 @@ async fn whoever_says_much_at_once_waits_for_its_neighbours_and_nobody_is_suspec
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    timeout(DEADLINE, linked).await.expect("the two are neighbours");
+    timeout(DEADLINE, linked).await.expect("the two peers link");
     let mark = cluster.mark();
     cluster.pause(neighbour);
     let mut talk = tokio::spawn({
@@ -62,13 +62,13 @@ async fn whoever_says_much_at_once_waits_for_its_neighbours_and_nobody_is_suspec
             }
         }
     });
-    // Shorter than a silence that is suspected.
+    // The pause is too short to raise a suspicion.
     let is_waiting = timeout(Duration::from_millis(300), &mut talk).await.is_err();
     cluster.resume(neighbour);
-    assert!(is_waiting, "all was said while nobody read");
-    timeout(DEADLINE, talk).await.expect("all is said in the end").unwrap();
+    assert!(is_waiting, "`broadcast` did not wait for the paused neighbour");
+    timeout(DEADLINE, talk).await.expect("all broadcasts complete").unwrap();
     speaker.stop().await;
-    cluster.wait_for("the neighbour to see it leave", mark, &[neighbour], |_, e| e.event == "LEFT");
+    cluster.wait_for("the neighbour to see the departure", mark, &[neighbour], |_, e| e.event == "LEFT");
     let told = std::fs::read_to_string(log).unwrap();
     let of_neighbour = cluster.events_of(mark, neighbour).into_iter().map(|event| event.event.clone());
     let told: Vec<String> = told.lines().map(str::to_owned).chain(of_neighbour).collect();

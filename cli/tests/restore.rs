@@ -33,7 +33,7 @@ fn peers_and_readers_follow_restored_seeds() {
         copy(&data(&cluster, *seed), &files.path().join(seed.to_string()));
         cluster.start(*seed);
     }
-    // Enough epochs that the restored seeds do not reach them again during this test.
+    // Commit enough epochs that the restored seeds do not reach the same epoch again during this test.
     let was_fenced = |address: String| {
         std::fs::read_to_string(&fenced)
             .is_ok_and(|text| text.contains(&format!("{{\"address\":\"{address}\"")))

@@ -1,4 +1,4 @@
-//! Seeds that are added, removed and replaced while the cluster runs: real processes, real logs.
+//! Adding, removing and replacing seeds in a running cluster.
 
 use std::process::Stdio;
 
@@ -6,7 +6,7 @@ use crate::common::{DEADLINE, TestCluster, Watched, command, run, status, wait_u
 use coterie_common::Role;
 use coterie_local_cluster::directory::seeds_of;
 
-/// An operator's command about `seed`, asked of `through`; it must succeed, and what it says is returned.
+/// Sends `command` about `seed` to the seed `through`, asserts that it succeeds, and returns its output.
 fn change(cluster: &TestCluster, command: &str, seed: usize, through: usize) -> String {
     let seed = cluster.address(seed).to_string();
     let through = cluster.address(through).to_string();
@@ -15,12 +15,12 @@ fn change(cluster: &TestCluster, command: &str, seed: usize, through: usize) -> 
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Waits until `through` says that exactly these seeds vote.
+/// Waits until the seed `through` reports exactly `seeds` as voters.
 fn wait_for_votes(cluster: &TestCluster, through: usize, seeds: &[usize]) {
     let mut names: Vec<String> = seeds.iter().map(|seed| cluster.address(*seed).to_string()).collect();
     names.sort();
     let socket = cluster.socket(through);
-    wait_until(&format!("the votes of {names:?}"), || {
+    wait_until(&format!("the voters {names:?}"), || {
         // A seed that was just started may not listen yet.
         let output = run(&["status", "--seed", &socket.to_string()]);
         let status = String::from_utf8(output.stdout).expect("text");
@@ -31,7 +31,7 @@ fn wait_for_votes(cluster: &TestCluster, through: usize, seeds: &[usize]) {
     });
 }
 
-/// Has the first peer die, and waits until these seeds and all other peers have heard of it.
+/// Kills the first peer and waits until `seeds` and all other peers have logged its death.
 fn have_a_death_confirmed(cluster: &mut TestCluster, seeds: &[usize]) {
     let peers = cluster.peers();
     let survivors: Vec<usize> = seeds.iter().chain(&peers[1..]).copied().collect();
@@ -45,21 +45,21 @@ fn have_a_death_confirmed(cluster: &mut TestCluster, seeds: &[usize]) {
 fn a_seed_is_added_while_the_cluster_runs_and_takes_part_in_what_is_decided() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let new = cluster.cluster.add(Role::Seed).unwrap();
-    // Started too early it waits, and says for what.
+    // A seed that starts before `seed-add` waits and logs why.
     cluster.start(new);
-    wait_until("the new seed to say what it waits for", || cluster.stderr().contains("seed-add"));
+    wait_until("the new seed to suggest seed-add", || cluster.stderr().contains("seed-add"));
     let said = change(&cluster, "seed-add", new, 0);
     assert!(said.contains("becomes a voter once it is running"), "{said}");
     wait_for_votes(&cluster, 0, &[0, 1, 2, new]);
     wait_for_votes(&cluster, new, &[0, 1, 2, new]);
-    // Four seeds need three: without the new one's vote nothing could be decided now.
+    // A quorum of four seeds is three, so after this kill it needs the new seed.
     let follower = (0..3).find(|seed| *seed != cluster.leader()).unwrap();
     cluster.kill(follower);
     let seeds: Vec<usize> = (0..3).filter(|seed| *seed != follower).chain([new]).collect();
     have_a_death_confirmed(&mut cluster, &seeds);
 }
 
-/// What Jepsen found of others: a node that was removed and runs on with its old data must not disturb anybody.
+/// Jepsen found this bug in other systems: a removed node that restarts with its old data disrupts the cluster.
 #[test]
 fn a_removed_seed_stops_and_disturbs_nobody_when_it_comes_back_with_its_old_data() {
     let mut cluster = TestCluster::form_with_long_timeouts(4, 3, &[]);
@@ -69,7 +69,7 @@ fn a_removed_seed_stops_and_disturbs_nobody_when_it_comes_back_with_its_old_data
     change(&cluster, "seed-remove", gone, leader);
     wait_for_votes(&cluster, leader, &left);
     let mut process = cluster.cluster.nodes[gone].process.take().unwrap();
-    assert_eq!(process.wait_or_kill(DEADLINE), Some(0), "it was told to: no supervisor is to start it again");
+    assert_eq!(process.wait_or_kill(DEADLINE), Some(0), "a supervisor must not restart a removed seed");
     assert!(cluster.stderr().contains("this seed was removed from its cluster"), "{}", cluster.stderr());
     let last = cluster.whole_log(gone).last().cloned().unwrap();
     assert_eq!(last.get("reason"), "this seed was removed from its cluster", "{}", last.line);
@@ -81,7 +81,10 @@ fn a_removed_seed_stops_and_disturbs_nobody_when_it_comes_back_with_its_old_data
     let words = |line: &str| line.split(", applied").next().unwrap().to_owned();
     assert_eq!(words(&term(&cluster)), words(&before), "the same leader in the same term");
     cluster.look();
-    assert!(!cluster.seen[mark..].iter().any(|(_, e)| e.event == "LEADER"), "nobody stood for election");
+    assert!(
+        !cluster.seen[mark..].iter().any(|(_, e)| e.event == "LEADER"),
+        "the removed seed caused an election"
+    );
     have_a_death_confirmed(&mut cluster, &left);
 }
 
@@ -107,7 +110,7 @@ fn a_seed_that_lost_its_disk_is_replaced_at_its_address() {
     std::fs::rename(&data, &former).unwrap();
     cluster.start(lost);
     wait_until("the seed without its directory to stop", || !cluster.cluster.is_alive(lost));
-    // As the seed's own advice says, with the list that every node has.
+    // Follow the seed's advice, using the common seed list.
     let list = seeds_of(cluster.path());
     let own = cluster.address(lost).to_string();
     let output = run(&["seed-replace", &own, "--config", &list.display().to_string()]);
@@ -120,8 +123,8 @@ fn a_seed_that_lost_its_disk_is_replaced_at_its_address() {
     cluster.start(lost);
     wait_for_votes(&cluster, leader, &[0, 1, 2]);
     let said = cluster.stderr();
-    assert!(!said.contains("claims the same seed ID"), "it meets itself in nobody's seat: {said}");
-    // The former directory comes back: its seat is another's.
+    assert!(!said.contains("claims the same seed ID"), "the seed conflicts with its own old record: {said}");
+    // The former directory reappears, but the seed record now names the new one.
     cluster.stop(lost);
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&former, &data).unwrap();
@@ -137,14 +140,14 @@ fn a_seed_that_lost_its_disk_is_replaced_at_its_address() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     cluster.start(lost);
     wait_for_votes(&cluster, leader, &[0, 1, 2]);
-    // Two of three: the new one's vote is needed.
+    // After this kill, a quorum needs the replacement.
     let other = (0..3).find(|seed| *seed != leader && *seed != lost).unwrap();
     cluster.kill(other);
     have_a_death_confirmed(&mut cluster, &[leader, lost]);
 }
 
-/// The list of a seed that lost its disk is older than the cluster, which has grown: it waited for ever for seeds
-/// that it did not know how to reach.
+/// The cluster has grown since the seed's list was written. The seed must not wait forever for seeds that it does not
+/// know how to reach.
 #[test]
 fn a_seed_that_lost_its_disk_stops_also_where_its_list_is_older_than_the_cluster() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
@@ -173,7 +176,7 @@ fn a_seed_that_lost_its_disk_stops_also_where_its_list_is_older_than_the_cluster
     assert!(said.contains(&format!("run coterie seed-replace {own}")), "{said}");
 }
 
-/// One by one, all seeds are exchanged for others. The peers, which were started with the first list, follow.
+/// Replaces all seeds one by one. The peers were started with the original seed list.
 #[test]
 fn peers_follow_their_seeds_when_all_of_them_are_exchanged() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
@@ -191,11 +194,10 @@ fn peers_follow_their_seeds_when_all_of_them_are_exchanged() {
     }
     have_a_death_confirmed(&mut cluster, &seeds);
     cluster.look();
-    assert!(!cluster.seen.iter().any(|(_, e)| e.event == "DECLARED_DEAD"), "nobody was taken for dead");
+    assert!(!cluster.seen.iter().any(|(_, e)| e.event == "DECLARED_DEAD"), "no peer may be declared dead");
 }
 
-/// A seed that waits with an empty directory is connected, and decides nothing. The leader that was left beside it
-/// called itself ready, and neither removed nor admitted anybody.
+/// A seed with an empty directory is connected but cannot vote, so it must not count towards the leader's quorum.
 #[test]
 fn a_leader_beside_an_emptied_seed_is_not_ready() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
@@ -214,15 +216,18 @@ fn a_leader_beside_an_emptied_seed_is_not_ready() {
     assert!(status(socket).contains("leader none"), "{}", status(socket));
     assert_eq!(run(&["seed", "--check", &socket.to_string()]).status.code(), Some(1));
     let output = run(&["seed-replace", &name, "--seed", &socket.to_string()]);
-    assert!(String::from_utf8(output.stderr).unwrap().contains("no_quorum"), "it is refused with the reason");
+    assert!(
+        String::from_utf8(output.stderr).unwrap().contains("no_quorum"),
+        "the rejection must give the reason"
+    );
 }
 
-/// The command was silent while it waited, and was cut off after three seconds, long before the seeds gave up; another
-/// said that a seed refuses connections, where one that was there had the reason.
+/// The command must report that it is waiting, and wait as long as the seeds do. It must also prefer a seed's answer to
+/// another seed's connection error.
 #[test]
 fn a_change_of_the_seeds_that_nobody_can_decide_is_answered_with_the_reason() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
-    // A leader would refuse at once what takes the majority: the one that is asked must be looking for one.
+    // A leader would at once reject a change that costs the quorum, so send the request to a seed without a leader.
     let leader = cluster.leader();
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|seed| *seed != leader).collect();
     // The follower goes first: otherwise the two followers could elect a leader between the kills.
@@ -238,7 +243,7 @@ fn a_change_of_the_seeds_that_nobody_can_decide_is_answered_with_the_reason() {
         "{said}"
     );
     assert!(said.contains("no leader with a quorum answered within 10 s"), "{said}");
-    // Of the list, two are not reached, one of them last; what the third has to say tells more.
+    // Two seeds of the list are unreachable. The error must come from the third, even if it is not tried last.
     let list = cluster.cluster.directory.path().join("config.csv");
     let output = run(&["members", "--linearizable", "--config", list.to_str().unwrap()]);
     let said = String::from_utf8(output.stderr).unwrap();

@@ -1,4 +1,4 @@
-//! A program as a member of a closed cluster, on real sockets.
+//! A library member in a secure cluster, on real sockets.
 
 use std::time::Duration;
 

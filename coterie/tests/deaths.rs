@@ -44,7 +44,7 @@ async fn slow_reader_gets_a_death_that_its_queue_dropped() {
     let mut changes = member.changes();
     let victim = id(&soon("joining", cluster.join().into_future()).await.unwrap());
     find(&mut changes, "the death", |change| matches!(change.event, ViewEvent::Died(..))).await;
-    // More changes than a reader's queue holds. Several members make them, because each is limited in its rate.
+    // Make more changes than a reader's queue holds. Use several members, because each one is rate-limited.
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..WRITERS {
         let writer = soon("joining", cluster.join().failure_timeout(Duration::from_secs(4)).into_future())

@@ -1,4 +1,4 @@
-//! The examples, each as its own process, do what they say.
+//! Runs each example as a process and checks its documented behaviour.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// When a test gives up.
+/// A timer that expires after `DEADLINE`.
 struct Deadline(Clock);
 
 impl Deadline {
@@ -26,7 +26,7 @@ impl Deadline {
     }
 }
 
-/// A cluster, and its list of seeds in a file, as `COTERIE_CONFIG` names it.
+/// A cluster and a directory with its seed list, which the examples find through `COTERIE_CONFIG`.
 struct Site {
     _cluster: TestCluster,
     directory: tempfile::TempDir,
@@ -59,13 +59,13 @@ impl Site {
     }
 }
 
-/// Where cargo puts examples: beside the folder of this test. It builds them for `cargo test`, not for this file alone.
+/// Returns the path of an example's binary. A plain `cargo test` builds the examples, but `--test` does not.
 fn program(name: &str) -> PathBuf {
     let own = std::env::current_exe().unwrap();
     let program = own.parent().and_then(Path::parent).unwrap().join("examples").join(name);
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name).with_extension("rs");
     let changed = |path: &Path| std::fs::metadata(path).and_then(|about| about.modified()).ok();
-    assert!(changed(&program) >= changed(&source), "{name} is to be built: cargo build --examples");
+    assert!(changed(&program) >= changed(&source), "{name} is missing or stale; run cargo build --examples");
     program
 }
 
@@ -76,12 +76,12 @@ struct Example {
 }
 
 impl Example {
-    /// Waits for a line that has these words, and returns what comes after them.
+    /// Waits for an output line that contains `words`, and returns the rest of that line.
     fn says(&self, words: &str) -> String {
         let deadline = Deadline::new();
         loop {
             let line = self.said.recv_timeout(deadline.left());
-            let line = line.unwrap_or_else(|_| panic!("{} never said {words:?}", self.name));
+            let line = line.unwrap_or_else(|_| panic!("{} never printed {words:?}", self.name));
             if let Some((_, rest)) = line.split_once(words) {
                 return rest.to_owned();
             }
@@ -104,7 +104,7 @@ impl Drop for Example {
     }
 }
 
-/// Some lines, and what comes back.
+/// Sends `lines`, closes the write half, and returns the response.
 fn ask(address: &str, lines: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(lines.as_bytes()).unwrap();
@@ -112,14 +112,15 @@ fn ask(address: &str, lines: &str) -> String {
     read(stream)
 }
 
-/// A request of HTTP. Who shuts his half of the connection wants no answer there.
+/// Sends an HTTP request and returns the response. The write half stays open, because the server drops a half-closed
+/// connection without answering.
 fn request(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     read(stream)
 }
 
-/// Until the other end has enough.
+/// Reads until the other end closes the connection.
 fn read(mut stream: TcpStream) -> String {
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let mut answer = String::new();
@@ -131,7 +132,7 @@ fn get(address: &str, path: &str) -> String {
     request(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"))
 }
 
-/// The front page shows what it takes, and this is what it takes.
+/// The README shows the three lines that distinguish `words.rs` from `words_alone.rs`.
 #[tokio::test]
 async fn a_server_joins_in_three_lines() {
     let source = |name: &str| {
@@ -146,7 +147,7 @@ async fn a_server_joins_in_three_lines() {
     for line in added {
         assert!(
             include_str!("../README.md").contains(&format!("+{line}\n")),
-            "not on the front page: {line}"
+            "missing from the README: {line}"
         );
     }
     let site = Site::new().await;
@@ -157,7 +158,7 @@ async fn a_server_joins_in_three_lines() {
     assert_eq!(ask(&one, "set a b\nget a\n"), "\nb\n");
     let deadline = Deadline::new();
     while !ask(&one, "servers\n").contains(&format!("endpoint={other}")) {
-        assert!(!deadline.left().is_zero(), "{other} is never seen");
+        assert!(!deadline.left().is_zero(), "{other} never appeared in the view");
     }
 }
 
@@ -180,7 +181,7 @@ async fn who_chats_is_heard_and_seen() {
 async fn a_death_moves_the_keys_of_the_dead_alone() {
     let site = Site::new().await;
     let one = site.run("ring", &[]);
-    assert_eq!(one.says("epoch ").matches(" to ").count(), 8, "the first one keeps all");
+    assert_eq!(one.says("epoch ").matches(" to ").count(), 8, "the first member owns all keys");
     let other = site.run("ring", &[]);
     let gone = one.says("epoch ");
     drop(other);
@@ -203,8 +204,8 @@ async fn a_store_refuses_whoever_led_before() {
     let second = site.run("leader", &[&address]);
     second.says(" joined the cluster");
     first.signal(Signal::STOP);
-    // The second leads when the first is dead. Whether the first still writes, or learns in time that it is over, is
-    // chance; so the test writes what it would.
+    // The second process leads once the first is declared dead. Whether the first writes again before it learns of its
+    // removal depends on timing, so the test sends the stale write itself.
     let kept = second.says("stored at epoch ");
     let epoch: u64 = kept.split(':').next().unwrap().parse().unwrap();
     assert!(ask(&address, &format!("{} too late\n", epoch - 1)).starts_with("rejected: epoch "));
@@ -225,14 +226,14 @@ async fn what_one_writes_the_others_forget() {
     let deadline = Deadline::new();
     let mut answer = String::new();
     while !answer.contains("(cached)") {
-        assert!(!deadline.left().is_zero(), "it is never cached: {answer}");
+        assert!(!deadline.left().is_zero(), "the value was never cached: {answer}");
         other.told("get fruit");
         answer = other.says("pear ");
     }
     one.told("set fruit plum");
     one.says("plum (written)");
     while !answer.contains("plum") {
-        assert!(!deadline.left().is_zero(), "it is never forgotten: {answer}");
+        assert!(!deadline.left().is_zero(), "the value was never invalidated: {answer}");
         other.told("get fruit");
         answer = other.says("");
     }
@@ -251,7 +252,8 @@ async fn what_is_drawn_at_one_page_is_seen_at_the_other() {
     let site = Site::new().await;
     let one = site.run("whiteboard", &[]);
     let other = site.run("whiteboard", &[]);
-    let (one, other) = (one.says("open http://"), other.says("open http://"));
+    let one = one.says("open http://");
+    let other = other.says("open http://");
     assert!(get(&one, "/").contains("<canvas"));
     let mut strokes = TcpStream::connect(&other).unwrap();
     strokes.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -264,5 +266,5 @@ async fn what_is_drawn_at_one_page_is_seen_at_the_other() {
     );
     assert!(request(&one, &drawn).starts_with("HTTP/1.1 200"));
     let mut lines = BufReader::new(strokes).lines().map_while(Result::ok);
-    assert!(lines.any(|line| line == format!("data: {stroke}")), "the other page never heard of it");
+    assert!(lines.any(|line| line == format!("data: {stroke}")), "the stroke never reached the other page");
 }

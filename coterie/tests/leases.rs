@@ -1,4 +1,4 @@
-//! With leases, nothing that a member did not ask for takes effect before its lease has ended.
+//! With leases, the seeds remove a member against its will only after its lease has expired.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a program sees of its cluster through the library, on real sockets.
+//! The library's member API, on real sockets.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,11 +14,11 @@ pub(crate) async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("{what}: not within {DEADLINE:?}"))
 }
 
-/// The first change that is as wished.
+/// Returns the first change that satisfies the predicate.
 pub(crate) async fn find(changes: &mut Changes, what: &str, is: impl Fn(&ViewChange) -> bool) -> ViewChange {
     let found = async {
         loop {
-            let change = changes.next().await.expect("the member lives");
+            let change = changes.next().await.expect("the member is running");
             if is(&change) {
                 return change;
             }
@@ -29,21 +29,21 @@ pub(crate) async fn find(changes: &mut Changes, what: &str, is: impl Fn(&ViewCha
 
 pub(crate) async fn three(cluster: &TestCluster) -> [LocalMember; 3] {
     let members = [
-        soon("the first", cluster.join().tag("role", "cache").into_future()).await.unwrap(),
-        soon("the second", cluster.join().into_future()).await.unwrap(),
-        soon("the third", cluster.join().into_future()).await.unwrap(),
+        soon("the first join", cluster.join().tag("role", "cache").into_future()).await.unwrap(),
+        soon("the second join", cluster.join().into_future()).await.unwrap(),
+        soon("the third join", cluster.join().into_future()).await.unwrap(),
     ];
     for member in &members {
         let mut changes = member.changes();
         if member.view().len() < 3 {
-            find(&mut changes, "all three", |change| change.view.len() >= 3).await;
+            find(&mut changes, "a view of three members", |change| change.view.len() >= 3).await;
         }
     }
     members
 }
 
 pub(crate) fn id(member: &LocalMember) -> MemberId {
-    member.id().expect("it is a member")
+    member.id().expect("the member has an ID")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,11 +66,12 @@ async fn who_leaves_has_left_and_who_is_dropped_is_dead() {
     );
     let asked = |id| soon("an answer", one.confirm(id));
     assert_eq!((asked(ids[1]).await, asked(id(&one)).await), (Ok(false), Ok(true)));
-    let evidence = soon("the evidence", one.evidence(ids[1])).await.unwrap().expect("it has just died");
+    let evidence =
+        soon("the evidence", one.evidence(ids[1])).await.unwrap().expect("a recent death has evidence");
     assert_eq!((evidence.dead, evidence.epoch), (ids[1], died.epoch));
     assert!(evidence.seeds.len() >= 2, "{evidence:?}");
-    let of_who_left = soon("that there is none", one.evidence(ids[0])).await;
-    assert!(of_who_left.unwrap().is_none(), "nobody has found it dead");
+    let of_who_left = soon("the evidence request", one.evidence(ids[0])).await;
+    assert!(of_who_left.unwrap().is_none(), "a member that left has no evidence of death");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +86,7 @@ async fn a_function_is_called_for_who_dies_with_the_evidence_and_not_for_who_lea
     });
     soon("leaving", two.leave()).await;
     drop(three);
-    soon("a death, and the end of who was told of it", fencing).await;
+    soon("the callback to run and leave", fencing).await;
     assert_eq!(fenced, [(dead, Some(dead))]);
 }
 
@@ -111,11 +112,11 @@ async fn a_death_whose_evidence_cannot_be_had_waits_until_the_seeds_are_back() {
     seed.stop().await;
     tokio::select! {
         biased;
-        () = &mut fencing => panic!("it has given up"),
+        () = &mut fencing => panic!("`on_death` returned without the evidence"),
         asked = one.evidence(dead) => assert!(matches!(asked, Err(Error::Unsure(_))), "{asked:?}"),
     }
     let _seed = start().await.unwrap();
-    soon("the function, and the end of its member", fencing).await;
+    soon("the callback to run and leave", fencing).await;
     assert_eq!(fenced, [(dead, Some(dead))]);
 }
 
@@ -125,14 +126,14 @@ async fn messages_come_once_with_who_said_them_and_their_number() {
     let [one, two, three] = three(&cluster).await;
     let mut heard = [two.messages(), three.messages()];
     for word in ["hello", "again"] {
-        soon("saying it", one.broadcast(word)).await.unwrap();
+        soon("the broadcast", one.broadcast(word)).await.unwrap();
     }
     for messages in &mut heard {
         let mut both = Vec::new();
         for _ in 0..2 {
             both.push(soon("a message", messages.next()).await.unwrap());
         }
-        // No order is promised: a link that comes up between the two carries the second first.
+        // Delivery order is not guaranteed: a link that comes up between the two broadcasts delivers the second first.
         both.sort_by_key(|message| message.sequence);
         for (message, (sequence, word)) in both.iter().zip([(1, "hello"), (2, "again")]) {
             assert_eq!((message.origin, message.sequence), (id(&one), sequence));
@@ -159,7 +160,7 @@ async fn tags_change_for_everybody_under_one_epoch() {
     assert!(matches!(long, Error::TooLong { what: "tags", .. }), "{long}");
 }
 
-/// A complaint has the member looked after. It answers, so it stays.
+/// A report triggers a probe. The member answers, so it stays.
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_dies_of_a_complaint() {
     let cluster = TestCluster::start(3).await.unwrap();
@@ -170,7 +171,7 @@ async fn nobody_dies_of_a_complaint() {
     let [two, ..] = three(&cluster).await;
     let mut changes = one.changes();
     if one.view().get(id(&two)).is_none() {
-        find(&mut changes, "the other", |change| change.view.get(id(&two)).is_some()).await;
+        find(&mut changes, "the other member", |change| change.view.get(id(&two)).is_some()).await;
     }
     one.report(id(&two), "answers no query").await.unwrap();
     let wait = async {
@@ -187,7 +188,7 @@ async fn nobody_dies_of_a_complaint() {
     assert_eq!(one.report(nobody, "gone").await, Err(Error::NotMember(nobody)));
 }
 
-/// Two of three seeds are gone, and with them whoever could tell this member that it was removed.
+/// With two of three seeds gone, no seed can notify the member of a removal. Its lease expires locally.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_loses_the_seeds_knows_by_itself_when_it_may_have_been_removed() {
     let mut cluster = TestCluster::start_with_leases(3, Duration::from_secs(1)).await.unwrap();
@@ -199,21 +200,21 @@ async fn who_loses_the_seeds_knows_by_itself_when_it_may_have_been_removed() {
     };
     soon("a lease", until(true)).await;
     let first = member.active_until();
-    soon("another", async {
+    soon("a renewed lease", async {
         while member.active_until() <= first {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
     .await;
     cluster.seeds.truncate(1);
-    soon("its end", until(false)).await;
-    assert_eq!(member.id(), first.map(|(id, _)| id), "nobody has told it so");
+    soon("the lease to expire", until(false)).await;
+    assert_eq!(member.id(), first.map(|(id, _)| id), "the member keeps its ID");
     let without = TestCluster::start(1).await.unwrap();
     let member = soon("joining", without.join().into_future()).await.unwrap();
-    assert!(!member.is_active(), "these seeds promise nothing");
+    assert!(!member.is_active(), "these seeds grant no leases");
 }
 
-/// The log of each kept a thread and its file, for as long as the program ran.
+/// Dropping a node must also stop its event log's thread and close its log file.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn who_is_dropped_leaves_no_file_open() {
@@ -235,10 +236,10 @@ async fn who_is_dropped_leaves_no_file_open() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    soon("the end of all files", closing).await;
+    soon("all files to be closed", closing).await;
 }
 
-/// The member lives in a thread of its own. This test has only one, and blocks it for longer than any silence is borne.
+/// The member runs on its own thread. This test blocks its only thread for longer than the failure timeout.
 #[tokio::test]
 async fn a_handler_that_blocks_harms_nobody() {
     let cluster = TestCluster::start(1).await.unwrap();
@@ -258,7 +259,7 @@ async fn what_cannot_be_meant_is_named() {
     let wrong = |address: &str| coterie::join(address).seeds(["127.0.0.1:1"]).into_future();
     assert_eq!(wrong("10.0.0.7").await.unwrap_err().to_string(), "\"10.0.0.7\" is not `ip:port`");
     let nobody = coterie::join("127.0.0.1:0").seeds(["127.0.0.1:1"]).timeout(Duration::from_millis(200));
-    let late = soon("giving up", nobody.into_future()).await.unwrap_err();
+    let late = soon("the join to time out", nobody.into_future()).await.unwrap_err();
     assert!(
         matches!(&late, Error::NotAdmitted(why) if why.starts_with("failed to join within 200ms")),
         "{late}"

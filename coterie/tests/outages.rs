@@ -32,7 +32,7 @@ async fn cancelled_leave_is_still_a_leave() {
     let left = id(&member);
     // Polls the call once and drops it, together with the last clone of the member.
     futures_util::FutureExt::now_or_never(member.leave());
-    let end = find(&mut changes, "its end", |change| {
+    let end = find(&mut changes, "the departure", |change| {
         matches!(change.event, ViewEvent::Left(_) | ViewEvent::Died(..))
     })
     .await;

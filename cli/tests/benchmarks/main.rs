@@ -14,9 +14,12 @@ use run_benchmark::{json_results, number, text_results};
 #[test]
 fn starved_crowd_removes_only_the_killed_peer() {
     let results = json_results(&["crowd", "--peers", "150", "--idle", "12", "--burst", "8"]);
-    assert!(number(&results, "idle", "suspicions") <= 2.0, "ten a minute at most: {results:?}");
+    assert!(number(&results, "idle", "suspicions") <= 2.0, "more than ten suspicions a minute: {results:?}");
     let suspicions = number(&results, "starved", "suspicions");
-    assert!(number(&results, "starved", "false_suspicions") < suspicions, "one was killed: {results:?}");
+    assert!(
+        number(&results, "starved", "false_suspicions") < suspicions,
+        "the killed peer was not suspected: {results:?}"
+    );
 }
 
 #[test]

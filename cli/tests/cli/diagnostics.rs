@@ -1,4 +1,4 @@
-//! What is said on stderr must not be able to harm who says it: it may be closed, or a pipe that nobody reads.
+//! A node keeps running when its diagnostics fail, for example because stderr is closed or is a full pipe.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -8,7 +8,7 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use crate::common::{DEADLINE, command, own_ip, run, wait_for_success, wait_until};
 
-/// What a pipe holds that nobody reads, on Linux.
+/// The capacity of a pipe on Linux.
 const PIPE_BYTES: usize = 64 << 10;
 
 struct LoneSeed {
@@ -18,7 +18,7 @@ struct LoneSeed {
 }
 
 impl LoneSeed {
-    /// A cluster of one seed, which is ready.
+    /// Starts a cluster of one seed and waits until it is ready.
     fn start(stderr: Stdio, args: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let address = TcpListener::bind((own_ip(), 0)).unwrap().local_addr().unwrap();
@@ -42,19 +42,19 @@ impl LoneSeed {
         wait_for_success(&["seed", "--check", &self.address.to_string()]);
     }
 
-    /// A stranger says something that is worth a line on stderr, and is sent away.
+    /// Sends an HTTP request to the protocol port, so that the seed logs a warning and closes the connection.
     fn annoy(&self) {
         let mut stranger = TcpStream::connect(self.address).unwrap();
         stranger.set_read_timeout(Some(DEADLINE)).unwrap();
         stranger.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
-        // Closed, in whichever way.
+        // Wait for the close, which may be an EOF or a reset.
         let _ = stranger.read(&mut [0]);
     }
 
     fn stops_when_it_is_told_to(mut self) {
         let pid = Pid::from_raw(i32::try_from(self.process.id()).unwrap()).unwrap();
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        wait_until("its end", || self.process.try_wait().unwrap().is_some());
+        wait_until("the seed to exit", || self.process.try_wait().unwrap().is_some());
         assert_eq!(self.process.wait().unwrap().code(), Some(0));
     }
 }
@@ -66,7 +66,7 @@ impl Drop for LoneSeed {
     }
 }
 
-/// Any stranger could end a node whose stderr was closed (`2>&1 | head -1`), by eighteen bytes at its port.
+/// With stderr closed (`2>&1 | head -1`), a client must not be able to stop the node by provoking a warning.
 #[test]
 fn a_node_whose_stderr_is_closed_runs_on() {
     let (reader, writer) = io::pipe().unwrap();
@@ -78,7 +78,7 @@ fn a_node_whose_stderr_is_closed_runs_on() {
     seed.stops_when_it_is_told_to();
 }
 
-/// One warning into a full pipe, and the node's only thread stood still for ever; not even SIGTERM was heard.
+/// A blocking write to the full pipe would stall the node's only thread, including its SIGTERM handler.
 #[test]
 fn a_node_whose_stderr_nobody_reads_runs_on_and_stops() {
     let (_reader, mut writer) = io::pipe().unwrap();
@@ -99,17 +99,16 @@ fn a_node_that_is_to_keep_no_log_file_makes_none() {
     seed.stops_when_it_is_told_to();
 }
 
-/// A log file on a full disk: the lines were lost, and only who read stderr heard of it.
+/// A full disk loses log lines, and an operator who does not read stderr must still notice.
 #[test]
 fn a_log_that_takes_no_more_lines_stands_in_the_status() {
     let seed = LoneSeed::start(Stdio::null(), &["--log-file", "/dev/full"]);
     let status = || String::from_utf8(run(&["status", "--seed", &seed.address.to_string()]).stdout).unwrap();
-    wait_until("the trouble", || status().contains(": cannot write to /dev/full: "));
+    wait_until("the health warning", || status().contains(": cannot write to /dev/full: "));
     seed.wait_until_ready();
     seed.stops_when_it_is_told_to();
 }
 
-/// Something else has taken all descriptors: nobody was let in, and nobody was told.
 #[test]
 fn a_node_that_can_open_no_connection_says_so_and_when_that_is_over() {
     let directory = tempfile::tempdir().unwrap();
@@ -120,9 +119,9 @@ fn a_node_that_can_open_no_connection_says_so_and_when_that_is_over() {
     let few = Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) };
     let as_before = prlimit(pid, Resource::Nofile, few).unwrap();
     let stranger = TcpStream::connect(seed.address).unwrap();
-    wait_until("the trouble to be told", || said("cannot accept connections: Too many open files"));
+    wait_until("the warning", || said("cannot accept connections: Too many open files"));
     prlimit(pid, Resource::Nofile, as_before).unwrap();
-    wait_until("it to be over", || said("cannot accept connections: cleared after "));
+    wait_until("the warning to clear", || said("cannot accept connections: cleared after "));
     drop(stranger);
     seed.wait_until_ready();
     assert_eq!(seed.process.try_wait().unwrap(), None);

@@ -1,9 +1,9 @@
-//! The seed list that a node starts with, and what is said where it is wrong.
+//! Loading of the seed list, and the errors for an invalid one.
 
 use super::output::stderr;
 use crate::common::{command, run};
 
-/// A seed list with this text, and what a seed at 127.0.0.1:5011 says of it.
+/// Starts a seed at 127.0.0.1:5011 with `text` as its seed list. Returns the exit code and stderr.
 pub(crate) fn with_list(text: &str) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("list");
@@ -40,7 +40,7 @@ fn a_bad_seed_list_is_one_line_that_names_file_line_and_value() {
     assert_eq!(stderr(&output), "peer: /nowhere/config.csv: No such file or directory (os error 2)\n");
 }
 
-/// As the programs that ours takes the place of expect.
+/// The names and their order match those of the programs that Coterie replaces.
 #[test]
 fn the_list_is_the_first_of_three_names_that_is_there() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What the commands tell programs, and what a shell and a manual are told of them.
+//! Machine-readable command output, diagnostic commands, shell completions and manual pages.
 
 use std::process::Output;
 
@@ -44,7 +44,7 @@ fn members_and_deaths_are_told_to_programs_too() {
         spans.len() >= 2 && spans.iter().all(|span| span["ts"].is_u64() && span["dur"].is_u64()),
         "{trace}"
     );
-    // A host and its clock, and then what happened there.
+    // Each ShiViz event has two lines: the host with its vector clock, and the description.
     let log = stdout(&explain("shiviz"));
     let lines: Vec<&str> = log.lines().collect();
     for event in lines.chunks(2) {
@@ -55,7 +55,7 @@ fn members_and_deaths_are_told_to_programs_too() {
     assert!(lines.last().unwrap().starts_with("commits epoch "), "{log}");
 }
 
-/// Once, for nobody watches.
+/// Without a terminal, `top` prints once and exits.
 #[test]
 fn the_cluster_is_told_at_a_glance() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0", "--tag", "zone=a"]);
@@ -79,9 +79,9 @@ fn who_does_not_answer_is_listed() {
     let seed = cluster.address(0).to_string();
     let other = cluster.address(2).to_string();
     cluster.kill(2);
-    // The others may want a new leader first.
+    // The remaining seeds may have to elect a leader first.
     let mut output = run(&["reach", "--seed", &seed]);
-    wait_until("three to answer", || {
+    wait_until("three nodes to answer", || {
         output = run(&["reach", "--seed", &seed]);
         stderr(&output).starts_with("coterie: 3 of 4 nodes are ready")
     });
@@ -115,7 +115,7 @@ fn a_list_that_has_other_seeds_is_found() {
         stdout(&run(&["doctor", "--config", list.to_str().unwrap()]))
     };
     let all_agree = || doctor(&[0, 1, 2]).matches(" answers and agrees with the seed list\n").count() == 3;
-    wait_until("all to know the seeds", all_agree);
+    wait_until("all seeds to agree with the list", all_agree);
     let said = doctor(&[0, 1]);
     let expected = format!("FAIL  {} reports the seeds ", cluster.address(0));
     assert!(said.contains(&expected) && said.contains("Correct the list"), "{said}");

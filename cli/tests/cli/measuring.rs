@@ -59,7 +59,7 @@ fn memory_times_each_size_and_page_kind() {
         text.lines().filter_map(|line| line.split_once(" MiB, ")).map(|(size, _)| size.trim()).collect();
     assert_eq!(sizes, ["1", "8", "1", "8", "1", "8"], "{text}");
     let results = json_results(&["memory", "--sizes", "1", "--rounds", "2"]);
-    assert_eq!(results.len(), 3, "small pages, large ones, and a sidecar: {results:?}");
+    assert_eq!(results.len(), 3, "expected small pages, huge pages and a sidecar: {results:?}");
     assert!(results.iter().all(|line| line["count"] == 2.0 && line["median_ms"].as_f64() > Some(0.0)));
 }
 
@@ -72,7 +72,7 @@ fn idle_reports_memory_and_traffic() {
     );
     // The tables of the library that `seed/base2histogram` replaces would take 26 MiB.
     let own = number(&results, "seed", "own_memory_mib_max");
-    assert!(own > 0.0 && own < 20.0, "a seed has {own} MiB of its own");
+    assert!(own > 0.0 && own < 20.0, "a seed has {own} MiB of private memory");
     assert!(number(&results, "sent", "bytes_per_second") > 0.0);
 }
 

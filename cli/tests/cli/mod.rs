@@ -1,4 +1,4 @@
-//! The command line as its users meet it: what is refused and in which words, and how things end.
+//! Tests of the command line: output, error messages and exit codes.
 
 mod diagnostics;
 mod lists;

@@ -1,4 +1,4 @@
-//! Starting a node: addresses, directories, and what is said when they are wrong.
+//! Node startup and shutdown: addresses, directories, log files and their error messages.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -110,7 +110,7 @@ fn an_address_in_use_or_not_ours_is_named_and_exits_with_1() {
         );
         assert_eq!(stderr(&output).lines().count(), 1);
     }
-    // That port is taken at this test's own address only; for `up` one at 127.0.0.1 has to be.
+    // The port above is taken only at this test's address, but `up` binds to 127.0.0.1.
     let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let run_directory = directory.path().join("run");
@@ -173,12 +173,16 @@ fn seeds_with_different_lists_refuse_each_other_and_say_why() {
     }
     let said =
         |index: usize| std::fs::read_to_string(directory.path().join(format!("stderr-{index}"))).unwrap();
-    wait_until("the refusal", || {
+    wait_until("both seeds to reject each other", || {
         said(0).contains("seed lists differ") && said(1).contains("seed lists differ")
     });
-    assert!(said(0).contains(&format!("{ip}:{}", ports[2])), "the difference is named: {}", said(0));
+    assert!(
+        said(0).contains(&format!("{ip}:{}", ports[2])),
+        "the message omits the differing seed: {}",
+        said(0)
+    );
     for mut child in children {
-        assert!(child.try_wait().unwrap().is_none(), "they go on waiting");
+        assert!(child.try_wait().unwrap().is_none(), "the seeds must keep waiting");
         child.kill().unwrap();
         child.wait().unwrap();
     }
@@ -192,14 +196,14 @@ fn a_health_check_tells_who_takes_part() {
     let peer = cluster.address(cluster.peers()[0]);
     wait_for_success(&["seed", "--check", &seed.to_string()]);
     wait_for_success(&["peer", "--check", &peer.to_string()]);
-    assert_eq!(check("peer", seed.to_string()), Some(1), "that is no peer");
-    assert_eq!(check("seed", peer.to_string()), Some(1), "that is no seed");
+    assert_eq!(check("peer", seed.to_string()), Some(1), "a seed is not a peer");
+    assert_eq!(check("seed", peer.to_string()), Some(1), "a peer is not a seed");
     cluster.kill(cluster.peers()[0]);
     assert_eq!(check("peer", peer.to_string()), Some(1));
-    // A seed that is left alone can decide nothing, and says so.
+    // A seed without a quorum fails its health check.
     cluster.kill(cluster.seeds()[1]);
     cluster.kill(cluster.seeds()[2]);
-    wait_until("the seed to notice", || check("seed", seed.to_string()) == Some(1));
+    wait_until("the seed to notice the quorum loss", || check("seed", seed.to_string()) == Some(1));
 }
 
 #[test]
@@ -213,8 +217,8 @@ fn the_console_ends_with_exit_and_the_peer_runs_on() {
     cluster.wait_for("the message", mark, &peers[..1], |_, e| {
         e.event == "GOSSIP" && e.get("content") == "still there?"
     });
-    let said = cluster.seen.iter().any(|(_, e)| e.get("content") == "nobody reads this");
-    assert!(!said);
+    let was_sent = cluster.seen.iter().any(|(_, e)| e.get("content") == "nobody reads this");
+    assert!(!was_sent);
     cluster.say(peers[1], "/neighbours");
     wait_until("the answer on stderr", || cluster.stderr().contains("1 links, "));
 }
@@ -277,11 +281,11 @@ fn seeds_and_peers_may_be_named_by_host() {
         child.kill().unwrap();
         child.wait().unwrap();
     }
-    // By the name, which stays when it is given another address: the seed stood beside its own data, and found none.
+    // The data directory is named after the host name, so the seed still finds it when its IP address changes.
     assert!(directory.path().join(format!("data/seed_localhost_{port}/log.redb")).exists());
 }
 
-/// A wrong port looked the same, whether nobody listens there, somebody who says nothing, or a web server.
+/// The message distinguishes a closed port, a silent listener and a web server.
 #[test]
 fn a_peer_tells_what_is_wrong_with_each_of_its_seeds() {
     let ip = own_ip();
@@ -326,10 +330,10 @@ fn a_data_directory_of_another_cluster_is_refused_with_the_reason() {
     let mut cluster = TestCluster::form(3, 0, &[]);
     let seeds = cluster.seeds();
     let data = |cluster: &TestCluster, seed: usize| cluster.cluster.nodes[seed].record.data.clone().unwrap();
-    // Killed before that it would have an empty directory, like one that lost its disk.
+    // A seed that is killed earlier would have an empty directory, as if it had lost its disk.
     let first = cluster.socket(seeds[0]);
     wait_until("the cluster's first entries", || status(first).contains(" of 3 voters"));
-    // The same seeds begin another cluster, and one of them is given its directory of before.
+    // Bootstrap a second cluster on the same seeds, then give one seed its store from the first.
     seeds.iter().for_each(|&seed| cluster.kill(seed));
     let former = cluster.path().join("former.redb");
     std::fs::rename(data(&cluster, seeds[0]).join("log.redb"), &former).unwrap();
@@ -341,17 +345,17 @@ fn a_data_directory_of_another_cluster_is_refused_with_the_reason() {
     std::fs::rename(&former, data(&cluster, seeds[0]).join("log.redb")).unwrap();
     cluster.start(seeds[0]);
     let mut said = String::new();
-    wait_until("the refusal", || {
+    wait_until("the rejection", || {
         if cluster.stderr() != said {
             said = cluster.stderr();
-            // Shown where it fails: what was said instead.
+            // If the test fails, this shows what the seeds printed instead.
             eprintln!("{said}");
         }
         said.contains("does not match cluster")
     });
 }
 
-/// What logrotate does: it moves the file away and says SIGHUP, which ended a node at once.
+/// logrotate moves the file and then sends SIGHUP, which must not stop the node.
 #[test]
 fn a_log_file_that_was_moved_away_is_made_again_at_sighup() {
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
@@ -363,19 +367,19 @@ fn a_log_file_that_was_moved_away_is_made_again_at_sighup() {
     std::fs::rename(&log, &moved).unwrap();
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
-    let mut said = 0;
+    let mut sent = 0;
     wait_until("a line in the new file", || {
-        said += 1;
-        cluster.say(peer, &format!("message {said}"));
+        sent += 1;
+        cluster.say(peer, &format!("message {sent}"));
         std::fs::read_to_string(&log).is_ok_and(|text| text.contains(" GOSSIP_SENT content=\"message "))
     });
     let before = std::fs::read_to_string(&moved).unwrap();
-    assert!(before.contains(" JOINED "), "what was written before stays where it is: {before}");
+    assert!(before.contains(" JOINED "), "the old file must keep its lines: {before}");
     assert!(cluster.cluster.is_alive(peer));
     assert_eq!(cluster.stop(peer), Some(0));
 }
 
-/// Its neighbours found it dead, where it could have left.
+/// The peer must leave on the terminal's SIGHUP. Otherwise its neighbours would report it dead.
 #[test]
 fn a_node_leaves_in_order_when_its_terminal_is_closed() {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -387,7 +391,7 @@ fn a_node_leaves_in_order_when_its_terminal_is_closed() {
     unlockpt(&keyboard).unwrap();
     let terminal = ptsname(&keyboard, Vec::new()).unwrap().into_string().unwrap();
     let mut peer = std::process::Command::new("setsid")
-        // This test may run under nohup, whose children do not mind their terminals.
+        // Restore the default action, because this test may run under nohup, which ignores SIGHUP.
         .args(["--ctty", "env", "--default-signal=HUP"])
         .arg(crate::common::program())
         .args(["peer", &address.to_string(), "--messages", "0", "--config"])
@@ -400,9 +404,10 @@ fn a_node_leaves_in_order_when_its_terminal_is_closed() {
         .unwrap();
     let mark = cluster.mark();
     let name = address.to_string();
-    cluster.wait_for("its registration", 0, &[0], |_, e| e.event == "REGISTERED" && e.get("peer") == name);
+    cluster
+        .wait_for("the peer to register", 0, &[0], |_, e| e.event == "REGISTERED" && e.get("peer") == name);
     drop(keyboard);
-    cluster.wait_for("its departure", mark, &[0], |_, e| e.event == "LEFT" && e.get("peer") == name);
+    cluster.wait_for("the peer to leave", mark, &[0], |_, e| e.event == "LEFT" && e.get("peer") == name);
     assert_eq!(peer.wait().unwrap().code(), Some(0));
 }
 

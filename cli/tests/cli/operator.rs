@@ -1,4 +1,4 @@
-//! The operator's commands.
+//! Operator commands against a running cluster.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStderr, ChildStdout, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 use super::output::{stderr, stdout};
 use crate::common::{TestCluster, Watched, command, run, wait_until};
 
-/// `coterie watch` with these options; what it tells, and what it says is wrong.
+/// Spawns `coterie watch` with `args`. Returns the process, its stdout lines and its stderr lines.
 fn watching(args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>, Lines<BufReader<ChildStderr>>) {
     let mut command = command();
     command.arg("watch").args(args).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -37,7 +37,7 @@ fn a_running_cluster_answers_an_operator() {
     let output = run(&["status", "--seed", &seed]);
     assert!(stdout(&output).starts_with(&format!("seed {seed}: leader ")), "{}", stdout(&output));
     let mark = cluster.mark();
-    wait_until("somebody to hand it to", || {
+    wait_until("a seed to accept the broadcast", || {
         let any = cluster.seeds().into_iter().map(|index| cluster.address(index).to_string());
         any.into_iter()
             .any(|seed| run(&["send", "--seed", &seed, "from", "outside"]).status.code() == Some(0))
@@ -56,7 +56,7 @@ fn a_running_cluster_answers_an_operator() {
     cluster.kill(victim);
     let expected = format!("{} died; 1 members", cluster.address(victim));
     assert!(lines.any(|line| line.unwrap().ends_with(&expected)));
-    // How it was found follows, in the order in which it happened.
+    // The timeline of the detection follows, in chronological order.
     let mut told: Vec<String> = Vec::new();
     while told.last().is_none_or(|line| !line.contains(" ms  the leader proposes the removal as epoch ")) {
         told.push(lines.next().unwrap().unwrap());
@@ -75,9 +75,9 @@ fn a_running_cluster_answers_an_operator() {
     }
     watch.kill().unwrap();
     watch.wait().unwrap();
-    // And can be asked for later.
+    // `explain` prints the same timeline later.
     for which in ["last", &cluster.address(victim).to_string()] {
-        // The first line now also says how far the news had come, and the last ones at whom it was.
+        // `explain` also summarises the propagation in its first line and appends one line per node.
         let mut lines: Vec<String> = Vec::new();
         wait_until("all four survivors to report the death", || {
             lines = stdout(&run(&["explain", which, "--seed", &seed])).lines().map(str::to_owned).collect();
@@ -94,7 +94,6 @@ fn a_running_cluster_answers_an_operator() {
     );
 }
 
-/// No command needs to be told which seed is up: each takes the list, and goes on with the next.
 #[test]
 fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
@@ -103,7 +102,7 @@ fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
     let list = cluster.path().join("config.csv").display().to_string();
     let (mut watch, mut told, _problems) = watching(&["--config", &list]);
     next_ends_with(&mut told, "2 members");
-    // The first of the list, which is watched.
+    // `watch` is connected to the first seed of the list.
     cluster.kill(seeds[0]);
     let shown = run(&["members", "--config", &list]);
     assert!(stdout(&shown).contains("2 members"), "{}{}", stdout(&shown), stderr(&shown));
@@ -113,19 +112,19 @@ fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
         "{}",
         stdout(&shown)
     );
-    wait_until("somebody to hand it to", || {
+    wait_until("a seed to accept the broadcast", || {
         run(&["send", "--config", &list, "hello"]).status.code() == Some(0)
     });
     let mark = cluster.mark();
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &seeds[1..]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
-    assert!(told.any(|line| line.unwrap().ends_with(&expected)), "watched on at another seed");
+    assert!(told.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
     watch.kill().unwrap();
     watch.wait().unwrap();
 }
 
-/// Its kernel goes on taking connections, so only that nothing is answered tells.
+/// The kernel still accepts connections for a stalled seed, so only a timeout reveals the stall.
 #[test]
 fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
@@ -142,10 +141,10 @@ fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &seeds[1..]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
-    assert!(told.any(|line| line.unwrap().ends_with(&expected)), "watched on at another seed");
+    assert!(told.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
     watch.kill().unwrap();
     watch.wait().unwrap();
-    // Who asks that seed alone hears that it does not answer; and, of a change, that it may be made all the same.
+    // A command for the stalled seed alone times out. For a change, the error warns that it may still take effect.
     let refused = |args: &[&str]| {
         let output = run(&[args, &["--seed", &still]].concat());
         assert_eq!(output.status.code(), Some(1), "{args:?}: {}", stdout(&output));
@@ -166,7 +165,7 @@ fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
     cluster.resume(seeds[0]);
 }
 
-/// Between two attempts to reach its seed nobody listened for Ctrl-C, whose handler was in place already.
+/// `watch` must also handle Ctrl-C between two connection attempts.
 #[test]
 fn watch_waits_for_its_seed_tells_what_it_missed_and_ends_when_it_is_told_to() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
@@ -178,14 +177,14 @@ fn watch_waits_for_its_seed_tells_what_it_missed_and_ends_when_it_is_told_to() {
     let mark = cluster.mark();
     cluster.kill(seeds[0]);
     next_ends_with(&mut problems, "; trying again");
-    // It dies while nobody tells of it, and is told of when the seed is back.
+    // The peer dies while `watch` is disconnected. `watch` reports the death when the seed is back.
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &seeds[1..]);
     cluster.start(seeds[0]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
     assert!(told.any(|line| line.unwrap().ends_with(&expected)));
     next_ends_with(&mut problems, &format!("coterie: reconnected to {seed}"));
-    // The last of three tells as long as it is asked that it knows no more than before.
+    // The remaining seed has no quorum, so `watch` warns that the view may be stale.
     cluster.kill(seeds[1]);
     cluster.kill(seeds[2]);
     let expected = format!(" s, {seed} has been out of sync with the cluster");

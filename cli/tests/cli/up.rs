@@ -1,4 +1,4 @@
-//! `coterie up`, as somebody runs it.
+//! Tests of `coterie up`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -31,7 +31,7 @@ pub(crate) fn spawn(place: &Path, options: &[&str]) -> (Child, impl Iterator<Ite
     (up, lines)
 }
 
-/// The same with two peers.
+/// Starts `up` with two peers.
 fn start(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
     spawn(place, &[&["--peers", "2"], options].concat())
 }
@@ -49,20 +49,20 @@ fn run_until(place: &Path, options: &[&str], last: &str) -> String {
     lines.fold(output, |output, line| output + &line + "\n")
 }
 
-/// The same, once its cluster has formed.
+/// Starts `up` with two peers and waits until the cluster has formed.
 fn form(place: &Path) -> (Child, impl Iterator<Item = String>) {
     let (up, mut lines) = start(place, &[]);
     assert!(lines.any(|line| line.starts_with("formed in ")));
     (up, lines)
 }
 
-/// Its nodes, as it writes them down.
+/// Returns the node records in `cluster.json`.
 pub(crate) fn records(place: impl AsRef<Path>) -> Value {
     let text = std::fs::read_to_string(place.as_ref().join("cluster.json")).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-/// Ends it as service managers do.
+/// Stops `up` with SIGTERM and asserts that it exits with 0.
 pub(crate) fn end(mut up: Child) {
     signal(up.id().into(), Signal::TERM);
     assert_eq!(up.wait().unwrap().code(), Some(0));
@@ -96,7 +96,7 @@ fn up_shows_a_death_as_a_timeline_and_resumes() {
     let said = run_until(&place, &[], "formed in ");
     assert!(said.starts_with("resuming 3 seeds and 6 peers"), "{said}");
     let same = records[0]["address"].as_str().unwrap();
-    assert!(said.contains(same), "on its ports: {same}");
+    assert!(said.contains(same), "the cluster must reuse its address {same}");
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn no_child_outlives_up_not_even_its_kill_9_and_a_live_directory_is_refused() {
     assert_eq!(pids.len(), 5);
     up.kill().unwrap();
     up.wait().unwrap();
-    // A process that ended may still be waited for by its new parent: then it has no command line any more.
+    // An exited process remains a zombie until its new parent reaps it. A zombie has an empty command line.
     let lives = |pid: &u64| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
-    wait_until("the end of all nodes", || !pids.iter().any(lives));
+    wait_until("all nodes to exit", || !pids.iter().any(lives));
 }
 
 #[test]
@@ -143,14 +143,14 @@ fn up_goes_on_when_its_seeds_end() {
     };
     let seeds = of("seed");
     seeds[..2].iter().for_each(|seed| signal(*seed, Signal::KILL));
-    assert!(lines.any(|line| line.contains(" QUORUM_LOST ")), "the loss is told");
+    assert!(lines.any(|line| line.contains(" QUORUM_LOST ")), "`up` must print the quorum loss");
     signal(seeds[2], Signal::KILL);
     signal(of("peer")[0], Signal::TERM);
-    assert!(lines.any(|line| line.contains(" SHUTTING_DOWN")), "what happens is told without any seed");
+    assert!(lines.any(|line| line.contains(" SHUTTING_DOWN")), "`up` must print events without any seed");
     end(up);
 }
 
-/// Nothing is left behind that the next command would resume.
+/// The rejected command must leave no cluster that the next `up` would resume.
 #[test]
 fn a_peer_to_be_killed_must_be_there() {
     let directory = tempfile::tempdir().unwrap();
@@ -161,7 +161,7 @@ fn a_peer_to_be_killed_must_be_there() {
     assert!(!place.join("cluster.json").exists());
 }
 
-/// People keep the seed list of their real cluster under the same name.
+/// Users keep the seed list of their real cluster under the same file name.
 #[test]
 fn up_takes_no_directory_with_somebody_elses_seed_list() {
     let directory = tempfile::tempdir().unwrap();
@@ -177,8 +177,7 @@ fn up_takes_no_directory_with_somebody_elses_seed_list() {
     assert_eq!(std::fs::read_to_string(&list).unwrap(), "10.0.0.1,5011\n");
 }
 
-/// A seed that had lost its directory ended at once when the cluster was resumed, and with it the command, beside two
-/// seeds that had a leader.
+/// A seed that lost its directory exits when the cluster resumes. The other two still have a quorum.
 #[test]
 fn up_forms_beside_a_seed_that_ends_meanwhile() {
     let directory = tempfile::tempdir().unwrap();
@@ -199,7 +198,7 @@ fn up_forms_beside_a_seed_that_ends_meanwhile() {
     end(up);
 }
 
-/// The records of a copied directory name the original's files, and `--fresh` deleted those.
+/// The records in a copied directory name the original's files, which `--fresh` must not delete.
 #[test]
 fn up_touches_no_other_directory_though_its_own_was_copied_from_it() {
     let directory = tempfile::tempdir().unwrap();
@@ -228,7 +227,6 @@ fn up_fails_where_its_time_was_over_before_the_cluster_had_formed() {
     );
 }
 
-/// Whoever has killed p1 does not look for its port.
 #[test]
 fn a_death_is_asked_for_by_the_name_of_its_node() {
     let directory = tempfile::tempdir().unwrap();
@@ -247,7 +245,7 @@ fn a_death_is_asked_for_by_the_name_of_its_node() {
     end(up);
 }
 
-/// Has `up` do something, as the page does; returns its answer.
+/// Sends a control command to `up`, as the web page does, and returns the reply.
 fn order(place: &Path, line: &str) -> String {
     let address = std::fs::read_to_string(place.join("orders.txt")).unwrap();
     let mut stream = TcpStream::connect(address).unwrap();
@@ -255,7 +253,7 @@ fn order(place: &Path, line: &str) -> String {
     std::io::read_to_string(stream).unwrap()
 }
 
-/// A page that is open in a browser goes on where it was, however often its seed is started again.
+/// A restarted seed keeps its HTTP port, so that an open web page keeps working.
 #[test]
 fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     let directory = tempfile::tempdir().unwrap();
@@ -266,7 +264,7 @@ fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
     wait_until("p1 to have exited", || order(&place, "kill p1") == "refused\np1 is not running");
     let mut expected = vec!["kill -9 peer ", "formed in "];
     while !expected.is_empty() {
-        let line = lines.next().expect("it forms without that peer");
+        let line = lines.next().expect("the cluster forms without the killed peer");
         expected.retain(|start| !line.contains(start));
     }
     let http = || records(&place)[0]["http"].as_str().unwrap().to_owned();
@@ -275,7 +273,7 @@ fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
         assert_eq!(order(&place, "restart s1"), "done\ns1 restarted");
         assert!(lines.any(|line| line.ends_with("s1 restarted")));
     }
-    wait_until("it to serve", || TcpStream::connect(&before).is_ok());
+    wait_until("the seed to serve HTTP", || TcpStream::connect(&before).is_ok());
     assert_eq!(http(), before);
     end(up);
 }

@@ -1,4 +1,4 @@
-//! Closed clusters: their seeds have keys, and sign their votes.
+//! Secure clusters: seed keys, TLS, join tokens and revocation.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,7 +18,7 @@ use coterie_local_cluster::LogEvent;
 
 use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, command, is_open, run, wait_until};
 
-/// Where that seed has its key.
+/// Returns the path of a seed's key file.
 pub(super) fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
     let address = cluster.address(seed);
     cluster.path().join(key_file_of(SEED_KEY_FILE, &address.ip().to_string(), address.port()))
@@ -37,7 +37,7 @@ fn a_closed_cluster_lives_and_takes_no_seed_without_its_key() {
     cluster.kill(victim);
     let rest: Vec<usize> = (0..6).filter(|index| *index != victim).collect();
     cluster.wait_for_death(mark, dead, &rest);
-    // Somebody else at the address of a seed: with the key of another, and with a list that has none.
+    // Start an impostor at a seed's address: first with another seed's key, then with a seed list that has no keys.
     let [address, other] = [0, 1].map(|index| cluster.address(index).to_string());
     cluster.kill(0);
     let place = cluster.path().to_owned();
@@ -68,13 +68,13 @@ fn a_closed_cluster_lives_and_takes_no_seed_without_its_key() {
     assert!(code == Some(2) && said.contains("HTTP is not encrypted"), "{said}");
     let (code, said) = start(&open, &own_key);
     assert!(code == Some(1) && said.contains("the cluster is secure and expects"), "{said}");
-    // None is added without a key.
+    // `seed-add` requires a key.
     let list = place.join("config.csv");
     let add = || run(&["seed-add", "127.0.0.1:1", "--seed", &other, "--config", list.to_str().unwrap()]);
     wait_until("a leader", || stderr(&add()).contains("this cluster is secure, so the new seed needs a key"));
     let mark = cluster.mark();
     cluster.start(0);
-    cluster.wait("it to be a seed again", mark, |events| {
+    cluster.wait("the seed to rejoin", mark, |events| {
         events.iter().any(|(index, event)| *index == 0 && event.event == "LEADER")
     });
 }
@@ -94,14 +94,17 @@ fn keys_are_made_for_a_list_and_each_belongs_to_one_seed() {
         "{text}"
     );
     assert_eq!(keygen().status.code(), Some(0));
-    assert_eq!(std::fs::read_to_string(list).unwrap(), text, "who has a key keeps it");
+    assert_eq!(std::fs::read_to_string(list).unwrap(), text, "`keygen` must keep existing keys");
     let seed = |key: &str| {
         let key = directory.path().join(key);
         let output = run(&["seed", "127.0.0.1:5011", "--config", list, "--key-file", key.to_str().unwrap()]);
         assert_eq!(output.status.code(), Some(2));
         stderr(&output)
     };
-    assert!(seed("seed_10.0.0.2_5011.key").contains("but the seed list has "), "that of another");
+    assert!(
+        seed("seed_10.0.0.2_5011.key").contains("but the seed list has "),
+        "another seed's key must be rejected"
+    );
     assert!(seed("none").contains("pass the key with --key-file"));
     std::fs::write(list, text.clone() + "10.0.0.3,5011\n").unwrap();
     assert_eq!(keygen().status.code(), Some(0));
@@ -111,11 +114,11 @@ fn keys_are_made_for_a_list_and_each_belongs_to_one_seed() {
     for without_room in ["127.0.0.1:5011 10.0.0.2:5011\n", json] {
         std::fs::write(list, without_room).unwrap();
         assert!(stderr(&keygen()).contains("this format cannot hold keys"));
-        assert_eq!(std::fs::read_to_string(list).unwrap(), without_room, "it is left as it was");
+        assert_eq!(std::fs::read_to_string(list).unwrap(), without_room, "the list must be unchanged");
     }
 }
 
-/// Somebody on the network, with a key of its own where the cluster is a closed one.
+/// A client that is not a member. In a secure cluster it has its own key.
 struct Stranger {
     runtime: tokio::runtime::Runtime,
     guard: Guard,
@@ -126,14 +129,15 @@ impl Stranger {
         let list = cluster.path().join("config.csv");
         let seeds = SeedList::parse(&list, &std::fs::read_to_string(&list).unwrap()).unwrap().seeds;
         let keys: Vec<_> = seeds.iter().filter_map(|seed| Some((seed.to_string(), seed.key?))).collect();
-        let guard = match keys.is_empty() {
-            true => Guard::default(),
-            false => Guard::closed(&SecretKey::from_bytes([9; 32]).into(), keys).unwrap(),
+        let guard = if keys.is_empty() {
+            Guard::default()
+        } else {
+            Guard::closed(&SecretKey::from_bytes([9; 32]).into(), keys).unwrap()
         };
         Stranger { runtime: tokio::runtime::Runtime::new().unwrap(), guard }
     }
 
-    /// Says that, and waits for what is `wanted`; nothing, if the connection ends before.
+    /// Sends `messages` and returns the first reply that `wanted` accepts, or `None` if the connection closes first.
     fn ask<T>(
         &self,
         node: Address,
@@ -150,14 +154,14 @@ impl Stranger {
         })
     }
 
-    /// Whether a node that is told this goes on to listen.
+    /// Returns whether the node still answers a ping after receiving `messages`.
     fn is_heard(&self, node: Address, messages: &[Message]) -> bool {
         let ping = Message::Ping { nonce: 77 };
         let pong = |message| matches!(message, Message::Pong { nonce: 77, .. }).then_some(());
         self.ask(node, &[messages, &[ping]].concat(), pong).is_some()
     }
 
-    /// Whether a seed believes that this is a member: by a session in its name, and by a registration.
+    /// Returns whether the seed accepts a session, and whether it accepts a registration, in the name of `member`.
     fn passes_for(&self, member: Address, seed: Address) -> [bool; 2] {
         let life = |message| match message {
             Message::Pong { life, incarnation, .. } => life.zip(incarnation),
@@ -182,21 +186,28 @@ impl Stranger {
 #[test]
 fn in_a_closed_cluster_nobody_passes_for_another() {
     let mut open = TestCluster::form(1, 1, &["--messages", "0"]);
-    assert_eq!(Stranger::of(&open).passes_for(open.address(1), open.address(0)), [true; 2], "in an open one");
+    assert_eq!(
+        Stranger::of(&open).passes_for(open.address(1), open.address(0)),
+        [true; 2],
+        "an insecure cluster does not authenticate members"
+    );
     open.kill(0);
     let mut cluster = TestCluster::form_closed(3, 3);
     let stranger = Stranger::of(&cluster);
     let [seed, peer, other] = [0, 3, 4].map(|index| cluster.address(index));
-    assert!(stranger.is_heard(seed, &[]) && stranger.is_heard(peer, &[]), "questions are answered");
+    assert!(
+        stranger.is_heard(seed, &[]) && stranger.is_heard(peer, &[]),
+        "nodes answer pings from non-members"
+    );
     assert_eq!(stranger.passes_for(other, seed), [false; 2]);
-    // Nor does somebody who listens at the address of another.
+    // A dialler rejects a listener that does not have the expected key.
     let meets = |node, whom| {
         let dialled = stranger.runtime.block_on(stranger.guard.dial(node, whom, DEADLINE));
         dialled.unwrap_err().to_string()
     };
     assert!(meets(peer, Whom::Life(peer, Life(5), Wire::Native)).contains("presented an unexpected TLS key"));
     assert!(meets(peer, Whom::Seed(&seed.to_string())).contains("presented an unexpected TLS key"));
-    // Without TLS there is one answer, in whichever way it was asked.
+    // A request without TLS gets a rejection in its own wire format.
     let register = br#"{"type":"REGISTER_REQUEST","ip":"127.0.0.1","port":6001}"#;
     let mut plain = TcpStream::connect(cluster.socket(0)).unwrap();
     plain.write_all(&[&(register.len() as u32).to_be_bytes()[..], register].concat()).unwrap();
@@ -209,15 +220,15 @@ fn in_a_closed_cluster_nobody_passes_for_another() {
     );
     let output = command().current_dir("/").args(["members", "--seed", &seed.to_string()]).output().unwrap();
     assert!(stderr(&output).contains("this cluster is secure and requires TLS"), "{}", stderr(&output));
-    // Nobody has noticed anything.
+    // None of the attempts has caused a suspicion.
     let mark = cluster.mark();
     assert!(!cluster.seen.iter().any(|(_, event)| event.event == "SUSPICION"), "{}", cluster.tell(0));
-    // Who is removed while it lives comes back by another key.
+    // A member that is removed while it runs rejoins with a new key.
     cluster.pause(3);
     cluster.wait_for_death(mark, peer, &[0, 1, 2, 4, 5]);
     let mark = cluster.mark();
     cluster.resume(3);
-    cluster.wait_for("its return", mark, &[3], |_, event| event.event == "JOINED");
+    cluster.wait_for("the peer to rejoin", mark, &[3], |_, event| event.event == "JOINED");
 }
 
 #[test]
@@ -225,9 +236,9 @@ fn whoever_begins_to_encrypt_and_says_no_more_keeps_nobody_out() {
     let mut cluster = TestCluster::form_closed_with(1, 1, &LONG_TIMEOUTS);
     let stranger = Stranger::of(&cluster);
     for node in 0..2 {
-        // The node must serve the stranger without first waiting for the stalled handshakes to time out.
+        // The node must serve the client without first waiting for the stalled handshakes to time out.
         wait_until("an answer while a stalled handshake is still open", || {
-            // What TLS begins with, and then nothing, or nonsense.
+            // Send the first byte of a TLS handshake, followed by nothing or by garbage.
             let silent: Vec<TcpStream> = (0..HANDSHAKES_MAX * 2)
                 .map(|number| {
                     let mut stream = TcpStream::connect(cluster.socket(node)).unwrap();
@@ -274,7 +285,8 @@ fn nobody_joins_a_closed_cluster_without_a_token_that_is_good() {
     }
     let mark = cluster.mark();
     cluster.start(joiner);
-    cluster.wait_for("it to join with a good one", mark, &[joiner], |_, event| event.event == "JOINED");
+    cluster
+        .wait_for("the peer to join with a valid token", mark, &[joiner], |_, event| event.event == "JOINED");
 }
 
 #[test]
@@ -287,10 +299,10 @@ fn where_its_seeds_say_so_anybody_joins_a_closed_cluster() {
     let joiner = cluster.cluster.add(Role::Peer).unwrap();
     let mark = cluster.mark();
     cluster.start(joiner);
-    cluster.wait_for("it to join without a token", mark, &[joiner], |_, event| event.event == "JOINED");
+    cluster.wait_for("the peer to join without a token", mark, &[joiner], |_, event| event.event == "JOINED");
 }
 
-/// Its list is older, and so has no key of the other one. By two seeds nothing is decided without both.
+/// The restarted seed's list predates the added seed and lacks its key. A quorum needs both seeds.
 #[test]
 fn a_seed_that_starts_again_knows_the_key_of_one_that_was_added_since() {
     let mut cluster = TestCluster::form_closed(1, 1);
@@ -309,7 +321,7 @@ fn a_seed_that_starts_again_knows_the_key_of_one_that_was_added_since() {
     assert!(is_taken, "{said}");
     cluster.start(new);
     let votes = |list: &Path| ask(&["status", "--seed", &added], list).1.contains("2 of 2 voters");
-    wait_until("both to vote", || votes(&list));
+    wait_until("both seeds to be voters", || votes(&list));
     cluster.kill(0);
     let data = cluster.cluster.nodes[0].record.data.clone().unwrap();
     let key = key_of(&cluster, 0);
@@ -321,7 +333,7 @@ fn a_seed_that_starts_again_knows_the_key_of_one_that_was_added_since() {
     again.wait().unwrap();
 }
 
-/// The others know it by the former one: one that runs, one that was away meanwhile, and every seed list.
+/// The running seed, the stopped seed and the seed list all know only the old key.
 #[test]
 fn a_seeds_key_is_exchanged_while_another_is_away() {
     let mut cluster = TestCluster::form_closed(3, 1);
@@ -334,10 +346,10 @@ fn a_seeds_key_is_exchanged_while_another_is_away() {
     let mark = cluster.mark();
     cluster.start(0);
     let is_known = |(_, event): &(usize, LogEvent)| event.event == "SEED_KEY";
-    cluster.wait("its key to be known", mark, |events| events.iter().any(is_known));
+    cluster.wait("the new key to be committed", mark, |events| events.iter().any(is_known));
     cluster.start(1);
-    cluster.wait_for("it to catch up", mark, &[1], |_, event| event.event == "LEADER");
-    // Nothing is decided now without both.
+    cluster.wait_for("the stopped seed to catch up", mark, &[1], |_, event| event.event == "LEADER");
+    // A quorum now needs both the seed with the new key and the seed that was down.
     cluster.kill(2);
     let mark = cluster.mark();
     let dead = cluster.address(3);
@@ -359,7 +371,7 @@ fn an_open_cluster_becomes_a_closed_one_and_goes_on_with_its_members() {
     };
     let before = of_cluster(ask(&["status"]));
     assert!(before.is_some());
-    // The seeds first, so that nobody is recorded who leaves.
+    // Kill the seeds first, so that they record no departure.
     (0..5).for_each(|index| cluster.kill(index));
     ask(&["keygen"]);
     let keys = SeedList::parse(&list, &std::fs::read_to_string(&list).unwrap()).unwrap().seeds;
@@ -369,15 +381,15 @@ fn an_open_cluster_becomes_a_closed_one_and_goes_on_with_its_members() {
     let token = run(&["token", "--key-file", key_of(&cluster, 0).to_str().unwrap(), "--uses", "2"]);
     std::fs::write(place.join("join.token"), token.stdout).unwrap();
     let mark = cluster.mark();
-    // Two decide it; the third, which is late, learns it.
+    // Two seeds commit the change. The third starts later and learns it from the log.
     for (starting, closed) in [(0..2, vec![0, 1]), (2..5, vec![2])] {
         starting.for_each(|index| cluster.start(index));
-        cluster.wait_for("it to be closed", mark, &closed, |_, event| event.event == "CLOSED");
+        cluster.wait_for("the cluster to become secure", mark, &closed, |_, event| event.event == "CLOSED");
     }
     cluster.wait_for("the members to come back", mark, &[3, 4], |_, event| event.event == "JOINED");
     assert_eq!(of_cluster(ask(&["status"])), before);
     wait_until("both members at the first seed", || ask(&["members"]).contains(", 2 members"));
-    // The former life of one that starts a moment later than the other may be found dead, which it is.
+    // The seeds may rightly declare the previous run of a late peer dead. No running peer may be declared dead.
     let is_wrong = |event: &LogEvent| event.event == "DECLARED_DEAD";
     assert!(!cluster.seen[mark..].iter().any(|(_, event)| is_wrong(event)), "{}", cluster.tell(mark));
 }
@@ -393,20 +405,22 @@ fn whoever_is_revoked_is_gone_and_comes_back_by_another_token_alone() {
         let output = run(&[&["revoke", &address, "--config", list.to_str().unwrap()], args].concat());
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned() + &stderr(&output))
     };
-    // One seed that says so is not enough.
+    // A revocation by one seed is not enough.
     let (is_done, said) = revoke(&["--seed", &cluster.address(0).to_string()]);
     assert!(!is_done && said.contains("1 more of the seeds"), "{said}");
     let mark = cluster.mark();
     let (is_done, said) = revoke(&[]);
     assert!(is_done && said.starts_with("revoked"), "{said}");
-    cluster.wait_for("the other to hear of it", mark, &[other], |_, event| event.event == "LEFT");
-    wait_until("its process to end", || !cluster.cluster.is_alive(revoked));
+    cluster.wait_for("the other peer to see the removal", mark, &[other], |_, event| event.event == "LEFT");
+    wait_until("the revoked peer to exit", || !cluster.cluster.is_alive(revoked));
     cluster.start(revoked);
-    wait_until("it to be refused", || !cluster.cluster.is_alive(revoked));
+    wait_until("the revoked peer to be rejected", || !cluster.cluster.is_alive(revoked));
     let key = key_of(&cluster, 1);
     let token = run(&["token", "--key-file", key.to_str().unwrap()]);
     std::fs::write(cluster.path().join("join.token"), token.stdout).unwrap();
     let mark = cluster.mark();
     cluster.start(revoked);
-    cluster.wait_for("it to come back", mark, &[revoked], |_, event| event.event == "JOINED");
+    cluster.wait_for("the peer to rejoin with a new token", mark, &[revoked], |_, event| {
+        event.event == "JOINED"
+    });
 }

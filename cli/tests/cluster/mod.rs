@@ -1,4 +1,4 @@
-//! Whole clusters of real processes.
+//! Tests of whole clusters of real processes.
 
 mod access;
 mod closed;

@@ -1,4 +1,4 @@
-//! What becomes of a cluster when its peers fail, leave and talk.
+//! Peer failures, departures and broadcasts.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -18,8 +18,8 @@ fn a_killed_peer_is_confirmed_dead_at_every_node_with_one_epoch() {
         .filter(|(_, e)| e.event == "DEAD_CONFIRMED")
         .map(|(_, e)| e.get("epoch"))
         .collect();
-    assert_eq!(epochs.len(), 8, "once at each node");
-    assert!(epochs.iter().all(|epoch| epoch == &epochs[0]), "one entry, one epoch: {epochs:?}");
+    assert_eq!(epochs.len(), 8, "each node logs the death once");
+    assert!(epochs.iter().all(|epoch| epoch == &epochs[0]), "all nodes log the same epoch: {epochs:?}");
 }
 
 /// Seeds print at most one line per entry, and all lines of one entry agree.
@@ -59,7 +59,7 @@ fn a_message_reaches_every_peer_once() {
             events.iter().filter(|(i, e)| i == peer && e.event.starts_with("GOSSIP")).count() >= 20
         })
     });
-    // One more message, said after all the others: once it is everywhere, so is any duplicate before it.
+    // Send a final message. Once it has reached every peer, so has any duplicate of an earlier one.
     cluster.say(peers[1], "the last");
     cluster.wait_for("the last message", mark, &peers, |_, e| {
         e.event.starts_with("GOSSIP") && e.get("content") == "the last"
@@ -86,14 +86,14 @@ fn a_peer_that_stands_still_is_found_dead_and_comes_back_as_another_life() {
     let others: Vec<usize> = (0..7).filter(|&index| index != paused).collect();
     cluster.wait_for_death(mark, address, &others);
     cluster.resume(paused);
-    cluster.wait_for("its return", mark, &[paused], |_, e| e.event == "JOINED");
-    cluster.wait_for("its return at the seeds", mark, &cluster.seeds(), |_, e| {
+    cluster.wait_for("the peer to rejoin", mark, &[paused], |_, e| e.event == "JOINED");
+    cluster.wait_for("the seeds to register the peer again", mark, &cluster.seeds(), |_, e| {
         e.event == "REGISTERED" && e.get("peer") == address.to_string()
     });
     let declared = cluster.events_of(mark, paused).into_iter().find(|e| e.event == "DECLARED_DEAD").cloned();
-    let old = declared.expect("it is told that it was removed").number("incarnation");
+    let old = declared.expect("the peer learns of its removal").number("incarnation");
     let joined = cluster.events_of(mark, paused).into_iter().find(|e| e.event == "JOINED").cloned();
-    assert!(joined.unwrap().number("incarnation") > old, "another incarnation");
+    assert!(joined.unwrap().number("incarnation") > old, "the peer rejoins with a higher incarnation");
 }
 
 #[test]
@@ -105,14 +105,14 @@ fn a_peer_that_is_told_to_stop_leaves_in_order_and_nobody_suspects_it() {
     assert_eq!(cluster.stop(leaver), Some(0));
     let others: Vec<usize> = (0..7).filter(|&index| index != leaver).collect();
     cluster.wait_for("LEFT everywhere", mark, &others, |_, e| e.event == "LEFT" && e.get("peer") == address);
-    // A death that everybody learns of later: a suspicion of the leaver would have been logged by then.
+    // Wait for a later death. By then any suspicion of the departed peer would have been logged.
     let victim = cluster.peers()[3];
     cluster.kill(victim);
     let rest: Vec<usize> = others.into_iter().filter(|&index| index != victim).collect();
     cluster.wait_for_death(mark, cluster.address(victim), &rest);
     let suspected =
         cluster.seen[mark..].iter().any(|(_, e)| e.event == "SUSPICION" && e.get("suspect") == address);
-    assert!(!suspected, "nobody suspects who leaves");
+    assert!(!suspected, "a peer that leaves must not be suspected");
     let log = cluster.whole_log(leaver);
     assert_eq!(log.last().map(|e| e.event.as_str()), Some("SHUTTING_DOWN"));
 }
@@ -156,7 +156,7 @@ fn peers_wait_for_seeds_that_start_after_them() {
 
 #[test]
 fn the_overlay_is_connected_again_after_its_hub_died() {
-    // Each peer may have one link: the overlay comes apart by itself, and the seeds have to mend it.
+    // With one link per peer the overlay splits into components, which the seeds must repair.
     let mut cluster =
         TestCluster::form(3, 6, &["--messages", "0", "--overlay", "random", "--max-neighbours", "1"]);
     let peers = cluster.peers();
@@ -196,7 +196,6 @@ fn every_overlay_carries_messages() {
 fn a_cluster_runs_on_ipv6() {
     let ip = IpAddr::V6(Ipv6Addr::LOCALHOST);
     if std::net::TcpListener::bind((ip, 0)).is_err() {
-        // There is nothing to be shown on a host without IPv6.
         return println!("this host has no IPv6 loopback");
     }
     let mut cluster = TestCluster::prepare_at(ip, 3, 4, &[], &["--messages", "0"]);

@@ -1,4 +1,4 @@
-//! A majority of the seeds that is lost for a while, and what waits for it.
+//! Deaths that occur while the seeds have no quorum.
 
 use crate::common::{TestCluster, Watched};
 
@@ -10,13 +10,13 @@ fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
     };
     let mark = cluster.mark();
     lost.iter().for_each(|&seed| cluster.kill(seed));
-    cluster.wait_for("the loss to be said", mark, &[left], |_, e| e.event == "QUORUM_LOST");
+    cluster.wait_for("the quorum loss", mark, &[left], |_, e| e.event == "QUORUM_LOST");
     let dead = cluster.peers()[0];
     let others = cluster.peers()[1..].to_vec();
     cluster.kill(dead);
-    // Long enough for whoever asks again to ask less and less often.
+    // Wait for four reports, so that the reporter's retry interval has grown.
     let name = cluster.address(dead).to_string();
-    cluster.wait("a report that nobody decides, again and again", mark, |events| {
+    cluster.wait("repeated undecided reports", mark, |events| {
         let reports = |peer: &usize| {
             let is_report = |(index, e): &&(usize, coterie_local_cluster::LogEvent)| {
                 index == peer && e.event == "DEAD_REPORT" && e.get("dead") == name
@@ -35,17 +35,17 @@ fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
     assert_eq!(dropped, None, "a missing quorum is not a verdict, so the reporters keep their suspicion");
 }
 
-/// The survivor follows at the end: nobody answers, and the reports wait at it.
+/// The surviving seed is a follower, so reports queue there until there is a leader.
 #[test]
 fn a_death_that_a_follower_could_not_have_decided_is_found_after_the_next_leader() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
-    let other = cluster.seeds().into_iter().find(|seed| *seed != leader).expect("there are three");
+    let other = cluster.seeds().into_iter().find(|seed| *seed != leader).expect("there are three seeds");
     assert_death_waits_for_quorum(&mut cluster, [other, leader]);
 }
 
-/// The survivor leads at the end: it holds ballots that run out, and answers that there is no majority. Whoever had
-/// reported took that for a verdict, and left the dead alone for longer and longer.
+/// The surviving seed is the leader. Its ballots time out, and it answers that it has no quorum. A reporter must not
+/// treat that answer as "found alive" and start a cool-down.
 #[test]
 fn a_death_that_a_leader_could_not_decide_is_found_after_the_next_leader() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);

@@ -1,4 +1,4 @@
-//! What becomes of a cluster when its seeds fail.
+//! Seed failures, restarts and bootstrap.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ fn members_survive_kill_9_of_all_seeds_at_once() {
     for &seed in &seeds {
         cluster.kill(seed);
     }
-    // One peer dies while nobody is there to be told.
+    // One peer dies while all seeds are down.
     let victim = cluster.peers()[0];
     cluster.kill(victim);
     let mark = cluster.mark();
@@ -25,9 +25,9 @@ fn members_survive_kill_9_of_all_seeds_at_once() {
     let rest: Vec<usize> = (0..7).filter(|&index| index != victim).collect();
     cluster.wait_for_death(mark, cluster.address(victim), &rest);
     let again = cluster.seen[mark..].iter().filter(|(_, e)| e.event == "REGISTERED").count();
-    assert_eq!(again, 0, "what was registered is not registered, nor printed, again");
+    assert_eq!(again, 0, "a restart must not repeat or log earlier registrations");
     let declared = cluster.seen[mark..].iter().filter(|(_, e)| e.event == "DECLARED_DEAD").count();
-    assert_eq!(declared, 0, "nobody alive was removed");
+    assert_eq!(declared, 0, "no live member may be removed");
 }
 
 #[test]
@@ -46,10 +46,10 @@ fn a_minority_of_the_seeds_refuses_and_a_majority_goes_on() {
     let victim = cluster.peers()[0];
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &followers);
-    // Now only one of three is left: nothing can be decided any more.
+    // With one of three seeds left, there is no quorum.
     let mark = cluster.mark();
     cluster.kill(followers[0]);
-    cluster.wait_for("the loss to be said", mark, &[followers[1]], |_, e| {
+    cluster.wait_for("the quorum loss", mark, &[followers[1]], |_, e| {
         e.event == "QUORUM_LOST" && e.get("available") == "1"
     });
     let shown = status(cluster.socket(followers[1]));
@@ -67,11 +67,11 @@ fn a_minority_of_the_seeds_refuses_and_a_majority_goes_on() {
         .iter()
         .any(|e| e.event == "DEAD_CONFIRMED" || e.event == "REGISTERED");
     assert!(!decided, "a minority decides nothing");
-    // With a second seed back, both are decided.
+    // With a second seed back, the seeds commit both the death and the join.
     cluster.start(followers[0]);
-    cluster.wait_for("its end to be said", mark, &[followers[1]], |_, e| e.event == "QUORUM");
+    cluster.wait_for("the quorum to return", mark, &[followers[1]], |_, e| e.event == "QUORUM");
     cluster.wait_for_death(mark, cluster.address(second), &[followers[0], followers[1], last]);
-    cluster.wait_for("the return of the first victim", mark, &[victim], |_, e| e.event == "JOINED");
+    cluster.wait_for("the first victim to rejoin", mark, &[victim], |_, e| e.event == "JOINED");
 }
 
 #[test]
@@ -85,14 +85,14 @@ fn a_seed_that_was_down_catches_up() {
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|&s| s != seed).collect();
     cluster.wait_for_death(mark, cluster.address(victim), &others);
     cluster.start(seed);
-    // What was decided without it is told in one line, and is no news.
-    cluster.wait_for("what it missed", mark, &[seed], |_, e| e.event == "VIEW" && e.get("died") == "1");
+    // The seed logs the entries that it missed as one `VIEW` line, not as new events.
+    cluster.wait_for("the seed to catch up", mark, &[seed], |_, e| e.event == "VIEW" && e.get("died") == "1");
     assert!(cluster.events_of(mark, seed).iter().all(|e| e.event != "DEAD_CONFIRMED"));
 }
 
-/// What two empty seeds print for an operator who knows that the third will not come: the options to begin without it.
+/// Returns the options that seeds 0 and 1 suggest for bootstrapping without the third seed.
 fn advice_of_two(cluster: &TestCluster) -> String {
-    // What each said last: before the two had met, each knew of one directory.
+    // Use each seed's latest advice, because a seed knows only its own directory until the two connect.
     let last = |seed: usize| {
         let said =
             std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[seed].record)).unwrap_or_default();
@@ -101,12 +101,12 @@ fn advice_of_two(cluster: &TestCluster) -> String {
     };
     let knows_two =
         |advice: &str| advice.split_once(" --directories ").is_some_and(|(_, ids)| ids.contains(','));
-    wait_until("both seeds to tell of two directories", || knows_two(&last(0)) && last(0) == last(1));
+    wait_until("both seeds to name two directories", || knows_two(&last(0)) && last(0) == last(1));
     last(0)
 }
 
-/// One seed of three is silent. It may hold a history, so nothing begins, until the operator says that it will not
-/// come; that holds for these directories alone.
+/// An absent seed may hold data, so the others wait until the operator passes `--bootstrap-without`. The option applies
+/// only to the directories that it names.
 #[test]
 fn a_cluster_begins_without_a_seed_at_the_operators_word_and_lets_it_in_when_it_comes() {
     let mut cluster = TestCluster::prepare(3, 2, &[], &["--messages", "0"]);
@@ -116,33 +116,42 @@ fn a_cluster_begins_without_a_seed_at_the_operators_word_and_lets_it_in_when_it_
         cluster.start(index);
     }
     let advice = advice_of_two(&cluster);
-    assert!(cluster.events_of(0, early[0]).iter().all(|e| e.event != "LEADER"), "nothing has begun");
+    assert!(
+        cluster.events_of(0, early[0]).iter().all(|e| e.event != "LEADER"),
+        "the seeds must not bootstrap yet"
+    );
     let (without, directories) = advice.split_once(" --directories ").unwrap();
     assert_eq!(without, cluster.address(late).to_string());
     let args = |directories: &str| {
         ["--bootstrap-without", without, "--directories", directories].map(str::to_owned).to_vec()
     };
-    // With the word about other directories they wait on.
+    // With the wrong directory IDs, the seeds keep waiting.
     cluster.cluster.layout.seed_args = args("1,2");
     let mark = cluster.mark();
     early.iter().for_each(|&seed| cluster.kill(seed));
     early.iter().for_each(|&seed| cluster.start(seed));
     let advised = cluster.stderr().matches("with --bootstrap-without ").count();
-    wait_until("them to wait again", || {
+    wait_until("the seeds to wait again", || {
         cluster.stderr().matches("with --bootstrap-without ").count() >= advised + 2
     });
-    assert!(cluster.events_of(mark, early[0]).iter().all(|e| e.event != "LEADER"), "nothing has begun");
+    assert!(
+        cluster.events_of(mark, early[0]).iter().all(|e| e.event != "LEADER"),
+        "the seeds must not bootstrap yet"
+    );
     cluster.cluster.layout.seed_args = args(directories);
     early.iter().for_each(|&seed| cluster.kill(seed));
     early.iter().for_each(|&seed| cluster.start(seed));
     cluster.wait_for_all("JOINED", &cluster.peers());
-    assert!(cluster.stderr().contains(&format!("bootstrapping without {without}")), "it is said loudly");
+    assert!(
+        cluster.stderr().contains(&format!("bootstrapping without {without}")),
+        "the seeds must log a warning"
+    );
     cluster.cluster.layout.seed_args = Vec::new();
     cluster.start(late);
     cluster.wait_for("the members at the late seed", 0, &[late], |_, e| {
         (e.event == "REGISTERED" || e.event == "VIEW") && e.get("members") == "2"
     });
-    // It counts as a voter from then on: with one of the others dead, decisions go on.
+    // The late seed is now a voter, so the cluster keeps its quorum when another seed dies.
     cluster.kill(early[0]);
     let mark = cluster.mark();
     let victim = cluster.peers()[0];
@@ -185,8 +194,8 @@ fn an_orderly_stop_of_the_leader_hands_leadership_over() {
     cluster.wait_for_death(mark, cluster.address(victim), &others);
 }
 
-/// Ranks in an edited list are not the ids of the log: a seed that took them for such dialled itself as another one,
-/// and was its own majority.
+/// Positions in an edited list differ from the seed IDs in the log. A seed that confused the two could dial itself and
+/// form a quorum alone.
 #[test]
 fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
@@ -209,7 +218,7 @@ fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
     };
     cluster.wait_for("a leader at the restarted seed", mark, &[seed], |_, e| e.event == "LEADER");
     assert!(cluster.stderr().contains("the seed list differs from the Raft log"), "{}", cluster.stderr());
-    // It decides nothing alone: without the two others, nothing is decided; with one of them, everything.
+    // The restarted seed and one other seed form a quorum.
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|&s| s != seed).collect();
     cluster.kill(others[0]);
     let mark = cluster.mark();
@@ -225,7 +234,7 @@ fn a_seed_whose_disk_takes_no_more_stops_with_the_reason_and_the_others_carry_on
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
     let seed = cluster.seeds()[2];
     let others: Vec<usize> = cluster.seeds()[..2].to_vec();
-    // A file-size limit below what the log has already: its next write fails, as on a full disk.
+    // A file-size limit below the store's size makes the next write fail, as on a full disk.
     let pid = cluster.cluster.nodes[seed].process.as_ref().unwrap().id();
     let pid = Pid::from_raw(i32::try_from(pid).unwrap());
     prlimit(pid, Resource::Fsize, Rlimit { current: Some(32 << 10), maximum: None }).unwrap();
@@ -240,10 +249,14 @@ fn a_seed_whose_disk_takes_no_more_stops_with_the_reason_and_the_others_carry_on
     let said = cluster.stderr();
     assert!(said.contains("seed: data directory ") && said.contains("the log has stopped: "), "{said}");
     let last = cluster.whole_log(seed).last().cloned().unwrap();
-    assert!(last.get("reason").contains("the log has stopped: "), "its log says why: {}", last.line);
-    // With room again, what was acknowledged is there, and what it missed comes.
+    assert!(
+        last.get("reason").contains("the log has stopped: "),
+        "the event log must give the reason: {}",
+        last.line
+    );
+    // Restarted without the limit, the seed has the entries that it acknowledged and fetches the rest.
     cluster.start(seed);
-    cluster.wait_for("what it missed", mark, &[seed], |_, e| e.event == "VIEW" && e.get("died") == "1");
+    cluster.wait_for("the seed to catch up", mark, &[seed], |_, e| e.event == "VIEW" && e.get("died") == "1");
 }
 
 #[test]
@@ -259,7 +272,7 @@ fn a_leader_that_stands_still_is_succeeded_and_learns_what_it_missed() {
     let dead = cluster.address(victim);
     cluster.wait_for_death(mark, dead, &others);
     let succeeded = cluster.seen[mark..].iter().any(|(_, e)| e.event == "LEADER" && e.get("leader") != name);
-    assert!(succeeded, "another leads");
+    assert!(succeeded, "another seed must become leader");
     cluster.resume(leader);
     cluster.wait_for_death(mark, dead, &[leader]);
     let epochs: BTreeSet<Option<u64>> = cluster.seen[mark..]
@@ -267,15 +280,14 @@ fn a_leader_that_stands_still_is_succeeded_and_learns_what_it_missed() {
         .filter(|(_, e)| e.event == "DEAD_CONFIRMED")
         .map(|(_, e)| e.number("epoch"))
         .collect();
-    assert_eq!(epochs.len(), 1, "one death, one epoch");
+    assert_eq!(epochs.len(), 1, "all nodes log the same epoch");
     let mark = cluster.mark();
     cluster.start(victim);
     cluster.wait_for("a join at every seed", mark, &cluster.seeds(), |_, e| e.event == "REGISTERED");
 }
 
-/// All seeds lose their disks and begin anew under running peers: the numbers of two logs mean nothing to each other.
-/// The peers say so, forget what the former seeds told them, and join as other lives. They showed the former view for
-/// ever.
+/// All seeds lose their disks and bootstrap a new cluster while the peers keep running. Epochs of two clusters are not
+/// comparable, so each peer discards its view and rejoins.
 #[test]
 fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
@@ -289,25 +301,28 @@ fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
     let mark = cluster.mark();
     seeds.iter().for_each(|&seed| cluster.start(seed));
     cluster.wait_for("the change of cluster", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
-    cluster.wait_for("their return", mark, &peers, |_, e| e.event == "JOINED");
+    cluster.wait_for("the peers to rejoin", mark, &peers, |_, e| e.event == "JOINED");
     let seed = cluster.address(seeds[0]).to_string();
-    wait_until("all three to be members", || {
+    wait_until("all three peers to be members", || {
         let shown = run(&["members", "--seed", &seed, "--linearizable"]).stdout;
         String::from_utf8(shown).unwrap().contains("3 members")
     });
     for &peer in &peers {
         let events = cluster.events_of(mark, peer);
-        let changed = events.iter().position(|e| e.event == "CLUSTER_CHANGED").expect("it was waited for");
+        let changed =
+            events.iter().position(|e| e.event == "CLUSTER_CHANGED").expect("the wait above succeeded");
         let (before, after) = events.split_at(changed);
-        assert!(before.iter().all(|e| e.event != "VIEW"), "a view of the new log in the old cluster");
+        assert!(
+            before.iter().all(|e| e.event != "VIEW"),
+            "a view of the new cluster preceded CLUSTER_CHANGED"
+        );
         assert!(after.iter().all(|e| e.event != "DEAD_CONFIRMED" && e.event != "LEFT"), "{after:?}");
     }
-    assert!(cluster.stderr().contains("belongs to another cluster"), "the reason is said");
+    assert!(cluster.stderr().contains("belongs to another cluster"), "the peers must log the reason");
 }
 
-/// Two of three seeds lost their disks, and their operator had them begin anew without the third. That one comes back
-/// with the history: it is refused by name at both ends, follows nobody, and keeps what it has. It had followed their
-/// leader without a word, and lost every entry.
+/// Two of three seeds lose their disks and bootstrap a new cluster without the third. When the third returns with the
+/// old log, both sides reject each other. It must not follow the new leader, which would erase its entries.
 #[test]
 fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
@@ -329,8 +344,8 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     anew.iter().for_each(|&seed| cluster.kill(seed));
     anew.iter().for_each(|&seed| cluster.start(seed));
     cluster.wait_for("the peers' change of cluster", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
-    cluster.wait_for("their return", mark, &peers, |_, e| e.event == "JOINED");
-    // It is told of the same, and has a history: nothing of that concerns it.
+    cluster.wait_for("the peers to rejoin", mark, &peers, |_, e| e.event == "JOINED");
+    // The old seed gets the same options, but ignores them because it has data.
     let mark = cluster.mark();
     cluster.start(old);
     let socket = cluster.socket(old);
@@ -341,12 +356,11 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
         let name = cluster.address(of).to_string();
         text.lines().any(|line| line.contains("does not match cluster") && line.contains(&name))
     };
-    wait_until("both ends to refuse", || {
+    wait_until("both sides to reject each other", || {
         names(&said(&cluster, old), anew[0]) && names(&said(&cluster, anew[0]), old)
     });
     assert!(status(socket).contains("leader none"), "{}", status(socket));
-    // A second start finds on its disk what the first found: the same two clusters are told apart again, at one end or
-    // the other of a connection.
+    // After another restart the rejection names the same two clusters, which shows that the store is unchanged.
     let told = |text: &str| text.matches("does not match cluster ").count();
     let clusters = |text: &str| {
         let words = text.split("cluster ").skip(1).filter_map(|rest| rest.get(..4)).map(str::to_owned);
@@ -355,13 +369,13 @@ fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
     let before = said(&cluster, old);
     cluster.kill(old);
     cluster.start(old);
-    wait_until("a refusal again", || told(&said(&cluster, old)) > told(&before));
+    wait_until("another rejection", || told(&said(&cluster, old)) > told(&before));
     assert_eq!((clusters(&before).len(), clusters(&said(&cluster, old))), (2, clusters(&before)));
     let led = cluster.events_of(mark, old).iter().any(|e| e.event == "LEADER" || e.event == "VIEW");
-    assert!(!led, "it follows nobody");
+    assert!(!led, "the old seed must not follow the new leader");
 }
 
-/// A seed told of the leader of the vote on its disk, before anybody led it: a resumed cluster was called formed.
+/// The vote on disk names a former leader. The seed must not log it, because `up` would take the cluster as formed.
 #[test]
 fn a_seed_that_starts_alone_knows_no_leader() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
@@ -372,9 +386,9 @@ fn a_seed_that_starts_alone_knows_no_leader() {
     let mark = cluster.mark();
     cluster.start(first);
     cluster.wait_for("the first seed", mark, &[first], |_, e| e.event == "LISTENING");
-    // It has read its vote when it knows the term.
+    // A non-zero term shows that the seed has loaded its vote.
     let seed = cluster.socket(first);
-    wait_until("its log", || {
+    wait_until("the seed to load its vote", || {
         let status = status(seed);
         status.contains(", term ") && !status.contains(", term 0,")
     });
@@ -383,10 +397,10 @@ fn a_seed_that_starts_alone_knows_no_leader() {
     cluster.wait_for("a leader", alone, &[first, second], |_, e| e.event == "LEADER");
     let leaders: Vec<&LogEvent> =
         cluster.seen[mark..alone].iter().map(|(_, e)| e).filter(|e| e.event == "LEADER").collect();
-    assert_eq!(leaders, Vec::<&LogEvent>::new(), "nobody led it");
+    assert_eq!(leaders, Vec::<&LogEvent>::new(), "the seed had no leader while it was alone");
 }
 
-/// The same, where the others have a newer leader: the old one was told of in the moment before the new one.
+/// The restarted seed's stored vote names the former leader, and the other seeds have elected a new one.
 #[test]
 fn a_seed_that_missed_an_election_does_not_tell_of_the_leader_before_it() {
     let mut cluster = TestCluster::form(5, 1, &["--messages", "0"]);
@@ -406,11 +420,11 @@ fn a_seed_that_missed_an_election_does_not_tell_of_the_leader_before_it() {
         e.event == "LEADER" && !["none", name.as_str()].contains(&e.get("leader"))
     });
     let told = cluster.events_of(mark, late).iter().any(|e| e.event == "LEADER" && e.get("leader") == name);
-    assert!(!told, "that one is dead");
+    assert!(!told, "the seed logged the dead leader");
 }
 
-/// A seed that had just started knew nobody: it called every reporter a stranger, the peers dropped what they had
-/// rightly suspected, and the death was found ten seconds after there was a leader again.
+/// A seed that has just started does not know the members yet. If it rejected the reporters as non-members, they would
+/// drop a correct suspicion, and detection would take ten seconds longer.
 #[test]
 fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
@@ -421,17 +435,17 @@ fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
     cluster.start(seeds[0]);
     cluster.wait_for("the seed", mark, &seeds[..1], |_, e| e.event == "LISTENING");
     let seed = cluster.socket(seeds[0]);
-    wait_until("the sessions of all four", || {
+    wait_until("the sessions of all four peers", || {
         let told = status(seed);
         let sessions = told.lines().find_map(|line| line.strip_suffix(" sessions")?.rsplit(' ').next());
-        // One is that of this question.
+        // One session belongs to this status request.
         sessions.and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count > 4)
     });
     cluster.kill(peers[0]);
     let survivors = &peers[1..];
     cluster.wait("a report", mark, |events| events.iter().any(|(_, e)| e.event == "DEAD_REPORT"));
     let members = run(&["members", "--seed", &seed.to_string()]);
-    assert_eq!(members.status.code(), Some(1), "what its disk alone tells is told to nobody");
+    assert_eq!(members.status.code(), Some(1), "a seed must not serve a view that it has only from disk");
     let led = cluster.mark();
     cluster.start(seeds[1]);
     cluster.wait_for("a leader", led, &[seeds[1]], |_, e| e.event == "LEADER");
@@ -441,7 +455,7 @@ fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
         .filter(|(_, e)| e.event == "SUSPICION_DROPPED")
         .map(|(_, e)| e.line.as_str())
         .collect();
-    assert_eq!(dropped, Vec::<&str>::new(), "nobody had found it alive");
+    assert_eq!(dropped, Vec::<&str>::new(), "no suspicion may be dropped");
     let strangers = cluster.seen[mark..].iter().any(|(_, e)| e.get("reason") == "stranger");
-    assert!(!strangers, "the reporters are members");
+    assert!(!strangers, "a reporter was rejected as a non-member");
 }

@@ -1,4 +1,4 @@
-//! A leader with too little processor time.
+//! A leader that is starved of CPU.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use coterie_local_cluster::directory::stderr_of;
 
 use crate::common::{DEADLINE, TestCluster, Watched};
 
-/// As under a quota: it runs for a moment between two standstills, each too short for an election.
+/// Imitates a CPU quota: the leader runs briefly between stalls that are each too short to trigger an election.
 #[test]
 fn a_leader_that_hardly_gets_a_turn_hands_over() {
     const STANDSTILL: Duration = Duration::from_millis(100);
@@ -17,12 +17,16 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let peer = cluster.peers()[0];
     let clock = Clock::start();
-    // On a busy machine one may be voted out before it notices: whoever leads is starved.
+    // On a busy machine a leader may lose an election before it notices, so starve each new leader in turn.
     let (starved, mark) = 'starving: loop {
-        assert!(clock.now() < Instant::START + DEADLINE, "nobody has handed over: {}", cluster.stderr());
+        assert!(
+            clock.now() < Instant::START + DEADLINE,
+            "no leader transferred leadership: {}",
+            cluster.stderr()
+        );
         let leader = cluster.leader();
         let mut mark = cluster.mark();
-        // Something to be decided.
+        // Give the leader work.
         cluster.kill(peer);
         cluster.start(peer);
         for _ in 0..20 {
@@ -35,11 +39,11 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
             if said.contains("is starved of CPU") {
                 break 'starving (cluster.address(leader).to_string(), mark);
             }
-            // Whoever was elected so far was not handed anything.
+            // Ignore the elections so far, because no transfer caused them.
             mark = before_reading;
         }
     };
-    // It runs freely now, so nobody has a reason to vote it out.
+    // The leader no longer stalls, so only a transfer can replace it.
     let is_another = |_, e: &LogEvent| e.event == "LEADER" && e.get("leader") != starved;
     cluster.wait_for("another leader", mark, &cluster.seeds(), is_another);
 }

@@ -1,7 +1,7 @@
-//! A cluster of real processes for one test, at an address of its own in 127/8.
+//! A cluster of real processes for one test. Each cluster has its own address in 127/8.
 
-#![allow(dead_code, unreachable_pub, reason = "each test file uses its own part of it")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+#![allow(dead_code, unreachable_pub, reason = "each test program uses only some of these helpers")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod watched;
 
@@ -18,7 +18,7 @@ use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
 pub use watched::Watched;
 
-/// How long anything may take. Far above what it takes on an idle machine: only a failure waits so long.
+/// The timeout of every wait. It is far longer than any wait on an idle machine, so only a failing test reaches it.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 pub const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -27,20 +27,21 @@ pub const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// would assert that an unoptimized node on a busy machine answers within a second.
 pub const LONG_TIMEOUTS: [&str; 2] = ["--patience", "4s"];
 
-/// The program under test: that of the crate that this file is a part of, which can do all that `coterie` can.
+/// Returns the path of the program under test: `coterie`, or `lab` in that crate's tests. `lab` has every subcommand of
+/// `coterie`.
 pub fn program() -> PathBuf {
     let program = option_env!("CARGO_BIN_EXE_coterie").or(option_env!("CARGO_BIN_EXE_lab"));
-    PathBuf::from(program.expect("cargo names the program to each of its tests"))
+    PathBuf::from(program.expect("cargo sets the program's path for integration tests"))
 }
 
-/// The program, which ends with the thread of the test that starts it.
+/// Returns a command for the program. The process is killed when the test thread that spawned it exits.
 pub fn command() -> Command {
     let mut command = Command::new(program());
     command.env(coterie_local_cluster::process::DIES_WITH, std::process::id().to_string());
     command
 }
 
-/// Runs the program with `args` to its end.
+/// Runs the program with `args` until it exits.
 pub fn run(args: &[&str]) -> Output {
     command().args(args).stdin(std::process::Stdio::null()).output().expect("the program runs")
 }
@@ -50,10 +51,10 @@ pub fn run(args: &[&str]) -> Output {
 pub fn wait_for_success(args: &[&str]) -> Output {
     let mut output = None;
     wait_until(&format!("{args:?} to succeed"), || output.insert(run(args)).status.success());
-    output.expect("it ran at least once")
+    output.expect("the program ran at least once")
 }
 
-/// What `coterie status` tells of a seed.
+/// Returns the output of `coterie status` for a seed.
 pub fn status(seed: SocketAddr) -> String {
     let output = run(&["status", "--seed", &seed.to_string()]);
     assert!(output.status.success(), "{output:?}");
@@ -65,7 +66,7 @@ pub fn own_ip() -> IpAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     // The 24 host bits hold 14 bits that depend on the process ID and 10 bits that count the tests.
     let test = NEXT.fetch_add(1, Ordering::Relaxed);
-    assert!(test < 1_000, "the tests of one program have 1,000 addresses");
+    assert!(test < 1_000, "a test program has only 1,000 addresses");
     let process = std::process::id() % 16_000 + 1;
     let [_, high, middle, low] = (process << 10 | test).to_be_bytes();
     IpAddr::V4(Ipv4Addr::new(127, high, middle, low))
@@ -83,12 +84,12 @@ pub fn became_true(mut condition: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// Waits until `done` says so, looking often; panics with `what` after the deadline.
+/// Polls `done` until it returns true. Panics with `description` after `DEADLINE`.
 pub fn wait_until(what: &str, done: impl FnMut() -> bool) {
     assert!(became_true(done), "waited {DEADLINE:?} for {what}");
 }
 
-/// Whether nothing has come on it, not even its end.
+/// Returns whether the stream is open and has no data to read.
 pub fn is_open(stream: &std::net::TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     let looked = stream.peek(&mut [0]);
@@ -96,7 +97,7 @@ pub fn is_open(stream: &std::net::TcpStream) -> bool {
     looked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
-/// A cluster, its directory, and all that its logs have told so far.
+/// A cluster, its directory, and the log events read so far.
 pub struct TestCluster {
     pub cluster: Cluster,
     pub seen: Vec<(usize, LogEvent)>,
@@ -105,12 +106,12 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// Prepared, nothing started.
+    /// Prepares a cluster without starting any node.
     pub fn prepare(seeds: usize, peers: usize, seed_args: &[&str], peer_args: &[&str]) -> Self {
         Self::prepare_at(own_ip(), seeds, peers, seed_args, peer_args)
     }
 
-    /// The same at an address that the test names.
+    /// Prepares a cluster at `ip` without starting any node.
     pub fn prepare_at(
         ip: IpAddr,
         seeds: usize,
@@ -136,12 +137,12 @@ impl TestCluster {
         Self::of(files, layout)
     }
 
-    /// A closed one, started: its seeds have keys.
+    /// Starts a secure cluster.
     pub fn form_closed(seeds: usize, peers: usize) -> Self {
         Self::form_closed_with(seeds, peers, &[])
     }
 
-    /// The same with further options for every node.
+    /// Starts a secure cluster and passes `options` to every node.
     pub fn form_closed_with(seeds: usize, peers: usize, options: &[&str]) -> Self {
         let owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
         let files = tempfile::tempdir().expect("a temporary directory");
@@ -151,7 +152,7 @@ impl TestCluster {
             peer_args: owned(&[&["--messages", "0"], options].concat()),
             program: program(),
             closed: true,
-            ..Layout::of_this_program(seeds, peers).expect("this program is known")
+            ..Layout::of_this_program(seeds, peers).expect("the test program's path is known")
         };
         let mut cluster = Self::of(files, layout);
         cluster.start_all();
@@ -160,19 +161,19 @@ impl TestCluster {
 
     fn of(files: tempfile::TempDir, layout: Layout) -> Self {
         let ip = layout.ip;
-        let directory = Directory::take(files.path(), false).expect("the directory is ours");
+        let directory = Directory::take(files.path(), false).expect("no other cluster uses the directory");
         let cluster = Cluster::prepare(directory, layout).expect("the cluster is prepared");
         TestCluster { cluster, seen: Vec::new(), ip, _files: files }
     }
 
-    /// Started, and all peers are members.
+    /// Starts a cluster and waits until all peers are members.
     pub fn form(seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
         let mut cluster = Self::prepare(seeds, peers, &[], peer_args);
         cluster.start_all();
         cluster
     }
 
-    /// Started with [`LONG_TIMEOUTS`] and without demo messages.
+    /// Starts a cluster with [`LONG_TIMEOUTS`] and without demo messages.
     pub fn form_with_long_timeouts(seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
         let peer_args = [&["--messages", "0"], &LONG_TIMEOUTS[..], peer_args].concat();
         let mut cluster = Self::prepare(seeds, peers, &LONG_TIMEOUTS, &peer_args);
@@ -180,8 +181,8 @@ impl TestCluster {
         cluster
     }
 
-    /// Starts all, and waits until all peers are members, and every seed has heard of it: one that lags by a heartbeat
-    /// would answer a question with fewer.
+    /// Starts all nodes and waits until every seed has applied every peer's join. A lagging seed would otherwise answer
+    /// a query with too few members.
     pub fn start_all(&mut self) {
         self.cluster.start_all().expect("the processes start");
         self.wait_for_all("JOINED", &self.peers());
@@ -197,12 +198,12 @@ impl TestCluster {
         });
     }
 
-    /// The seed that leads, as the logs have it by now.
+    /// Returns the leader according to the latest `LEADER` event.
     pub fn leader(&mut self) -> usize {
         self.look();
-        let latest = self.seen.iter().rev().find(|(_, e)| e.event == "LEADER").expect("somebody leads");
+        let latest = self.seen.iter().rev().find(|(_, e)| e.event == "LEADER").expect("a leader was elected");
         let name = latest.1.get("leader").to_owned();
-        self.cluster.find(&name).expect("it is a node")
+        self.cluster.find(&name).expect("the leader is a node of this cluster")
     }
 
     pub fn path(&self) -> &Path {
@@ -226,22 +227,22 @@ impl TestCluster {
     }
 
     pub fn kill(&mut self, index: usize) {
-        let mut process = self.cluster.nodes[index].process.take().expect("it runs");
+        let mut process = self.cluster.nodes[index].process.take().expect("the node is running");
         process.kill();
         process.wait_or_kill(DEADLINE);
     }
 
     pub fn pause(&mut self, index: usize) {
-        self.cluster.nodes[index].process.as_mut().expect("it runs").pause();
+        self.cluster.nodes[index].process.as_mut().expect("the node is running").pause();
     }
 
     pub fn resume(&mut self, index: usize) {
-        self.cluster.nodes[index].process.as_mut().expect("it runs").resume();
+        self.cluster.nodes[index].process.as_mut().expect("the node is running").resume();
     }
 
-    /// SIGTERM, and the exit code.
+    /// Stops a node with SIGTERM and returns its exit code.
     pub fn stop(&mut self, index: usize) -> Option<i32> {
-        let mut process = self.cluster.nodes[index].process.take().expect("it runs");
+        let mut process = self.cluster.nodes[index].process.take().expect("the node is running");
         process.terminate();
         process.wait_or_kill(DEADLINE)
     }
@@ -259,10 +260,15 @@ impl TestCluster {
     }
 
     pub fn say(&mut self, index: usize, line: &str) {
-        self.cluster.nodes[index].process.as_mut().expect("it runs").say(line).expect("it listens");
+        self.cluster.nodes[index]
+            .process
+            .as_mut()
+            .expect("the node is running")
+            .say(line)
+            .expect("the node reads its stdin");
     }
 
-    /// The whole log file of a node, whatever was seen of it.
+    /// Returns all events in a node's log file, including those already seen.
     pub fn whole_log(&self, index: usize) -> Vec<LogEvent> {
         Tail::from_start(&self.cluster.nodes[index].record.log).events()
     }

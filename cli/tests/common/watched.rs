@@ -1,4 +1,4 @@
-//! Watching the logs of a cluster, of whatever its nodes are made.
+//! Waits for log events of a cluster, independently of how its nodes run.
 
 use std::collections::BTreeSet;
 
@@ -8,33 +8,33 @@ use coterie_local_cluster::LogEvent;
 
 use super::{DEADLINE, LOOK_EVERY};
 
-/// A cluster whose logs are read. What was seen is kept, and waits are for what comes after a mark in it.
+/// A cluster whose logs a test reads. Events accumulate in one list, and a *mark* is a position in that list.
 pub trait Watched {
-    /// The events that the logs have and that were not read yet.
+    /// Returns the events that were logged since the previous call.
     fn read_logs(&mut self) -> Vec<(usize, LogEvent)>;
 
-    /// All that was read so far.
+    /// Returns all events read so far, each with the index of its node.
     fn seen(&self) -> &[(usize, LogEvent)];
 
-    /// The same, to add to.
+    /// Returns the list of seen events for appending.
     fn seen_mut(&mut self) -> &mut Vec<(usize, LogEvent)>;
 
-    /// What the nodes said on stderr.
+    /// Returns the stderr output of all nodes.
     fn stderr(&self) -> String;
 
-    /// Reads what the logs have to tell by now.
+    /// Appends new log events to the seen events.
     fn look(&mut self) {
         let news = self.read_logs();
         self.seen_mut().extend(news);
     }
 
-    /// How much has been seen: what comes later can be told from it.
+    /// Reads new events and returns a mark that separates them from later ones.
     fn mark(&mut self) -> usize {
         self.look();
         self.seen().len()
     }
 
-    /// The events of one node from `mark` on.
+    /// Returns the events of one node since `mark`.
     fn events_of(&self, mark: usize, index: usize) -> Vec<&LogEvent> {
         self.seen()[mark..].iter().filter(|(i, _)| *i == index).map(|(_, event)| event).collect()
     }
@@ -57,7 +57,7 @@ pub trait Watched {
         }
     }
 
-    /// Waits until each of `nodes` has logged `event` since `mark`, as `matches` wants it.
+    /// Waits until each of `nodes` has logged an event since `mark` that satisfies `matches`.
     fn wait_for(
         &mut self,
         what: &str,
@@ -73,12 +73,12 @@ pub trait Watched {
         });
     }
 
-    /// Waits until each of `nodes` has logged `event` at all.
+    /// Waits until each of `nodes` has logged `event` at least once.
     fn wait_for_all(&mut self, event: &str, nodes: &[usize]) {
         self.wait_for(&format!("{event} at {nodes:?}"), 0, nodes, |_, e| e.event == event);
     }
 
-    /// Waits until each of `nodes` has logged since `mark` that the node at `dead` died.
+    /// Waits until each of `nodes` has logged `DEAD_CONFIRMED` for `dead` since `mark`.
     fn wait_for_death(&mut self, mark: usize, dead: Address, nodes: &[usize]) {
         let dead = dead.to_string();
         self.wait_for(&format!("the death of {dead}"), mark, nodes, |_, e| {
@@ -86,7 +86,7 @@ pub trait Watched {
         });
     }
 
-    /// The number of members in the latest view that a peer has logged.
+    /// Returns the number of members in the latest view that a peer has logged.
     fn members_at(&self, index: usize) -> Option<u64> {
         self.seen()
             .iter()

@@ -1,4 +1,4 @@
-//! Questions to a node over HTTP, byte by byte: no library stands between the test and what a node answers.
+//! A minimal HTTP client on raw sockets, so that tests see the exact bytes of a response.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::common::{DEADLINE, TestCluster};
 
-/// A cluster of which each node is asked over HTTP, too.
+/// Starts a cluster in which every node serves HTTP.
 pub(crate) fn cluster(seeds: usize, peers: usize) -> TestCluster {
     let arguments = ["--http", "0"];
     let peer_arguments = ["--http", "0", "--messages", "0"];
@@ -16,7 +16,7 @@ pub(crate) fn cluster(seeds: usize, peers: usize) -> TestCluster {
     cluster
 }
 
-/// Where a node is asked: its first line says so.
+/// Returns a node's HTTP address, from its latest `LISTENING` event.
 pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
     let log = cluster.whole_log(node);
     log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get("http").parse().unwrap()
@@ -30,7 +30,7 @@ pub(crate) fn send(to: SocketAddr, head: &str, body: &str) -> TcpStream {
     stream
 }
 
-/// The status, the head and the body of the answer.
+/// Sends a request. Returns the status, the lowercased head and the body of the response.
 pub(crate) fn ask(to: SocketAddr, head: &str, body: &str) -> (u16, String, String) {
     let mut answer = String::new();
     send(to, &format!("{head}\r\nConnection: close"), body).read_to_string(&mut answer).unwrap();
@@ -48,7 +48,7 @@ pub(crate) fn json(to: SocketAddr, path: &str) -> Value {
     serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
 }
 
-/// How many members a node knows; before it knows any it says so.
+/// Returns the number of members in a node's view, or 0 if the node has no view yet.
 pub(crate) fn members(at: SocketAddr) -> usize {
     match get(at, "/v1/members") {
         (503, _, why) if why.contains("has no view of the members") => 0,

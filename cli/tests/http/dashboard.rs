@@ -1,4 +1,4 @@
-//! Every query of the dashboard has an answer: Prometheus itself reads a cluster, and is asked.
+//! Runs every query of the Grafana dashboard against a real Prometheus that scrapes a cluster.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::asking::{cluster, get, http, json, members};
 use crate::common::wait_until;
 
-/// Prometheus, reading these nodes each second.
+/// A Prometheus process that scrapes the nodes every second.
 struct Reader {
     process: Child,
     at: SocketAddr,
@@ -17,7 +17,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// None where it is not installed; `.ci/run` sees to that.
+    /// Starts Prometheus. Returns `None` if it is not installed; `.ci/run` installs it.
     fn start(nodes: &[SocketAddr]) -> Option<Self> {
         let files = tempfile::tempdir().unwrap();
         let targets: Vec<String> = nodes.iter().map(ToString::to_string).collect();
@@ -25,7 +25,7 @@ impl Reader {
             "global": { "scrape_interval": "1s" },
             "scrape_configs": [{ "job_name": "coterie", "static_configs": [{ "targets": targets }] }],
         });
-        // YAML takes JSON.
+        // JSON is valid YAML.
         let file = files.path().join("prometheus.yml");
         std::fs::write(&file, options.to_string()).unwrap();
         let mut process = Command::new("prometheus")
@@ -37,16 +37,16 @@ impl Reader {
             .ok()?;
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
         let said = |line: &String| line.contains("\"Listening on\"");
-        let line = lines.find(said).expect("the line that says where it listens");
+        let line = lines.find(said).expect("Prometheus logs its address");
         let at = line.split("address=").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
-        // It must not wait for a reader.
+        // Drain stderr, so that Prometheus does not block on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));
         let reader = Reader { process, at, _files: files };
         wait_until("Prometheus to be ready", || get(at, "/-/ready").0 == 200);
         Some(reader)
     }
 
-    /// Whether a query has an answer that is a number. A histogram without its `+Inf` bucket has only NaN quantiles.
+    /// Returns whether a query yields a number. A histogram without its `+Inf` bucket has only NaN quantiles.
     fn answers(&self, query: &str) -> bool {
         let query: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let answer = json(self.at, &format!("/api/v1/query?query={query}"));
@@ -74,7 +74,7 @@ fn every_query_of_the_dashboard_has_an_answer() {
     let mut cluster = cluster(3, 4);
     let nodes: Vec<SocketAddr> = (0..6).map(|node| http(&cluster, node)).collect();
     let Some(reader) = Reader::start(&nodes) else {
-        return eprintln!("prometheus is not here, and no query was asked");
+        return eprintln!("prometheus is not installed; `.ci/run` installs it");
     };
     wait_until("all members", || nodes.iter().all(|at| members(*at) == 4));
     let mut victim = 6;

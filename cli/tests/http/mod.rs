@@ -1,4 +1,4 @@
-//! What nodes tell over HTTP.
+//! Tests of the HTTP API and the hooks.
 
 pub(crate) mod asking;
 mod dashboard;
@@ -21,7 +21,7 @@ fn every_node_tells_the_members_and_whether_it_is_ready() {
     for node in 0..5 {
         let at = http(&cluster, node);
         assert_eq!(get(at, "/health").2, "ok\n");
-        wait_until("it to be ready", || get(at, "/ready").0 == 200);
+        wait_until("the node to be ready", || get(at, "/ready").0 == 200);
         wait_until("both members", || members(at) == 2);
         let view = json(at, "/v1/view");
         let epoch = view["epoch"].as_u64().unwrap();
@@ -30,7 +30,7 @@ fn every_node_tells_the_members_and_whether_it_is_ready() {
         let (status, head, _) = get(at, &format!("/v1/view?epoch={epoch}&wait=10ms"));
         let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
         assert!(status == 304 && tag.starts_with(&format!("\"{epoch}-")), "{head}");
-        // The number alone, as older nodes gave it, may be another cluster's.
+        // Older nodes sent the bare epoch as the ETag. It must not match, because it may come from another cluster.
         for (known, status) in [(tag, 304), (&format!("W/{tag}"), 304), (&format!("\"{epoch}\""), 200)] {
             let asked = ask(at, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {known}"), "");
             assert_eq!(asked.0, status, "{known}");
@@ -70,11 +70,11 @@ fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
         assert_eq!((&said["members"], &said["changes"][0]["certainty"]), (&2.into(), &"refused".into()));
         epochs.push(said["epoch"].as_u64().unwrap());
     }
-    assert_eq!(epochs[0], epochs[1], "one epoch for everybody");
+    assert_eq!(epochs[0], epochs[1], "all nodes report the same epoch");
     let mut lines = listen(one, &cluster, &format!("\r\nLast-Event-ID: {before}"));
     let first = lines.find(|line| line.starts_with("event: ")).unwrap();
-    assert_eq!(first, "event: changes", "not everything again");
-    // A long poll ends with what it waited for.
+    assert_eq!(first, "event: changes", "a resumed stream must not repeat the whole view");
+    // A long poll returns when the next change is committed.
     let waiting = std::thread::spawn({
         let at = http(&cluster, one);
         let path = format!("/v1/view?epoch={}&wait=30s", epochs[0]);
@@ -95,16 +95,16 @@ fn how_a_death_was_found_is_told_by_every_node() {
     let lives = format!("/v1/members/{address}");
     let incarnation = json(peer, &lives)["incarnation"].as_u64().unwrap();
     let linked = |at| json(at, "/v1/overlay").get(&address).is_some();
-    wait_until("its links", || linked(seed) && linked(peer));
+    wait_until("the peer's links", || linked(seed) && linked(peer));
     cluster.kill(dead);
-    wait_until("its death", || members(peer) == 2 && members(seed) == 2);
+    wait_until("the death", || members(peer) == 2 && members(seed) == 2);
     for at in [seed, peer] {
         let deaths = json(at, "/v1/deaths");
         let found = (&deaths[0]["address"], &deaths[0]["incarnation"], &deaths[0]["certainty"]);
         assert_eq!(found, (&address.as_str().into(), &incarnation.into(), &"refused".into()), "{deaths}");
         let evidence = json(at, &format!("/v1/deaths/{incarnation}"));
         assert_eq!((&evidence["epoch"], &evidence["address"]), (&deaths[0]["epoch"], &deaths[0]["address"]));
-        assert!(evidence["seeds"].as_array().unwrap().len() >= 2, "a majority has voted: {evidence}");
+        assert!(evidence["seeds"].as_array().unwrap().len() >= 2, "a quorum must have voted: {evidence}");
         let was = json(at, &lives);
         assert!(was["incarnation"].is_null() && was["ended"][0]["how"] == "died", "{was}");
         assert_eq!(get(at, "/v1/deaths/999999").0, 404);
@@ -123,25 +123,24 @@ fn how_a_death_was_found_is_told_by_every_node() {
     }
 }
 
-/// Every answer is as the served document says, also to what is nonsense. By schemathesis, where it is installed;
-/// `.ci/run` sees to that.
+/// schemathesis checks the responses to valid and invalid requests against the served document. `.ci/run` installs it.
 #[test]
 fn every_answer_is_as_the_openapi_document_says() {
     let cluster = cluster(1, 2);
     let options = tempfile::NamedTempFile::new().unwrap();
-    // Whoever waits for a view waits for up to a minute.
+    // Shorten the long poll, which could otherwise wait for a minute.
     std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n").unwrap();
     for at in [http(&cluster, 0), http(&cluster, 1)] {
         wait_until("both members", || members(at) == 2);
         assert_eq!(json(at, "/openapi.json")["openapi"], "3.1.0");
         let mut tool = Command::new("schemathesis");
-        // A stream has no end, and who leaves answers nothing more.
+        // The event stream never ends, and a node stops answering after it leaves.
         tool.args(["--config-file", options.path().to_str().unwrap(), "run"]);
         tool.args(["--exclude-path", "/v1/events", "--exclude-path", "/v1/leave"]);
         tool.args(["--max-examples", "20", "--phases", "examples,coverage,fuzzing", "--seed", "1"]);
         let output = tool.arg(format!("http://{at}/openapi.json")).output();
         let Ok(output) = output else {
-            return eprintln!("schemathesis is not here, and has checked nothing");
+            return eprintln!("schemathesis is not installed; `.ci/run` installs it");
         };
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
@@ -181,28 +180,28 @@ fn files_and_a_command_follow_the_members() {
     assert_eq!((&event["event"], event["members"].as_array().unwrap().len()), (&"view".into(), 1), "{event}");
 }
 
-/// A command that fails is run again; and what happened while the node was down is made up for.
+/// The node retries a failed command, and catches up on deaths that occurred while it was down.
 #[test]
 fn a_command_is_run_for_each_death_with_the_evidence() {
     let place = tempfile::tempdir().unwrap();
     let file = |name: &str| place.path().join(name).display().to_string();
-    // Fails the first time that it is run.
+    // The command fails on its first run.
     let command = format!("cat >> {}; mkdir {} && exit 1; true", file("told"), file("failed"));
     let done = file("done");
     let options = ["--on-death", &command, "--on-death-file", &done];
     let mut cluster = TestCluster::prepare(3, 3, &options, &["--messages", "0"]);
-    // One seed alone runs it.
+    // Only seed 0 has the hook.
     cluster.cluster.layout.seed_args = Vec::new();
     (1..cluster.cluster.nodes.len()).for_each(|index| cluster.start(index));
     cluster.cluster.layout.seed_args = options.map(str::to_owned).into();
     cluster.start(0);
     let peers = cluster.peers();
-    cluster.wait_for("all to join", 0, &peers, |_, e| e.event == "JOINED");
+    cluster.wait_for("all peers to join", 0, &peers, |_, e| e.event == "JOINED");
     let told = || -> Vec<Value> {
         let text = std::fs::read_to_string(file("told")).unwrap_or_default();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
-    wait_until("it to follow", || std::fs::exists(&done).unwrap());
+    wait_until("the checkpoint file", || std::fs::exists(&done).unwrap());
     cluster.kill(peers[0]);
     wait_until("the death, twice", || told().len() == 2);
     let death = &told()[0];
@@ -211,14 +210,14 @@ fn a_command_is_run_for_each_death_with_the_evidence() {
     assert_eq!((&death["how"], &death["certainty"]), (&"died".into(), &"refused".into()), "{death}");
     assert!(death["evidence"]["seeds"].as_array().unwrap().len() >= 2, "{death}");
     let noted = format!(" {}\n", death["epoch"]);
-    wait_until("that to be noted", || std::fs::read_to_string(&done).unwrap().ends_with(&noted));
+    wait_until("the checkpoint to advance", || std::fs::read_to_string(&done).unwrap().ends_with(&noted));
     let mark = cluster.mark();
     cluster.kill(0);
     cluster.kill(peers[1]);
     let dead = cluster.address(peers[1]);
     cluster.wait_for_death(mark, dead, &[1, 2]);
     cluster.start(0);
-    wait_until("the death that it missed", || told().len() == 3);
+    wait_until("the death during the downtime", || told().len() == 3);
     assert_eq!(told()[2]["address"], dead.to_string());
 }
 
@@ -229,18 +228,20 @@ fn what_changes_something_comes_from_this_host_and_from_no_page_of_another_site(
     let seed = http(&cluster, 0);
     let peer = http(&cluster, peers[0]);
     assert_eq!(ask(peer, "POST /v1/broadcast HTTP/1.1", "hello").0, 202);
-    cluster.wait_for("the words", 0, &peers[1..], |_, e| e.event == "GOSSIP" && e.get("content") == "hello");
+    cluster.wait_for("the peer's broadcast", 0, &peers[1..], |_, e| {
+        e.event == "GOSSIP" && e.get("content") == "hello"
+    });
     assert_eq!(ask(seed, "POST /v1/broadcast HTTP/1.1", "from a seed").0, 202);
-    cluster.wait_for("its words", 0, &peers, |_, e| e.get("content") == "from a seed");
+    cluster.wait_for("the seed's broadcast", 0, &peers, |_, e| e.get("content") == "from a seed");
     let page = "POST /v1/leave HTTP/1.1\r\nOrigin: http://elsewhere.example";
     assert_eq!(ask(peer, page, "").0, 403);
     assert_eq!(ask(peer, "POST /v1/broadcast HTTP/1.1", &"x".repeat((1 << 20) + 1)).0, 413);
     assert_eq!(ask(peer, "POST /v1/leave HTTP/1.1", "").0, 202);
     let left = cluster.address(peers[0]).to_string();
-    cluster.wait_for("its leave", 0, &peers[1..], |_, e| e.event == "LEFT" && e.get("peer") == left);
+    cluster.wait_for("the peer to leave", 0, &peers[1..], |_, e| e.event == "LEFT" && e.get("peer") == left);
 }
 
-/// Their view went back to a low epoch, and whoever followed it kept the members of the former cluster for ever.
+/// A new cluster starts at a lower epoch. The HTTP view must follow it and drop the former cluster's members.
 #[test]
 fn members_of_a_cluster_that_began_anew_are_told_anew() {
     let mut cluster = cluster(1, 3);
@@ -256,7 +257,7 @@ fn members_of_a_cluster_that_began_anew_are_told_anew() {
     assert_eq!(members(at), 1);
 }
 
-/// Each request in `docs/reference/http.md` is one that a node answers.
+/// Sends each request that `docs/reference/http.md` lists.
 #[test]
 fn what_the_document_asks_is_answered() {
     let mut cluster = cluster(1, 2);
@@ -279,11 +280,11 @@ fn what_the_document_asks_is_answered() {
     }
 }
 
-/// By Prometheus' own tool, where it is installed; `.ci/run` sees to that.
+/// Validates metrics with `promtool` if it is installed; `.ci/run` installs it.
 fn check_metrics(text: &str) {
     let mut tool = Command::new("promtool");
     let tool = tool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let Ok(mut tool) = tool else { return eprintln!("promtool is not here, and has checked nothing") };
+    let Ok(mut tool) = tool else { return eprintln!("promtool is not installed; `.ci/run` installs it") };
     tool.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let output = tool.wait_with_output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -294,7 +295,7 @@ fn prometheus_reads_the_numbers_and_who_sends_half_a_request_is_cut_off() {
     let cluster = cluster(1, 1);
     for (node, own) in [(0, "coterie_seeds_available 1\n"), (1, "coterie_links 0\n")] {
         let at = http(&cluster, node);
-        wait_until("its own numbers", || get(at, "/metrics").2.contains(own));
+        wait_until("the role's own metrics", || get(at, "/metrics").2.contains(own));
         wait_until("the members", || get(at, "/metrics").2.contains("coterie_members 1\n"));
         let (_, head, text) = get(at, "/metrics");
         assert!(head.contains("text/plain; version=0.0.4"), "{head}");
@@ -312,7 +313,7 @@ fn prometheus_reads_the_numbers_and_who_sends_half_a_request_is_cut_off() {
     });
     let [head, body] = slow.map(|mut slow| {
         let mut answer = Vec::new();
-        // It ends, whatever is said at the end.
+        // The connection may end with an EOF or a reset.
         let _ = slow.read_to_end(&mut answer);
         let _ = slow.shutdown(Shutdown::Both);
         String::from_utf8(answer).unwrap()

@@ -37,9 +37,9 @@ fn ready_seed_serves_its_view_after_a_restart() {
         cluster.stop(0);
         let mark = cluster.mark();
         cluster.start(0);
-        cluster.wait_for("its start", mark, &[0], |_, event| event.event == "LISTENING");
+        cluster.wait_for("the seed to start", mark, &[0], |_, event| event.event == "LISTENING");
         let at = http(&cluster, 0);
-        wait_until("it to be ready", || get(at, "/ready").0 == 200);
+        wait_until("the seed to be ready", || get(at, "/ready").0 == 200);
         assert_eq!(json(at, "/v1/view")["members"].as_array().unwrap().len(), peers);
     }
 }

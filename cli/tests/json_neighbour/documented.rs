@@ -1,4 +1,4 @@
-//! The lines of `docs/reference/wire.md`, as they stand there, said to a cluster that runs.
+//! Replays the example conversations in `docs/reference/wire.md` against a running cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use crate::common::Watched;
 
 const DOCUMENT: &str = include_str!("../../../docs/reference/wire.md");
 
-/// What is said and heard with whom, in the order of the document.
+/// Returns each documented conversation as its counterpart and its messages. The flag is true for a sent message.
 fn conversations() -> Vec<(&'static str, Vec<(bool, Value)>)> {
     let blocks = DOCUMENT.split("```conversation ").skip(1);
     let parsed = blocks.map(|block| {
@@ -25,7 +25,7 @@ fn conversations() -> Vec<(&'static str, Vec<(bool, Value)>)> {
     parsed.collect()
 }
 
-/// With the addresses of this cluster in place of those of the document.
+/// Replaces the document's addresses in `message` with those of this cluster.
 fn placed(mut message: Value, ports: &BTreeMap<u64, (String, u16)>) -> Value {
     let fields = message.as_object_mut().unwrap();
     let named: Vec<String> = fields.keys().filter(|key| key.ends_with("port")).cloned().collect();
@@ -41,10 +41,10 @@ fn fields(message: &Value) -> BTreeSet<&String> {
     message.as_object().unwrap().keys().collect()
 }
 
-/// Reads until that type comes: pings and gossip may come between.
+/// Reads until a message of the expected type arrives, skipping pings and gossip, and checks its fields.
 fn hear(stream: &TcpStream, expected: &Value) -> Value {
     loop {
-        let message = read_message(stream).expect("our node answers");
+        let message = read_message(stream).expect("the node answers");
         if message["type"] == expected["type"] {
             assert_eq!(fields(&message), fields(expected), "{message} is documented as {expected}");
             assert_eq!(message["status"], expected["status"], "{message}");
@@ -75,10 +75,10 @@ fn what_the_document_says_is_what_our_nodes_do() {
     let with_peer = connect(peer);
     let conversations = conversations();
     let answers = &conversations.iter().find(|(with, _)| *with == "listener").unwrap().1;
-    let [(false, ping), (true, pong)] = &answers[..] else { panic!("a ping and its answer") };
+    let [(false, ping), (true, pong)] = &answers[..] else { panic!("expected a ping and its pong") };
     let ping = ping.clone();
     let pong = placed(pong.clone(), &ports);
-    // Whoever asks is answered as the document says, for as long as the test runs.
+    // Answer every ping with the documented pong until the test ends.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let ping = ping.clone();
@@ -107,11 +107,11 @@ fn what_the_document_says_is_what_our_nodes_do() {
             }
         }
     }
-    assert_eq!(said, 6, "lines that a reader is to send");
-    // It was a neighbour, and was heard.
+    assert_eq!(said, 6, "number of documented messages to send");
+    // The documented messages established a link and delivered a broadcast.
     let peers = cluster.peers();
     let own = own.to_string();
-    cluster.wait_for("the words", 0, &peers, |_, e| e.event == "GOSSIP" && e.get("content") == "hello");
+    cluster.wait_for("the broadcast", 0, &peers, |_, e| e.event == "GOSSIP" && e.get("content") == "hello");
     cluster.wait_for("the link", 0, &peers[..1], |_, e| e.event == "LINK_UP" && e.get("peer") == own);
     assert_eq!(text(&conversations[0].1[0].1, "type"), "REGISTER_REQUEST");
 }

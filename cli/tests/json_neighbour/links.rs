@@ -1,4 +1,4 @@
-//! Its links, and gossip over them.
+//! Links with a JSON peer, and gossip over them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn two_connections_of_one_pair_are_one_link_and_ours_closes_neither() {
     let mut cluster = native(1, 1);
     let peer = cluster.peers()[0];
     let program = Program::joined(&cluster);
-    wait_until("our peer to dial the program", || program.is_neighbour_of(cluster.socket(peer)));
+    wait_until("the native peer to dial the JSON peer", || program.is_neighbour_of(cluster.socket(peer)));
     let older = program.connections(|c| c.kind == Kind::Accepted && c.neighbour.is_some())[0];
     let newer = program.dial(cluster.socket(peer));
     // A PONG shows that the HELLO before it has been read.
@@ -28,7 +28,7 @@ fn two_connections_of_one_pair_are_one_link_and_ours_closes_neither() {
     program.wait_for("a PONG on the newer connection", is_pong);
     let mark = cluster.mark();
 
-    // Both are read.
+    // The native peer reads both connections.
     program.say_on(older, &program.gossip("on the older"));
     program.say_on(newer, &program.gossip("on the newer"));
     program.say_on(older, &program.gossip("on both"));
@@ -36,11 +36,14 @@ fn two_connections_of_one_pair_are_one_link_and_ours_closes_neither() {
     for content in ["on the older", "on the newer", "on both"] {
         wait_for_gossip(&mut cluster, mark, content, &[peer]);
     }
-    // The newer is written to, and each message crosses once.
+    // The native peer writes each message once, on the newer connection.
     cluster.say(peer, "from ours");
-    program.wait_for("gossip from ours", |h| h.is("GOSSIP") && h.message["content"] == "from ours");
+    program
+        .wait_for("gossip from the native peer", |h| h.is("GOSSIP") && h.message["content"] == "from ours");
     cluster.say(peer, "and again");
-    program.wait_for("more from ours", |h| h.is("GOSSIP") && h.message["content"] == "and again");
+    program.wait_for("more gossip from the native peer", |h| {
+        h.is("GOSSIP") && h.message["content"] == "and again"
+    });
     let crossings = |content: &str| -> Vec<u64> {
         let all = program.heard().into_iter().filter(|h| h.is("GOSSIP") && h.message["content"] == content);
         all.map(|h| h.connection).collect()
@@ -56,12 +59,16 @@ fn two_connections_of_one_pair_are_one_link_and_ours_closes_neither() {
         );
     }
     let of_the_link = |c: &Connection| c.neighbour.is_some();
-    assert_eq!(program.connections(|c| of_the_link(c) && c.ended), Vec::<u64>::new(), "ours closes none");
+    assert_eq!(
+        program.connections(|c| of_the_link(c) && c.ended),
+        Vec::<u64>::new(),
+        "the native peer closes neither connection"
+    );
 
     one_ends_and_then_the_other(&mut cluster, &program, (older, newer));
 }
 
-/// One of two connections ends, whichever: the link goes on with the other. Both end: it is lost.
+/// Checks that a link survives while any of its connections is open, and goes down when the last one closes.
 fn one_ends_and_then_the_other(cluster: &mut TestCluster, program: &Program, (older, newer): (u64, u64)) {
     let peer = cluster.peers()[0];
     let mark = cluster.mark();
@@ -71,9 +78,9 @@ fn one_ends_and_then_the_other(cluster: &mut TestCluster, program: &Program, (ol
     wait_for_gossip(cluster, mark, "on a third", &[peer]);
     program.close(third);
     cluster.say(peer, "to the one that is left");
-    // What was on its way to the third when it ended may be lost; what is said after that arrives.
+    // A message in flight on the third connection may be lost, so retry until one arrives on the older connection.
     let mut tries = 0;
-    wait_until("gossip on the connection that is left", || {
+    wait_until("gossip on the remaining connection", || {
         tries += 1;
         cluster.say(peer, &format!("try {tries}"));
         program.count(|h| h.is("GOSSIP") && h.connection == older) > 0
@@ -86,7 +93,7 @@ fn one_ends_and_then_the_other(cluster: &mut TestCluster, program: &Program, (ol
     cluster.wait_for("the end of the link", mark, &[peer], |_, e| {
         e.event == "LINK_DOWN" && e.get("peer") == name
     });
-    // It answers the probes: nobody dies of that.
+    // The JSON peer answers probes, so it stays a member.
     cluster.wait_for("the end of the suspicion", mark, &[peer], |_, e| {
         e.event == "SUSPICION_DROPPED" && e.get("suspect") == name
     });
@@ -99,20 +106,21 @@ fn a_program_that_dials_nobody_is_dialled_and_hears_everything() {
     let program = Program::joined(&cluster);
     let peers = cluster.peers();
     let any = |program: &Program| !program.connections(|c| !c.ended && c.neighbour.is_some()).is_empty();
-    wait_until("one of ours to dial the program", || any(&program));
+    wait_until("a native peer to dial the JSON peer", || any(&program));
     let linked = program.connections(|c| c.neighbour.is_some())[0];
     let hello =
         program.heard().into_iter().find(|h| h.connection == linked).expect("HELLO is the first frame");
     assert!(hello.is("HELLO"), "{hello:?}");
     assert!(
         native_names(&cluster).contains(&address_in(&hello.message, "")),
-        "the listening address: {hello:?}"
+        "HELLO must carry the listening address: {hello:?}"
     );
 
     let speaker = peers[3];
     cluster.say(speaker, "heard through the overlay");
     program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "heard through the overlay");
-    let heard = program.heard().into_iter().find(|h| h.is("GOSSIP")).expect("waited for it").message;
+    let heard =
+        program.heard().into_iter().find(|h| h.is("GOSSIP")).expect("the wait above succeeded").message;
     assert_eq!(text(&heard, "hash"), sha256_hex("heard through the overlay"));
     assert_eq!(address_in(&heard, "origin_"), cluster.address(speaker).to_string());
     assert!(native_names(&cluster).contains(&address_in(&heard, "sender_")), "{heard}");
@@ -134,19 +142,21 @@ fn gossip_goes_both_ways_once_with_the_right_origin_and_hash() {
     }
     let mark = cluster.mark();
 
-    // Without `id` and even without `hash`; with quotes, a newline and letters beyond ASCII.
+    // These messages have no `id`. One also lacks `hash`, and one has quotes and non-ASCII characters.
     let odd = "with \"quotes\" and ümlauts \u{1f600}";
     let mut bare = first.gossip("bare");
     bare.as_object_mut().expect("an object").remove("hash");
     for message in [first.gossip("said once"), first.gossip(odd), bare] {
         first.say_on(links[0], &message);
     }
-    // The same content twice is one message for it, whoever says it again.
+    // Without an `id`, equal content is the same message, whichever peer sends it.
     first.say_on(links[0], &first.gossip("said once"));
     first.say_on(links[1], &first.gossip("said once"));
     for content in ["said once", odd, "bare"] {
         wait_for_gossip(&mut cluster, mark, content, &peers);
-        second.wait_for("gossip at the other program", |h| h.is("GOSSIP") && h.message["content"] == content);
+        second.wait_for("gossip at the second JSON peer", |h| {
+            h.is("GOSSIP") && h.message["content"] == content
+        });
     }
     second.say_on(other_links[1], &first.gossip("said once"));
     first.say_on(links[0], &first.gossip("the last word"));
@@ -162,7 +172,7 @@ fn gossip_goes_both_ways_once_with_the_right_origin_and_hash() {
         }
     }
 
-    // Ours may say the same words twice, and both programs hear ours with the right hash (which they check).
+    // A native peer may broadcast the same content twice. Both JSON peers check the hash of what they receive.
     cluster.say(peers[3], "twice");
     cluster.say(peers[3], "twice");
     cluster.say(peers[3], "after twice");
@@ -170,16 +180,21 @@ fn gossip_goes_both_ways_once_with_the_right_origin_and_hash() {
     wait_for_gossip(&mut cluster, mark, "after twice", listeners);
     for peer in listeners {
         let lines = gossip_lines(&cluster, *peer, "twice");
-        assert_eq!(lines.len(), 2, "two messages of the same words at {peer}: {lines:?}");
+        assert_eq!(lines.len(), 2, "expected two messages with equal content at {peer}: {lines:?}");
         assert!(lines.iter().all(|e| e.get("origin") == cluster.address(peers[3]).to_string()), "{lines:?}");
     }
     for program in [&first, &second] {
-        program.wait_for("gossip from ours", |h| h.is("GOSSIP") && h.message["content"] == "after twice");
-        let heard =
-            program.heard().into_iter().find(|h| h.message["content"] == "after twice").expect("it heard it");
+        program.wait_for("gossip from the native peer", |h| {
+            h.is("GOSSIP") && h.message["content"] == "after twice"
+        });
+        let heard = program
+            .heard()
+            .into_iter()
+            .find(|h| h.message["content"] == "after twice")
+            .expect("the message was received");
         assert_eq!(address_in(&heard.message, "origin_"), cluster.address(peers[3]).to_string());
     }
-    // No link carried a message of ours to the same neighbour twice.
+    // No link carried the same message twice.
     for program in [&first, &second] {
         let mut crossed = BTreeSet::new();
         for heard in program.heard().iter().filter(|h| h.is("GOSSIP")) {
@@ -192,8 +207,7 @@ fn gossip_goes_both_ways_once_with_the_right_origin_and_hash() {
     }
 }
 
-/// Unknown fields are ignored, and a program that ignores `id` says the message again without it. It is still the
-/// message that its origin said once: no user hears it twice.
+/// A JSON peer that ignores `id` forwards the message without it. Native peers must still deliver it only once.
 #[test]
 fn a_program_that_forwards_only_the_fields_it_knows_makes_no_second_message() {
     let mut cluster = native(1, 2);
@@ -203,15 +217,16 @@ fn a_program_that_forwards_only_the_fields_it_knows_makes_no_second_message() {
     let peers = cluster.peers();
     let links: Vec<u64> = peers.iter().map(|peer| program.dial(cluster.socket(*peer))).collect();
     let name = program.name();
-    cluster.wait_for("its links", 0, &peers, |_, e| e.event == "LINK_UP" && e.get("peer") == name);
+    cluster
+        .wait_for("the JSON peer's links", 0, &peers, |_, e| e.event == "LINK_UP" && e.get("peer") == name);
     let mark = cluster.mark();
     cluster.say(peers[0], "said by ours");
     program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "said by ours");
-    // What it forwards is on its way before what it says afterwards.
+    // Wait for the forwarding, so that the forwarded message precedes the next one on each link.
     let is_forwarded = || {
-        program.inside.known.lock().expect("no thread panics with it").contains(&sha256_hex("said by ours"))
+        program.inside.known.lock().expect("the mutex is not poisoned").contains(&sha256_hex("said by ours"))
     };
-    wait_until("the program to have taken it", is_forwarded);
+    wait_until("the JSON peer to forward the message", is_forwarded);
     for link in &links {
         program.say_on(*link, &program.gossip("afterwards"));
     }
@@ -227,7 +242,7 @@ fn a_quiet_program_is_pinged_and_its_pong_without_our_fields_will_do() {
     let program = Program::joined(&cluster);
     let peer = cluster.peers()[0];
     program.dial(cluster.socket(peer));
-    // Eight pings on a link that is pinged every second when it is quiet: three unanswered ones would accuse it.
+    // An idle link is pinged every second, and three missed pings would raise a suspicion.
     wait_until("eight pings", || program.count(|h| h.is("PING")) >= 8);
     for ping in program.heard().iter().filter(|h| h.is("PING")) {
         let from = address_in(&ping.message, "from_");

@@ -1,4 +1,4 @@
-//! Its membership: registered once, by whichever seed, and back after a restart.
+//! Registration, listing and restarts of a JSON peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,20 +21,26 @@ fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation()
         assert_eq!(
             sorted(addresses(&answer["peer_list"])),
             native_names(&cluster),
-            "all but the asker: {answer}"
+            "the list must have every member but the requester: {answer}"
         );
     }
-    // A second registration on a kept connection changes nothing either.
+    // Registering again on an open session is idempotent.
     let seed = cluster.socket(0);
     first.tell_seed(seed, &first.register_request());
     first.wait_for("a second answer on the same connection", |h| h.is("REGISTER_RESPONSE"));
-    let again = first.heard().into_iter().find(|h| h.is("REGISTER_RESPONSE")).expect("waited for it").message;
+    let again = first
+        .heard()
+        .into_iter()
+        .find(|h| h.is("REGISTER_RESPONSE"))
+        .expect("the wait above succeeded")
+        .message;
     assert_eq!(again["status"], "ok", "{again}");
 
-    // The second program comes later in the log, so what the first one caused has been said by then.
+    // The second peer's join comes later in the log, so by then the seeds have logged everything about the first.
     second.join(&cluster);
     let seeds = cluster.seeds();
-    cluster.wait_for("the second program at every seed", 0, &seeds, |_, e| is_registered(e, &second.name()));
+    cluster
+        .wait_for("the second JSON peer at every seed", 0, &seeds, |_, e| is_registered(e, &second.name()));
     let mut admissions = BTreeSet::new();
     for seed in seeds {
         let log = cluster.whole_log(seed);
@@ -49,7 +55,7 @@ fn a_program_that_registers_with_every_seed_is_one_member_with_one_incarnation()
     let listed = String::from_utf8(listed.stdout).expect("text");
     let reached = wait_for_success(&["reach", "--seed", &seed.to_string()]);
     let reached = String::from_utf8(reached.stdout).expect("text");
-    assert!(reached.starts_with("8 of 8 nodes are ready"), "who speaks JSON is asked so: {reached}");
+    assert!(reached.starts_with("8 of 8 nodes are ready"), "`reach` must ping JSON peers in JSON: {reached}");
     let own = |line: &&str| line.split(' ').next() == Some(first.name().as_str());
     assert_eq!(listed.lines().filter(own).count(), 1, "{listed}");
     let open = first.connections(|c| matches!(c.kind, Kind::Seed(_)) && !c.ended);
@@ -69,13 +75,13 @@ fn a_member_is_listed_to_others_and_not_to_itself() {
         let seed = cluster.socket(seed);
         first.tell_seed(seed, &request);
         let is_list = |h: &Heard| h.is("PEER_LIST_RESPONSE") && first.seed_of(h.connection) == Some(seed);
-        first.wait_for("a list on the kept connection", is_list);
-        let list = first.heard().into_iter().find(is_list).expect("waited for it").message;
+        first.wait_for("a peer list on the open session", is_list);
+        let list = first.heard().into_iter().find(is_list).expect("the wait above succeeded").message;
         let mut expected = native_names(&cluster);
         expected.push(second.name());
         assert_eq!(sorted(addresses(&list["peer_list"])), sorted(expected), "{list}");
 
-        // Anybody may ask. A stranger is told of all members.
+        // A non-member may also request the list, and gets all members.
         let stranger = json!({"type": "PEER_LIST_REQUEST", "ip": "192.0.2.7", "port": 9});
         let answer = ask(seed, &stranger);
         assert_eq!(answer["type"], "PEER_LIST_RESPONSE");
@@ -85,7 +91,7 @@ fn a_member_is_listed_to_others_and_not_to_itself() {
     }
 }
 
-/// `peer_list` is "without the asker", and the asker is named in the request.
+/// `peer_list` omits the requester, which the request identifies by address.
 #[test]
 fn a_member_that_asks_for_the_peers_on_a_fresh_connection_is_not_in_its_own_list() {
     let mut cluster = native(1, 2);
@@ -118,7 +124,7 @@ fn life_0_cannot_take_the_address_of_a_living_native_peer() {
             assert_eq!(answer["peer_list"], json!([]), "{answer}");
         }
     }
-    // Later in the log than anything the attempts could have left there.
+    // This join comes later in the log than any entry that the attempts could have caused.
     let program = Program::joined(&cluster);
     let seeds = cluster.seeds();
     cluster.wait_for("a later registration", 0, &seeds, |_, e| is_registered(e, &program.name()));
@@ -149,7 +155,7 @@ fn a_registration_without_a_majority_times_out_and_succeeds_when_the_seeds_are_b
     program.join(&cluster);
     let mark = 0;
     let seeds = cluster.seeds();
-    // The second seed that came back may have taken part only when it was decided: to it that is no news, but a view.
+    // A restarted seed may catch up only after the commit. It then logs a `VIEW` instead of `REGISTERED`.
     let is_known =
         |e: &LogEvent| is_registered(e, &program.name()) || e.event == "VIEW" && e.get("members") == "1";
     cluster.wait_for("the registration at every seed", mark, &seeds, |_, e| is_known(e));
@@ -157,7 +163,7 @@ fn a_registration_without_a_majority_times_out_and_succeeds_when_the_seeds_are_b
 
 #[test]
 fn a_program_that_restarts_at_once_is_ok_everywhere_and_still_the_same_member() {
-    // Nobody is its neighbour, so nobody notices that it was away.
+    // The JSON peer has no neighbours, so no peer notices the restart.
     let mut cluster = native(3, 0);
     let mut program = Program::joined(&cluster);
     let me = program.me();
@@ -182,12 +188,12 @@ fn a_program_that_loses_its_sessions_but_answers_stays_a_member() {
     for session in program.connections(|c| matches!(c.kind, Kind::Seed(_))) {
         program.close(session);
     }
-    // The seeds miss it, ask for themselves, and find it alive.
+    // The seeds notice the absence, probe the member and find it alive.
     let name = program.name();
     let refuted = |e: &LogEvent| {
         e.event == "DEAD_REJECTED" && e.get("dead") == name && e.get("reason").starts_with("alive")
     };
-    cluster.wait("an absence that is refuted", 0, |events| events.iter().any(|(_, e)| refuted(e)));
+    cluster.wait("the absent member to be found alive", 0, |events| events.iter().any(|(_, e)| refuted(e)));
     let answer = ask(cluster.socket(0), &json!({"type": "PEER_LIST_REQUEST", "ip": "192.0.2.7", "port": 9}));
     assert!(addresses(&answer["peer_list"]).contains(&program.name()), "{answer}");
     cluster.look();
@@ -204,7 +210,7 @@ fn a_new_life_at_its_address_replaces_it_and_no_death_is_told() {
     let watcher = Program::start(&cluster);
     old.join(&cluster);
     watcher.join(&cluster);
-    // Nobody is its neighbour, so nobody accuses it before the new life is there.
+    // The JSON peer has no neighbours, so no peer reports it before the new process joins.
     old.kill();
     cluster.start(peer);
     cluster.wait_for_all("JOINED", &[peer]);
@@ -215,12 +221,12 @@ fn a_new_life_at_its_address_replaces_it_and_no_death_is_told() {
     watcher.wait_for("a later death", |h| {
         h.is("DEAD_CONFIRMED") && address_in(&h.message, "dead_") == victim.name()
     });
-    assert_eq!(watcher.deaths_told(old.me()), BTreeMap::new(), "it was replaced");
+    assert_eq!(watcher.deaths_told(old.me()), BTreeMap::new(), "a replacement is not a death");
     none_about(&cluster, "DEAD_CONFIRMED", "dead", old.me());
-    // Another seed may have told the watcher, sooner than this one has written it.
+    // The watcher may receive the death before the seed has logged it.
     let last = victim.name();
     cluster.wait_for("the later death", 0, &[0], |_, e| e.event == "DEAD_CONFIRMED" && e.get("dead") == last);
     let lines: Vec<LogEvent> =
         cluster.whole_log(0).into_iter().filter(|e| is_registered(e, &old.name())).collect();
-    assert_eq!(lines.len(), 2, "the old life and the new one: {lines:?}");
+    assert_eq!(lines.len(), 2, "expected the old and the new registration: {lines:?}");
 }

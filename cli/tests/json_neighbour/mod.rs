@@ -1,9 +1,13 @@
-//! A program in another language among our nodes: it speaks the JSON of WIRE.md, and no line of its wire is ours.
+//! Interoperability with a peer that implements the JSON protocol of `docs/reference/wire.md` independently.
 //!
-//! [`Program`] is that program, written from the contract alone: threads, blocking sockets, JSON by hand. It has
-//! the habits that such programs have: it registers with every seed and never writes there again, forwards
-//! gossip by the hash of its content, checks a suspect by connecting and closing without a byte, answers PING on
-//! the connection it came on, and ignores the news of its own death.
+//! `JsonPeer` is that peer. It uses threads, blocking sockets and hand-built JSON, and shares no codec with the native
+//! nodes. Like a typical third-party peer, it:
+//!
+//! - registers with every seed and sends no keepalives on those sessions;
+//! - deduplicates gossip by the hash of its content;
+//! - probes a suspect by connecting and closing without sending a byte;
+//! - answers `PING` on the connection that carried it;
+//! - ignores the announcement of its own death.
 
 mod deaths;
 mod documented;

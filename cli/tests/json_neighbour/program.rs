@@ -1,4 +1,4 @@
-//! The program: threads, blocking sockets, and the habits that such programs have.
+//! An independent JSON peer, built on threads and blocking sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,26 +13,26 @@ use serde_json::{Value, json};
 use super::wire::*;
 use crate::common::{TestCluster, wait_until};
 
-/// What a connection of the program is for.
+/// The role of one of the JSON peer's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Opened to the seed at that address, and kept.
+    /// A session with the seed at this address.
     Seed(SocketAddr),
-    /// A link that the program dialled.
+    /// A link that the JSON peer dialled.
     Dialled(SocketAddr),
-    /// Accepted: a link once HELLO has come, a question before.
+    /// An inbound connection. It becomes a link when `HELLO` arrives.
     Accepted,
 }
 
 pub(crate) struct Connection {
     pub kind: Kind,
     pub stream: TcpStream,
-    /// The listening address that HELLO named, or that was dialled.
+    /// The neighbour's listening address, taken from `HELLO` or from the dial.
     pub neighbour: Option<String>,
     pub ended: bool,
 }
 
-/// A frame that the program has read: on which of its connections, and what.
+/// A received message and the number of the connection that carried it.
 #[derive(Clone, Debug)]
 pub(crate) struct Heard {
     pub connection: u64,
@@ -45,12 +45,12 @@ impl Heard {
     }
 }
 
-/// In what such programs differ.
+/// Behaviour that varies between third-party peers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Habits {
-    /// How long a check of a suspect takes, while nothing is answered on the connection that asked for it.
+    /// The duration of a probe. During that time the peer does not read the connection that carried the vote request.
     pub busy: Duration,
-    /// Whether it forwards a message as it understood it: without the fields that it does not know.
+    /// Whether the peer drops unknown fields when it forwards a message.
     pub strips: bool,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Inside {
     pub connections: Mutex<BTreeMap<u64, Connection>>,
     pub last_connection: AtomicU64,
     pub heard: Mutex<Vec<Heard>>,
-    /// Hashes of the contents heard or said.
+    /// The content hashes of all messages received or sent.
     pub known: Mutex<BTreeSet<String>>,
     pub paused: Mutex<bool>,
     pub resumed: Condvar,
@@ -73,20 +73,20 @@ pub(crate) struct Program {
 }
 
 impl Inside {
-    /// Stands still while the program is paused.
+    /// Blocks while the peer is paused.
     pub(crate) fn gate(&self) {
-        let mut paused = self.paused.lock().expect("no thread panics with it");
+        let mut paused = self.paused.lock().expect("the mutex is not poisoned");
         while *paused {
-            paused = self.resumed.wait(paused).expect("no thread panics with it");
+            paused = self.resumed.wait(paused).expect("the mutex is not poisoned");
         }
     }
 
     pub(crate) fn keep(self: &Arc<Self>, stream: TcpStream, kind: Kind, neighbour: Option<String>) -> u64 {
-        stream.set_read_timeout(None).expect("an option of every socket");
+        stream.set_read_timeout(None).expect("the socket option is supported");
         let number = self.last_connection.fetch_add(1, Ordering::SeqCst) + 1;
-        let own = stream.try_clone().expect("a descriptor is left");
+        let own = stream.try_clone().expect("a descriptor is available");
         let connection = Connection { kind, stream, neighbour, ended: false };
-        self.connections.lock().expect("no thread panics with it").insert(number, connection);
+        self.connections.lock().expect("the mutex is not poisoned").insert(number, connection);
         let inside = Arc::clone(self);
         std::thread::spawn(move || inside.read(number, &own));
         number
@@ -100,17 +100,16 @@ impl Inside {
             }
             self.heard
                 .lock()
-                .expect("no thread panics with it")
+                .expect("the mutex is not poisoned")
                 .push(Heard { connection: number, message: message.clone() });
             if self.handle(number, stream, message).is_err() {
                 break;
             }
         }
-        if let Some(connection) = self.connections.lock().expect("no thread panics with it").get_mut(&number)
+        if let Some(connection) = self.connections.lock().expect("the mutex is not poisoned").get_mut(&number)
         {
             connection.ended = true;
         }
-        // A program drops what has ended.
         let _ = stream.shutdown(Shutdown::Both);
     }
 
@@ -119,8 +118,8 @@ impl Inside {
         let port = self.me.port();
         match text(&message, "type") {
             "HELLO" => {
-                let mut connections = self.connections.lock().expect("no thread panics with it");
-                connections.get_mut(&number).expect("it reads on it").neighbour =
+                let mut connections = self.connections.lock().expect("the mutex is not poisoned");
+                connections.get_mut(&number).expect("the connection is registered").neighbour =
                     Some(address_in(&message, ""));
                 Ok(())
             }
@@ -148,22 +147,22 @@ impl Inside {
         }
     }
 
-    /// New by its content: to every neighbour but the one that it came from, on the newest connection with it.
+    /// Forwards a message with unseen content to every neighbour except its sender, on the newest connection to each.
     pub(crate) fn forward(&self, from: u64, mut message: Value) {
         let content = text(&message, "content").to_owned();
         assert_eq!(text(&message, "hash"), sha256_hex(&content), "the hash of {message}");
-        if !self.known.lock().expect("no thread panics with it").insert(sha256_hex(&content)) {
+        if !self.known.lock().expect("the mutex is not poisoned").insert(sha256_hex(&content)) {
             return;
         }
         if self.habits.strips {
             message
                 .as_object_mut()
-                .expect("it has fields")
+                .expect("the message is an object")
                 .retain(|field, _| !["id", "seq", "incarnation"].contains(&field.as_str()));
         }
         message["sender_ip"] = json!(self.me.ip().to_string());
         message["sender_port"] = json!(self.me.port());
-        let connections = self.connections.lock().expect("no thread panics with it");
+        let connections = self.connections.lock().expect("the mutex is not poisoned");
         let sender = connections[&from].neighbour.clone();
         let mut newest: BTreeMap<&String, &Connection> = BTreeMap::new();
         for connection in connections.values().filter(|c| !c.ended && c.neighbour != sender) {
@@ -172,19 +171,19 @@ impl Inside {
             }
         }
         for connection in newest.values() {
-            // A neighbour that has just died is noticed by its reader.
+            // If the neighbour has just died, the connection's reader thread notices it.
             let _ = write_frame(&connection.stream, &message);
         }
     }
 }
 
 impl Program {
-    /// Begins to listen at a free port of `ip`, none of those of `cluster`.
+    /// Listens on a free port at the cluster's IP address, avoiding the ports reserved for its nodes.
     pub(crate) fn start(cluster: &TestCluster) -> Self {
         Self::start_with(cluster, Habits::default())
     }
 
-    /// Registered with every seed.
+    /// Starts a peer and registers it with every seed.
     pub(crate) fn joined(cluster: &TestCluster) -> Self {
         let program = Self::start(cluster);
         program.join(cluster);
@@ -196,7 +195,7 @@ impl Program {
         let mut refused = Vec::new();
         let listener = loop {
             let listener = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
-            if !taken.contains(&listener.local_addr().expect("it is bound")) {
+            if !taken.contains(&listener.local_addr().expect("the listener is bound")) {
                 break listener;
             }
             refused.push(listener);
@@ -204,19 +203,19 @@ impl Program {
         Self::listen(listener, habits)
     }
 
-    /// Begins to listen at `me`.
+    /// Listens at `me`, waiting until the port is free.
     pub(crate) fn start_at(me: SocketAddr) -> Self {
         let mut bound = None;
         wait_until(&format!("{me} to be free"), || {
             bound = TcpListener::bind(me).ok();
             bound.is_some()
         });
-        Self::listen(bound.expect("waited for it"), Habits::default())
+        Self::listen(bound.expect("the wait above succeeded"), Habits::default())
     }
 
     pub(crate) fn listen(listener: TcpListener, habits: Habits) -> Self {
         let inside = Arc::new(Inside {
-            me: listener.local_addr().expect("it is bound"),
+            me: listener.local_addr().expect("the listener is bound"),
             habits,
             connections: Mutex::default(),
             last_connection: AtomicU64::new(0),
@@ -251,7 +250,7 @@ impl Program {
         json!({"type": "REGISTER_REQUEST", "ip": self.me().ip().to_string(), "port": self.me().port()})
     }
 
-    /// Registers with the seed at `seed` on a connection that it keeps, and returns the answer.
+    /// Registers with `seed` on a new session that stays open, and returns the response.
     pub(crate) fn register(&self, seed: SocketAddr) -> Value {
         let stream = connect(seed);
         write_frame(&stream, &self.register_request()).expect("the seed reads");
@@ -261,7 +260,7 @@ impl Program {
         answer
     }
 
-    /// Registers with every seed, one after the other; each must say ok.
+    /// Registers with every seed in turn and asserts that each accepts.
     pub(crate) fn join(&self, cluster: &TestCluster) {
         for seed in cluster.seeds() {
             let answer = self.register(cluster.socket(seed));
@@ -269,7 +268,7 @@ impl Program {
         }
     }
 
-    /// Dials a neighbour and says HELLO; returns the connection's number.
+    /// Dials a neighbour and sends `HELLO`. Returns the connection's number.
     pub(crate) fn dial(&self, peer: SocketAddr) -> u64 {
         let stream = connect(peer);
         let hello = json!({"type": "HELLO", "ip": self.me().ip().to_string(), "port": self.me().port()});
@@ -277,7 +276,7 @@ impl Program {
         self.inside.keep(stream, Kind::Dialled(peer), Some(peer.to_string()))
     }
 
-    /// What the program would say, without any field that is ours.
+    /// Returns a `GOSSIP` message from this peer, without the optional fields that native peers add.
     pub(crate) fn gossip(&self, content: &str) -> Value {
         json!({
             "type": "GOSSIP", "content": content, "hash": sha256_hex(content),
@@ -289,15 +288,15 @@ impl Program {
         self.inside
             .known
             .lock()
-            .expect("no thread panics with it")
+            .expect("the mutex is not poisoned")
             .insert(sha256_hex(text(message, "content")));
-        let connections = self.inside.connections.lock().expect("no thread panics with it");
+        let connections = self.inside.connections.lock().expect("the mutex is not poisoned");
         write_frame(&connections[&connection].stream, message).expect("the neighbour reads");
     }
 
-    /// Writes on the connection that is kept to the seed at `seed`.
+    /// Sends a message on the open session with `seed`.
     pub(crate) fn tell_seed(&self, seed: SocketAddr, message: &Value) {
-        let connections = self.inside.connections.lock().expect("no thread panics with it");
+        let connections = self.inside.connections.lock().expect("the mutex is not poisoned");
         let open =
             connections.values().find(|c| c.kind == Kind::Seed(seed) && !c.ended).expect("a session is open");
         write_frame(&open.stream, message).expect("the seed reads");
@@ -314,7 +313,7 @@ impl Program {
     }
 
     pub(crate) fn heard(&self) -> Vec<Heard> {
-        self.inside.heard.lock().expect("no thread panics with it").clone()
+        self.inside.heard.lock().expect("the mutex is not poisoned").clone()
     }
 
     pub(crate) fn count(&self, wanted: impl Fn(&Heard) -> bool) -> usize {
@@ -325,9 +324,9 @@ impl Program {
         wait_until(what, || self.heard().iter().any(&wanted));
     }
 
-    /// The numbers of its connections of a kind, oldest first.
+    /// Returns the numbers of the connections that satisfy `wanted`, oldest first.
     pub(crate) fn connections(&self, wanted: impl Fn(&Connection) -> bool) -> Vec<u64> {
-        let connections = self.inside.connections.lock().expect("no thread panics with it");
+        let connections = self.inside.connections.lock().expect("the mutex is not poisoned");
         connections.iter().filter(|(_, c)| wanted(c)).map(|(number, _)| *number).collect()
     }
 
@@ -335,20 +334,20 @@ impl Program {
         !self.connections(|c| !c.ended && c.neighbour.as_deref() == Some(&peer.to_string())).is_empty()
     }
 
-    /// The seed that a connection was opened to.
+    /// Returns the seed at the other end of a connection, or `None` if the connection is not a session.
     pub(crate) fn seed_of(&self, number: u64) -> Option<SocketAddr> {
-        match self.inside.connections.lock().expect("no thread panics with it")[&number].kind {
+        match self.inside.connections.lock().expect("the mutex is not poisoned")[&number].kind {
             Kind::Seed(seed) => Some(seed),
             Kind::Dialled(_) | Kind::Accepted => None,
         }
     }
 
-    /// How often each seed told on its connections that `dead` died.
+    /// Returns how many `DEAD_CONFIRMED` messages about `dead` each seed has sent.
     pub(crate) fn deaths_told(&self, dead: SocketAddr) -> BTreeMap<SocketAddr, usize> {
         let mut told = BTreeMap::new();
         for heard in self.heard().iter().filter(|h| h.is("DEAD_CONFIRMED")) {
             if address_in(&heard.message, "dead_") == dead.to_string() {
-                let seed = self.seed_of(heard.connection).expect("told on a session with a seed only");
+                let seed = self.seed_of(heard.connection).expect("only seeds send DEAD_CONFIRMED");
                 *told.entry(seed).or_insert(0) += 1;
             }
         }
@@ -356,31 +355,31 @@ impl Program {
     }
 
     pub(crate) fn close(&self, number: u64) {
-        let connections = self.inside.connections.lock().expect("no thread panics with it");
-        connections[&number].stream.shutdown(Shutdown::Both).expect("it was open");
+        let connections = self.inside.connections.lock().expect("the mutex is not poisoned");
+        connections[&number].stream.shutdown(Shutdown::Both).expect("the connection is open");
     }
 
-    /// Stands still and holds its sockets.
+    /// Stalls the peer and leaves its sockets open.
     pub(crate) fn pause(&self) {
-        *self.inside.paused.lock().expect("no thread panics with it") = true;
+        *self.inside.paused.lock().expect("the mutex is not poisoned") = true;
     }
 
     pub(crate) fn resume(&self) {
-        *self.inside.paused.lock().expect("no thread panics with it") = false;
+        *self.inside.paused.lock().expect("the mutex is not poisoned") = false;
         self.inside.resumed.notify_all();
     }
 
-    /// Dies: the listener and every socket are closed when this returns, nothing is said.
+    /// Simulates a crash: closes the listener and every socket without sending anything.
     pub(crate) fn kill(&mut self) {
         let Some(listening) = self.listening.take() else { return };
         self.inside.dead.store(true, Ordering::SeqCst);
         self.resume();
-        // Whoever waits in accept is woken to find itself dead. It fails only when that has happened already.
+        // Wake the accept thread so that it sees the flag. The connect fails only if that thread has already exited.
         let _ = TcpStream::connect(self.me());
         let _ = listening.join();
-        let mut connections = self.inside.connections.lock().expect("no thread panics with it");
+        let mut connections = self.inside.connections.lock().expect("the mutex is not poisoned");
         for connection in connections.values_mut() {
-            // What has ended already cannot be shut down again.
+            // The shutdown fails if the connection is already closed.
             let _ = connection.stream.shutdown(Shutdown::Both);
             connection.ended = true;
         }

@@ -1,4 +1,4 @@
-//! Questions that it asks, and that it is asked.
+//! Requests that native nodes answer on connections without a handshake.
 
 use std::io::{self};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -43,26 +43,26 @@ fn questions_are_answered_as_first_frames_and_after_unknown_ones() {
         );
         let stream = connect(address);
         for message in &unknown {
-            write_frame(&stream, message).expect("our node reads");
+            write_frame(&stream, message).expect("the node reads the data");
         }
         let mut numbered = ping.clone();
         numbered["nonce"] = json!(4711);
-        write_frame(&stream, &numbered).expect("our node reads");
-        let pong = read_message(&stream).expect("unknown types are passed over");
+        write_frame(&stream, &numbered).expect("the node reads the data");
+        let pong = read_message(&stream).expect("the node skips unknown types");
         assert_eq!((text(&pong, "type"), &pong["nonce"]), ("PONG", &json!(4711)), "{pong}");
         if node == asked {
             assert!(pong["life"].is_u64() && pong["incarnation"].is_u64(), "{pong}");
-            write_frame(&stream, &about(cluster.socket(other))).expect("our node reads");
+            write_frame(&stream, &about(cluster.socket(other))).expect("the node reads the data");
         } else {
             write_frame(&stream, &json!({"type": "PEER_LIST_REQUEST", "ip": "192.0.2.7", "port": 9}))
-                .expect("it reads");
+                .expect("the node reads the data");
         }
-        let answer = read_message(&stream).expect("it answers on the same connection");
+        let answer = read_message(&stream).expect("the node answers on the same connection");
         let expected = if node == asked { "SUSPECT_RESPONSE" } else { "PEER_LIST_RESPONSE" };
         assert_eq!(text(&answer, "type"), expected, "{answer}");
     }
 
-    // The first frame of a connection, about a native member, a JSON member, and the one that is asked.
+    // Send a vote request as the first frame: about a native member, a JSON member, and the juror itself.
     for who in [cluster.socket(other), program.me(), cluster.socket(asked)] {
         let answer = ask(cluster.socket(asked), &about(who));
         assert_eq!(text(&answer, "type"), "SUSPECT_RESPONSE");
@@ -71,10 +71,10 @@ fn questions_are_answered_as_first_frames_and_after_unknown_ones() {
         assert_eq!(address_in(&answer, "responder_"), cluster.address(asked).to_string());
     }
 
-    // About somebody who is no member: no, at once, and without a probe.
+    // For a non-member, the juror votes dead at once without probing.
     let stranger = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
-    stranger.set_nonblocking(true).expect("an option of every socket");
-    let who = stranger.local_addr().expect("it is bound");
+    stranger.set_nonblocking(true).expect("the socket option is supported");
+    let who = stranger.local_addr().expect("the listener is bound");
     let answer = ask(cluster.socket(asked), &about(who));
     assert_eq!(
         (address_in(&answer, "suspect_"), &answer["alive"]),
@@ -82,7 +82,10 @@ fn questions_are_answered_as_first_frames_and_after_unknown_ones() {
         "{answer}"
     );
     let knock = stranger.accept().map_err(|e| e.kind());
-    assert!(matches!(knock, Err(io::ErrorKind::WouldBlock)), "nobody is a port scanner: {knock:?}");
+    assert!(
+        matches!(knock, Err(io::ErrorKind::WouldBlock)),
+        "a juror must not act as a port scanner: {knock:?}"
+    );
 }
 
 #[test]
@@ -98,9 +101,9 @@ fn looking_whether_one_of_ours_listens_does_no_harm() {
     let mark = cluster.mark();
     for node in 0..3 {
         for _ in 0..200 {
-            drop(TcpStream::connect(cluster.socket(node)).expect("it listens"));
+            drop(TcpStream::connect(cluster.socket(node)).expect("the node listens"));
         }
-        // An answer on a later connection: those before it have been accepted.
+        // An answer on a later connection shows that the node has accepted the earlier ones.
         let pong =
             ask(cluster.socket(node), &json!({"type": "PING", "from_ip": "192.0.2.7", "from_port": 9}));
         assert_eq!(pong["type"], "PONG");
@@ -115,8 +118,12 @@ fn looking_whether_one_of_ours_listens_does_no_harm() {
         .filter(|e| unwanted.contains(&e.event.as_str()))
         .collect();
     assert_eq!(found, Vec::<&LogEvent>::new());
-    assert_eq!(cluster.stderr(), stderr, "not worth a line");
+    assert_eq!(cluster.stderr(), stderr, "an empty connection must not cause a warning");
     let broken =
         |status: &str| status.lines().find(|l| l.starts_with("connections_broken_off")).map(str::to_owned);
-    assert_eq!(broken(&status(cluster.socket(0))), broken(&before), "not an error");
+    assert_eq!(
+        broken(&status(cluster.socket(0))),
+        broken(&before),
+        "an empty connection must not count as an error"
+    );
 }

@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Helpers for the JSON peer tests.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +24,7 @@ pub(crate) fn is_registered(event: &LogEvent, peer: &str) -> bool {
     event.event == "REGISTERED" && event.get("peer") == peer
 }
 
-/// A cluster that is slow to call silence death, so that a busy machine does not decide a story.
+/// Starts a cluster with the given failure timeout, so that a busy machine does not change a test's outcome.
 pub(crate) fn patient(seeds: usize, peers: usize, patience: &str) -> TestCluster {
     let mut cluster = TestCluster::prepare(
         seeds,
@@ -40,7 +40,7 @@ pub(crate) fn native(seeds: usize, peers: usize) -> TestCluster {
     TestCluster::form(seeds, peers, &["--messages", "0"])
 }
 
-/// Waits until every peer's view has so many members.
+/// Waits until every peer's view has `members` members.
 pub(crate) fn wait_for_members(cluster: &mut TestCluster, members: u64) {
     let peers = cluster.peers();
     let mut views: BTreeMap<usize, u64> = BTreeMap::new();
@@ -52,14 +52,15 @@ pub(crate) fn wait_for_members(cluster: &mut TestCluster, members: u64) {
     });
 }
 
-/// The program dials every peer, and each has the link.
+/// Dials every native peer from the JSON peer, and waits until all links are up.
 pub(crate) fn link_with_all(cluster: &mut TestCluster, program: &Program) {
     let peers = cluster.peers();
     let name = program.name();
     for peer in &peers {
         program.dial(cluster.socket(*peer));
     }
-    cluster.wait_for("its links", 0, &peers, |_, e| e.event == "LINK_UP" && e.get("peer") == name);
+    cluster
+        .wait_for("the JSON peer's links", 0, &peers, |_, e| e.event == "LINK_UP" && e.get("peer") == name);
 }
 
 pub(crate) fn wait_for_gossip(cluster: &mut TestCluster, mark: usize, content: &str, peers: &[usize]) {
@@ -68,7 +69,7 @@ pub(crate) fn wait_for_gossip(cluster: &mut TestCluster, mark: usize, content: &
     });
 }
 
-/// The lines that say that `content` was heard at `peer`.
+/// Returns the `GOSSIP` events with `content` in the log of `peer`.
 pub(crate) fn gossip_lines(cluster: &TestCluster, peer: usize, content: &str) -> Vec<LogEvent> {
     let events = cluster.whole_log(peer);
     events.into_iter().filter(|e| e.event == "GOSSIP" && e.get("content") == content).collect()

@@ -1,4 +1,4 @@
-//! The wire, by hand: frames and JSON, from the contract alone.
+//! Framing and JSON helpers, written from the protocol reference without the product's codec.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,7 +15,7 @@ pub(crate) fn write_frame(mut stream: &TcpStream, message: &Value) -> io::Result
     stream.write_all(&frame)
 }
 
-/// The next frame, as bytes; none when the connection has ended.
+/// Reads the next frame's payload. Fails if the connection has closed.
 pub(crate) fn read_frame(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
@@ -26,22 +26,22 @@ pub(crate) fn read_frame(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
 
 pub(crate) fn read_message(stream: &TcpStream) -> io::Result<Value> {
     let payload = read_frame(stream)?;
-    assert_eq!(payload.first(), Some(&b'{'), "a program that speaks JSON is answered in JSON: {payload:?}");
-    Ok(serde_json::from_slice(&payload).expect("what our nodes say is JSON"))
+    assert_eq!(payload.first(), Some(&b'{'), "a JSON peer must be answered in JSON: {payload:?}");
+    Ok(serde_json::from_slice(&payload).expect("the node sends valid JSON"))
 }
 
 pub(crate) fn connect(to: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(to).expect("our node takes connections");
-    stream.set_nodelay(true).expect("an option of every socket");
-    stream.set_read_timeout(Some(DEADLINE)).expect("an option of every socket");
+    let stream = TcpStream::connect(to).expect("the node accepts connections");
+    stream.set_nodelay(true).expect("the socket option is supported");
+    stream.set_read_timeout(Some(DEADLINE)).expect("the socket option is supported");
     stream
 }
 
-/// One question on a connection of its own.
+/// Sends one request on a new connection and returns the response.
 pub(crate) fn ask(to: SocketAddr, question: &Value) -> Value {
     let stream = connect(to);
-    write_frame(&stream, question).expect("our node reads");
-    read_message(&stream).expect("our node answers")
+    write_frame(&stream, question).expect("the node reads the data");
+    read_message(&stream).expect("the node answers")
 }
 
 pub(crate) fn sha256_hex(content: &str) -> String {
@@ -52,7 +52,7 @@ pub(crate) fn text<'a>(message: &'a Value, key: &str) -> &'a str {
     message[key].as_str().unwrap_or("")
 }
 
-/// The address that stands in two fields of a message.
+/// Returns the address in the fields `{prefix}ip` and `{prefix}port`.
 pub(crate) fn address_in(message: &Value, prefix: &str) -> String {
     format!("{}:{}", text(message, &format!("{prefix}ip")), message[format!("{prefix}port")])
 }

@@ -1,7 +1,7 @@
-//! Data directories that ca2e877 wrote open whole in the current program.
+//! The current program opens data directories that ca2e877 wrote, without losing data.
 //!
-//! Each archive holds the files of a cluster and `expected.json`, the answers of ca2e877 just before it was killed.
-//! A seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here.
+//! Each archive holds the files of a cluster and `expected.json`, the answers of ca2e877 just before it was killed. A
+//! seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -101,7 +101,7 @@ impl Stored {
         }
     }
 
-    /// Starts each of three seeds alone, with the option for a lost majority, and checks what it has stored.
+    /// Starts each of three seeds alone with `--force-new-cluster`, and checks what it has stored.
     fn recover_each_seed(&mut self) -> Vec<Seed> {
         // That option drops the former seeds, so the evidence names them by number, as it did in ca2e877.
         for answer in self.expected["history"].as_object_mut().unwrap().values_mut() {

@@ -1,4 +1,4 @@
-//! Strangers that take all descriptors a node has.
+//! Clients that exhaust a node's file descriptors.
 
 use std::net::TcpStream;
 
@@ -7,7 +7,7 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use super::one_host::connect_from;
 use crate::common::{TestCluster, Watched, run, wait_until};
 
-/// What a container may be given by mistake.
+/// A descriptor limit that a misconfigured container might have.
 const DESCRIPTORS: u64 = 48;
 
 pub(crate) fn leave_few_descriptors(cluster: &TestCluster, node: usize) {
@@ -21,8 +21,8 @@ pub(crate) fn limit_descriptors(cluster: &TestCluster, node: usize, limit: u64) 
     prlimit(pid, Resource::Nofile, few).unwrap();
 }
 
-/// A seed with few descriptors, and more strangers than that, which say nothing: it was deaf, and a second seed that
-/// died cost the majority. Whoever speaks is served, and what decides is not touched.
+/// More silent clients connect than the node has descriptors. The node must still serve clients that send requests, and
+/// a seed must still count towards the quorum.
 #[test]
 fn strangers_that_say_nothing_take_no_descriptor_from_who_speaks() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
@@ -35,15 +35,15 @@ fn strangers_that_say_nothing_take_no_descriptor_from_who_speaks() {
     }
     let strangers: Vec<TcpStream> = [crowded, peer]
         .iter()
-        // Of several hosts: of one alone they would be too many sooner.
+        // Use several source addresses, so that the per-host limit does not apply first.
         .flat_map(|&node| (0..60).map(move |number| (number % 3, node)))
         .map(|(host, node)| connect_from([127, 78, 0, host], cluster.socket(node)))
         .collect();
     for (node, role) in [(crowded, "seed"), (peer, "peer")] {
         let address = cluster.socket(node).to_string();
-        wait_until("it to answer", || run(&[role, "--check", &address]).status.success());
+        wait_until("the node to answer", || run(&[role, "--check", &address]).status.success());
     }
-    // The majority needs the crowded one.
+    // After the leader dies, a quorum needs the crowded seed.
     let mark = cluster.mark();
     cluster.kill(leader);
     cluster.kill(victim);

@@ -1,4 +1,4 @@
-//! Frames and connections that do not end.
+//! Incomplete frames and idle connections.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -33,10 +33,10 @@ fn frames_that_never_end_are_given_up_and_everybody_else_is_served_meanwhile() {
             ("one byte", vec![0]),
             ("a length", vec![0, 0, 1, 0]),
             ("half a frame", half),
-            ("half a second one", second),
+            ("half of a second frame", second),
         ] {
             let mut stream = connect(cluster.socket(node));
-            stream.write_all(&bytes).expect("it is read");
+            stream.write_all(&bytes).expect("the node reads the data");
             open.push((format!("{what} at node {node}"), stream));
         }
     }
@@ -46,15 +46,15 @@ fn frames_that_never_end_are_given_up_and_everybody_else_is_served_meanwhile() {
         wait_for_close(what, stream);
     }
     let given_up = counter(cluster.socket(0), "connections_broken_off") - broken;
-    assert_eq!(given_up, 4, "each is counted");
+    assert_eq!(given_up, 4, "each connection is counted");
     let said = stderr_of(&cluster, 0).lines().count() - lines;
-    assert!(said <= 4, "at most a line for each: {}", stderr_of(&cluster, 0));
+    assert!(said <= 4, "expected at most one line per connection: {}", stderr_of(&cluster, 0));
     let survivors: Vec<u64> = memory[..5].to_vec();
     assert_bounded(&cluster, &survivors);
     assert!(!cluster.stderr().contains("panicked"), "{}", cluster.stderr());
 }
 
-/// `FRAME_TIME_MAX` is the time "from the first to the last byte of one frame", not between two bytes of it.
+/// `FRAME_TIME_MAX` limits the time from the first to the last byte of a frame, not the time between two bytes.
 #[test]
 fn a_frame_that_drips_in_for_ever_is_given_up_too() {
     let cluster = native(1, 1);
@@ -63,7 +63,7 @@ fn a_frame_that_drips_in_for_ever_is_given_up_too() {
             let address = cluster.socket(node);
             std::thread::spawn(move || {
                 let mut stream = connect(address);
-                stream.write_all(&0x0010_0000_u32.to_be_bytes()).expect("it is read");
+                stream.write_all(&0x0010_0000_u32.to_be_bytes()).expect("the node reads the data");
                 // A write fails some time after the other end has closed.
                 wait_until(&format!("the end of a dripping frame at node {node}"), || {
                     std::thread::park_timeout(Duration::from_millis(200));
@@ -73,7 +73,7 @@ fn a_frame_that_drips_in_for_ever_is_given_up_too() {
         })
         .into();
     let ends: Vec<bool> = drips.into_iter().map(|drip| drip.join().is_ok()).collect();
-    assert_eq!(ends, [true, true], "given up at the seed, at the peer");
+    assert_eq!(ends, [true, true], "both the seed and the peer must close the connection");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_thousand_connections_held_open_keep_nobody_out() {
     let before: Vec<usize> = targets.iter().map(|node| descriptors(&cluster, *node)).collect();
     let lines: Vec<usize> = targets.iter().map(|node| stderr_of(&cluster, *node).lines().count()).collect();
     let broken = counter(cluster.socket(0), "connections_broken_off");
-    // On a busy machine the first may be closed again before the last is accepted, for they are silent.
+    // On a busy machine the node may close the first silent connections before it accepts the last.
     let held_open = |(node, before): (&usize, &usize)| {
         let streams: Vec<TcpStream> = (0..1_000).map(|_| connect(cluster.socket(*node))).collect();
         wait_until("a thousand accepted connections", || {
@@ -99,13 +99,17 @@ fn a_thousand_connections_held_open_keep_nobody_out() {
     let _newcomer = assert_serves(&mut cluster, "room for everybody");
     assert_finds_a_death(&mut cluster);
     assert_bounded(&cluster, &memory[..5]);
-    // They are not kept for ever, either.
+    // The node eventually closes silent connections.
     for (node, streams) in targets.iter().zip(&open) {
         streams.iter().for_each(|stream| wait_for_close(&format!("silence at node {node}"), stream));
     }
-    assert_eq!(counter(cluster.socket(0), "connections_broken_off") - broken, 1_000, "each is counted");
+    assert_eq!(
+        counter(cluster.socket(0), "connections_broken_off") - broken,
+        1_000,
+        "each connection is counted"
+    );
     for ((node, before), lines) in targets.iter().zip(&before).zip(&lines) {
-        wait_until("the descriptors to be given back", || descriptors(&cluster, *node) <= before + 20);
+        wait_until("the descriptors to be released", || descriptors(&cluster, *node) <= before + 20);
         let said = stderr_of(&cluster, *node).lines().count() - lines;
         assert!(said <= 10, "rate-limited: {said} lines at node {node}");
     }
@@ -125,41 +129,42 @@ fn one_connection_too_many_is_closed_and_the_others_live_on() {
         let before = descriptors(&cluster, node);
         let held: Vec<TcpStream> = (0..most)
             .map(|number| {
-                // Of several hosts: one alone would have too many sooner.
+                // Use several source addresses, so that the per-host limit does not apply first.
                 let mut stream = connect_from([127, 79, 0, (number % 3) as u8], cluster.socket(node));
-                stream.write_all(&said(&ping())).expect("somebody who asks may stay");
+                stream.write_all(&said(&ping())).expect("the node reads the ping");
                 stream
             })
             .collect();
-        // Those that the node had count too, so the last few of ours are turned away.
+        // The node's existing connections also count, so the last few of these exceed the limit.
         wait_until("all connections to be used", || descriptors(&cluster, node) >= before + most - 20);
-        // One more is answered, for a node that is busy is no dead one; until so many others have come.
+        // The node answers on an overflow connection, so that a probe finds a busy node alive. Newer overflow
+        // connections evict older ones.
         let ask = |_| {
             let mut stream = connect_from([127, 79, 0, 3], cluster.socket(node));
-            stream.write_all(&said(&ping())).expect("it is there");
-            assert_eq!(read_message(&stream).expect("it answers")["type"], "PONG", "node {node}");
+            stream.write_all(&said(&ping())).expect("the node reads the ping");
+            assert_eq!(read_message(&stream).expect("the node answers")["type"], "PONG", "node {node}");
             stream
         };
         let guests: Vec<TcpStream> = (0..GUESTS_MAX + 20).map(ask).collect();
-        // Some may stay, in the place of connections of the cluster's own that came and went.
-        wait_until("the others to be closed", || {
+        // A few more may stay open, in place of cluster connections that have closed.
+        wait_until("the older overflow connections to be closed", || {
             guests.iter().filter(|guest| is_open(guest)).count() <= GUESTS_MAX + 10
         });
-        assert_eq!(read_message(&held[0]).expect("the first is still there")["type"], "PONG");
+        assert_eq!(read_message(&held[0]).expect("the first connection is still open")["type"], "PONG");
         drop(held);
-        wait_until("room", || descriptors(&cluster, node) <= before + 20);
+        wait_until("the descriptors to be released", || descriptors(&cluster, node) <= before + 20);
         let refused = match node {
             0 => counter(cluster.socket(0), "connections_over_limit"),
             peer => peer_counter(&mut cluster, peer, "connections_over_limit"),
         };
-        assert!(refused > 0, "node {node} counts them");
+        assert!(refused > 0, "node {node} must count connections over the limit");
     }
     let _newcomer = assert_serves(&mut cluster, "room again");
     let killed = cluster.address(*cluster.peers().last().expect("there are peers")).to_string();
     assert_finds_a_death(&mut cluster);
     let others = |event: &LogEvent| event.event == "DEAD_CONFIRMED" && event.get("dead") != killed;
     let is_any_dead = cluster.seen[mark..].iter().any(|(_, event)| others(event));
-    assert!(!is_any_dead, "nobody is dead for being busy:\n{}", cluster.tell(mark));
+    assert!(!is_any_dead, "a busy node was declared dead:\n{}", cluster.tell(mark));
 }
 
 #[test]
@@ -173,12 +178,12 @@ fn a_connection_that_closes_without_a_byte_is_not_worth_a_word() {
         for round in 0..500 {
             let stream = connect(cluster.socket(node));
             if round % 2 == 0 {
-                stream.shutdown(Shutdown::Write).expect("it is open");
+                stream.shutdown(Shutdown::Write).expect("the connection is open");
             }
         }
     }
     for (node, before) in descriptors_before.iter().enumerate() {
-        wait_until("their descriptors to be given back", || descriptors(&cluster, node) <= before + 5);
+        wait_until("the descriptors to be released", || descriptors(&cluster, node) <= before + 5);
     }
     assert_eq!((cluster.stderr(), counter(cluster.socket(0), "connections_broken_off")), before);
     let newcomer = assert_serves(&mut cluster, "nothing was said");

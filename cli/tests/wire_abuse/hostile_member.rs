@@ -1,4 +1,4 @@
-//! A member of a closed cluster that turns against the others. It has a key and a token of its own, and nobody else's.
+//! A malicious member of a secure cluster. It has only its own key and token.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -22,10 +22,10 @@ use super::shared::{peer_counter, wait_for_links};
 use super::usual::Usual;
 use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched};
 
-/// What it has others say.
+/// The content of the forged broadcasts.
 const FORGED: &str = "I resign";
 
-/// How often it does each thing: more than anybody may.
+/// The number of repetitions of each action. It exceeds every rate limit.
 const TIMES: u64 = 300;
 
 struct Hostile {
@@ -40,7 +40,7 @@ struct Hostile {
 }
 
 impl Hostile {
-    /// Joins as anybody does who has a token.
+    /// Joins normally with a valid token.
     fn join(cluster: &TestCluster) -> Self {
         let runtime = Runtime::new().unwrap();
         let key = SecretKey::from_bytes(entropy());
@@ -80,7 +80,7 @@ impl Hostile {
         Hostile { runtime, guard, key, id, life, cluster, session, others }
     }
 
-    /// It reports everybody dead, with votes of all, and hints at everybody.
+    /// Reports every other member dead with forged jury votes, and sends hints about each.
     fn accuse(&mut self) {
         let votes = |dead: MemberId| {
             let jurors = self.others.iter().filter(move |juror| **juror != dead);
@@ -109,7 +109,7 @@ impl Hostile {
         });
     }
 
-    /// A link with a peer, as any member has.
+    /// Opens an ordinary link to a peer.
     fn link(&self, peer: Address) -> Stream {
         self.runtime.block_on(async {
             let mut link = self.guard.dial(peer, Whom::Anybody(Wire::Native), DEADLINE).await.unwrap();
@@ -126,7 +126,7 @@ impl Hostile {
 
     fn words(&self, origin: MemberId, sequence: u64, words: &str) -> Rumor {
         let id = RumorId::of(origin.address, origin.incarnation, sequence, words.as_bytes());
-        let (origin, incarnation) = (origin.address, origin.incarnation);
+        let MemberId { address: origin, incarnation } = origin;
         Rumor { id, origin, incarnation, sequence, via: None, content: words.to_owned().into(), proof: None }
     }
 }
@@ -135,7 +135,7 @@ async fn say(session: &mut Stream, me: Address, message: SessionMessage) {
     session.say(&Message::Session(message), Wire::Native, me).await.unwrap();
 }
 
-/// Answers pings, so that it is admitted, and nothing else.
+/// Answers pings so that the seeds admit the member, and ignores all other messages.
 async fn answer(socket: TcpListener, guard: Guard, address: Address, life: Life) {
     let (arrivals, mut streams) = mpsc::channel(16);
     let (events, mut inbox) = mpsc::channel(64);
@@ -173,7 +173,7 @@ fn a_member_that_turns_against_the_others_ends_nobody_and_speaks_for_nobody() {
     let near = cluster.address(peer);
     let mut link = hostile.link(near);
     let other = *hostile.others.iter().find(|other| other.address != near).unwrap();
-    // Somebody who is no member, and would notice.
+    // A listener that is not a member. It detects whether the peer probes it.
     let stranger = std::net::TcpListener::bind((cluster.ip, 0)).unwrap();
     stranger.set_nonblocking(true).unwrap();
     let me = hostile.id.address;
@@ -195,13 +195,13 @@ fn a_member_that_turns_against_the_others_ends_nobody_and_speaks_for_nobody() {
         link.say(&Message::Link(LinkMessage::Gossip(last)), Wire::Native, me).await.unwrap();
     };
     hostile.runtime.block_on(attack);
-    cluster.wait_for("its own words, which come last", mark, &[listens], |_, event| {
+    cluster.wait_for("the final, genuine broadcast", mark, &[listens], |_, event| {
         event.event == "GOSSIP" && event.get("content") == "that was all"
     });
     assert_eq!(peer_counter(&mut cluster, peer, "gossip_forged"), 2 * TIMES);
-    assert_eq!(stranger.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "a stranger was probed");
-    // The seeds have looked, and found them alive.
-    cluster.wait("an answer to its reports", mark, |events| {
+    assert_eq!(stranger.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "a non-member was probed");
+    // The seeds probe the reported members and find them alive.
+    cluster.wait("a rejected report", mark, |events| {
         events.iter().any(|(_, event)| event.event == "DEAD_REJECTED")
     });
     let is_harm = |event: &str| ["DEAD_CONFIRMED", "DECLARED_DEAD"].contains(&event);

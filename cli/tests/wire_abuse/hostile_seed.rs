@@ -1,5 +1,4 @@
-//! A seed of a closed cluster that turns against the others. It has its own key and its seat, and lies in everything
-//! that one seed says to another.
+//! A malicious seed of a secure cluster. It has its own key and seed record, and falsifies its mesh messages.
 
 use std::collections::BTreeSet;
 
@@ -18,16 +17,16 @@ use super::shared::{counted, wait_for_links};
 use super::usual::Usual;
 use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, run};
 
-/// How often it says each thing.
+/// The number of repetitions of each message.
 const TIMES: u64 = 30;
 
-/// The connections of the hostile seed with the others.
+/// The malicious seed and its connections to the other seeds.
 struct Hostile {
     key: SecretKey,
     me: Address,
     id: SeedId,
     others: Vec<(SeedId, Stream)>,
-    /// What it was told of the cluster.
+    /// The handshake of an honest seed, which describes the cluster.
     told: SeedHello,
 }
 
@@ -45,7 +44,7 @@ async fn hello_of(stream: &mut Stream) -> SeedHello {
 }
 
 impl Hostile {
-    /// Takes the place of a seed whose process is gone, by its key. What it needs beside that the others tell.
+    /// Connects in place of a stopped seed, using its key. The other seeds' handshakes supply the remaining details.
     async fn greet(cluster: &TestCluster, seed: usize) -> Self {
         let list = cluster.path().join("config.csv");
         let seeds = SeedList::parse(&list, &std::fs::read_to_string(&list).unwrap()).unwrap().seeds;
@@ -71,8 +70,8 @@ impl Hostile {
             let mut stream = guard.dial_named(&name, Whom::Seed(&name), DEADLINE).await.unwrap();
             tell(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
             let answer = hello_of(&mut stream).await;
-            let history = answer.history.clone().expect("it is of a cluster");
-            let (id, seat) = history.seat_at(&hello.address).expect("it has a seat");
+            let history = answer.history.clone().expect("the honest seed belongs to a cluster");
+            let (id, seat) = history.seat_at(&hello.address).expect("the cluster has a record of this seed");
             hello.id = id;
             hello.directory_id = seat.directory_id.unwrap();
             hello.history = Some(history);
@@ -84,7 +83,7 @@ impl Hostile {
         Hostile { key: key.secret, me, id: hello.id, others, told: told.unwrap() }
     }
 
-    /// All that it can say against that member, in its own name and in those of others.
+    /// Returns every message that could remove `dead`, in this seed's name and in the names of the others.
     fn lies(&self, dead: MemberId, number: u64) -> Vec<MeshMessage> {
         let cluster = self.told.cluster().unwrap();
         let ballot = BallotId { term: self.told.directory.term, number };
@@ -148,8 +147,8 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
             }
         }
     });
-    // They were asked for votes, and have looked for themselves.
-    cluster.wait_for("the others to find somebody alive", mark, &honest, |_, event| {
+    // The honest seeds probe for themselves before they vote.
+    cluster.wait_for("the honest seeds to find a member alive", mark, &honest, |_, event| {
         event.event == "DEAD_VOTE" && event.get("reason") == "alive"
     });
     let list = cluster.path().join("config.csv");
@@ -162,18 +161,19 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
     let revoked = cluster.seen[mark..].iter().filter(|(_, event)| event.event == "REVOKE").count();
     assert!(
         revoked <= honest.len() * members.len(),
-        "{revoked} entries: what is said again is not written again"
+        "{revoked} entries: a repeated revocation must not be logged again"
     );
     let is_harm = |event: &str| ["DEAD_CONFIRMED", "DECLARED_DEAD", "LEFT"].contains(&event);
     let harmed = cluster.seen[mark..].iter().find(|(_, event)| is_harm(&event.event));
     assert!(harmed.is_none(), "{harmed:?}");
     drop(hostile);
-    // Its operator has an honest one take the place, with an empty directory.
+    // The operator replaces the seed with an honest one that has an empty directory.
     std::fs::remove_dir_all(cluster.cluster.nodes[seed].record.data.clone().unwrap()).unwrap();
     let replaced =
         run(&["seed-replace", &cluster.address(seed).to_string(), "--config", list.to_str().unwrap()]);
     assert!(replaced.status.success(), "{}", String::from_utf8_lossy(&replaced.stderr));
     cluster.start(seed);
-    cluster.wait_for("it to follow", mark, &[seed], |_, event| event.event == "LEADER");
+    cluster
+        .wait_for("the replacement to follow the leader", mark, &[seed], |_, event| event.event == "LEADER");
     usual.returns(&mut cluster);
 }

@@ -1,5 +1,5 @@
-//! What strangers may do to the ports of a cluster: that connection is closed or the frame passed over, and
-//! everybody else is served meanwhile.
+//! Invalid and abusive traffic on a node's port. The node closes the connection or skips the frame, and keeps serving
+//! other clients.
 
 mod descriptors;
 mod endless;

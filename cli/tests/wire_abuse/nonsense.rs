@@ -1,4 +1,4 @@
-//! What is no frame, and what is no message.
+//! Malformed frames and messages.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use super::shared::{
 use super::sockets::{connect, frame, ping, read_message, said, wait_for_close};
 use super::usual::Usual;
 
-/// Everything that makes a connection impossible to understand.
+/// Returns named inputs that a node cannot decode.
 pub(crate) fn nonsense() -> Vec<(&'static str, Vec<u8>)> {
     let deep = format!("{{\"type\":\"PING\",\"from_ip\":\"::\",\"from_port\":1,\"x\":{}", "[".repeat(10_000));
     let deep_closed =
@@ -28,23 +28,23 @@ pub(crate) fn nonsense() -> Vec<(&'static str, Vec<u8>)> {
         ("an empty payload", frame(b"")),
         ("garbage", frame(&[0xde, 0xad, 0xbe, 0xef, 0x00, 0x7b])),
         ("another version of the protocol", frame(&[2, 0, 0, 0])),
-        ("our version and nothing", frame(&[1])),
-        ("our version and garbage", frame(&[&[1_u8][..], &[0xff; 64]].concat())),
+        ("the current version without a message", frame(&[1])),
+        ("the current version and garbage", frame(&[&[1_u8][..], &[0xff; 64]].concat())),
         (
-            "our version and lengths without end",
+            "the current version and a huge length",
             frame(&[1, 3, 1, 0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]),
         ),
         ("a list", frame(b"[1,2,3]")),
         ("a brace that is not closed", frame(b"{\"type\":\"PING\"")),
         ("no type", frame(b"{\"from_ip\":\"127.0.0.1\",\"from_port\":1}")),
-        ("something after the message", frame(b"{\"type\":\"NOBODY_KNOWS\"}{}")),
+        ("trailing data", frame(b"{\"type\":\"NOBODY_KNOWS\"}{}")),
         ("broken UTF-8", frame(b"{\"type\":\"NOBODY_\xff\xfe\"}")),
-        ("a surrogate alone", frame(b"{\"type\":\"PING\",\"from_ip\":\"\\ud800\",\"from_port\":1}")),
-        ("a type that is no text", typed(json!({"type": 7}))),
+        ("a lone surrogate", frame(b"{\"type\":\"PING\",\"from_ip\":\"\\ud800\",\"from_port\":1}")),
+        ("a type that is not a string", typed(json!({"type": 7}))),
         ("a port that is text", typed(json!({"type": "PING", "from_ip": "127.0.0.1", "from_port": "6001"}))),
         ("a port over 65535", typed(json!({"type": "REGISTER_REQUEST", "ip": "127.0.0.1", "port": 65_536}))),
         ("a port below 0", typed(json!({"type": "REGISTER_REQUEST", "ip": "127.0.0.1", "port": -1}))),
-        ("an IP that is none", typed(json!({"type": "HELLO", "ip": "127.0.0.256", "port": 1}))),
+        ("an invalid IP address", typed(json!({"type": "HELLO", "ip": "127.0.0.256", "port": 1}))),
         ("a list for an IP", typed(json!({"type": "HELLO", "ip": [127, 0, 0, 1], "port": 1}))),
         (
             "a time that is text",
@@ -57,7 +57,7 @@ pub(crate) fn nonsense() -> Vec<(&'static str, Vec<u8>)> {
                 json!({"type": "GOSSIP", "content": "a", "hash": "00", "origin_ip": "::1", "origin_port": 1}),
             ),
         ),
-        ("nesting without an end", frame(deep.as_bytes())),
+        ("unterminated nesting", frame(deep.as_bytes())),
         ("nesting 10,000 deep", frame(deep_closed.as_bytes())),
         ("objects 10,000 deep", frame(deep_objects.as_bytes())),
     ]
@@ -80,24 +80,24 @@ fn what_cannot_be_understood_closes_its_own_connection_and_nothing_else() {
     for (what, bytes) in &cases {
         for node in [seed, peer] {
             let mut stream = connect(cluster.socket(node));
-            stream.write_all(bytes).expect("it is read");
+            stream.write_all(bytes).expect("the node reads the data");
             wait_for_close(&format!("{what} at node {node}"), &stream);
         }
-        // The same after a message that was understood.
+        // Send the same input again after a valid message.
         for node in [seed, peer] {
             let mut stream = connect(cluster.socket(node));
-            stream.write_all(&said(&ping())).expect("it is read");
+            stream.write_all(&said(&ping())).expect("the node reads the data");
             assert_eq!(read_message(&stream).expect("an answer")["type"], "PONG");
-            stream.write_all(bytes).expect("it is read");
+            stream.write_all(bytes).expect("the node reads the data");
             wait_for_close(&format!("{what} as the second frame at node {node}"), &stream);
         }
         for bystander in &mut bystanders {
-            bystander.write_all(&said(&ping())).expect("it is open");
+            bystander.write_all(&said(&ping())).expect("the connection is open");
             assert_eq!(read_message(bystander).expect("others are served")["type"], "PONG");
         }
     }
     let counted = counter(cluster.socket(seed), "connections_broken_off");
-    assert_eq!(counted - before.0, 2 * count, "each is counted");
+    assert_eq!(counted - before.0, 2 * count, "each connection is counted");
     let lines = stderr_of(&cluster, seed).lines().count() - before.1;
     assert!(lines as u64 <= count / 2, "rate-limited: {lines} lines for {} connections", 2 * count);
     let peer_said = stderr_of(&cluster, peer).lines().count() - peer_lines;
@@ -124,16 +124,16 @@ fn unknown_types_are_passed_over_and_the_connection_lives() {
         {
             all.extend(said(&json!({"type": known_elsewhere})));
         }
-        // A field that nobody knows may hold anything, as long as it is JSON.
+        // An unknown field may hold any JSON value.
         all.extend(said(
             &json!({"type": "UNKNOWN", "x": "y".repeat(1 << 20), "deep": [[[[[[[[[[[1]]]]]]]]]]]}),
         ));
         all.extend(said(&ping()));
-        stream.write_all(&all).expect("it is read");
+        stream.write_all(&all).expect("the node reads the data");
         assert_eq!(
-            read_message(&stream).expect("it lives")["type"],
+            read_message(&stream).expect("the connection stays open")["type"],
             "PONG",
-            "the only thing that is answered"
+            "only the ping is answered"
         );
         assert_eq!(counter(cluster.socket(0), "connections_broken_off"), broken);
     }

@@ -1,4 +1,4 @@
-//! One host that takes as many connections as it can.
+//! The per-host connection limit.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -9,7 +9,7 @@ use super::descriptors::leave_few_descriptors;
 use super::sockets::{ask, ping, read_message, said};
 use crate::common::{DEADLINE, TestCluster, is_open, run, wait_until};
 
-/// A connection from another host: another address of loopback is one.
+/// Connects from another loopback address, which the node sees as another host.
 pub(crate) fn connect_from(host: [u8; 4], to: SocketAddr) -> TcpStream {
     let stream = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     stream.bind(&SocketAddr::from((host, 0)).into()).unwrap();
@@ -18,8 +18,8 @@ pub(crate) fn connect_from(host: [u8; 4], to: SocketAddr) -> TcpStream {
     stream.into()
 }
 
-/// Those that say something are closed for nobody, so without a limit for each host one of them would keep all others
-/// out, by mistake or not.
+/// A node does not evict connections that have sent a message. Without a per-host limit, one host could therefore lock
+/// out all others.
 #[test]
 fn a_host_that_takes_all_connections_that_it_may_keeps_nobody_else_out() {
     let cluster = TestCluster::form(1, 1, &["--messages", "0"]);
@@ -33,15 +33,15 @@ fn a_host_that_takes_all_connections_that_it_may_keeps_nobody_else_out() {
             stream
         };
         let open: Vec<TcpStream> = (0..40).map(ask_from_one).collect();
-        // The others are closed again, with a word that says why.
-        wait_until("most of them to be closed", || {
+        // The node closes the connections over the limit.
+        wait_until("most connections to be closed", || {
             open.iter().filter(|stream| is_open(stream)).count() <= 20
         });
         assert_eq!(ask(to, &ping())["type"], "PONG", "another host is answered");
-        assert!(is_open(&open[0]), "the first stays");
+        assert!(is_open(&open[0]), "the first connection stays open");
     }
     let told = || run(&["status", "--seed", &cluster.socket(cluster.seeds()[0]).to_string()]);
-    wait_until("the count", || {
+    wait_until("the counter", || {
         String::from_utf8(told().stdout).unwrap().contains("connections_with_a_host_over_limit")
     });
 }

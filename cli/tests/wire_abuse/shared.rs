@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Helpers for the wire abuse tests.
 
 use std::fs;
 use std::io::Write;
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use super::sockets::{ask, read_message, said};
 use crate::common::{TestCluster, Watched, status, wait_until};
 
-/// How much a process may grow under any of these stories, in KiB. Generous: allocators keep what they had.
+/// The memory growth that a node is allowed in one test, in KiB. It is generous because allocators retain freed memory.
 pub(crate) const GROWTH_MAX: u64 = 64 << 10;
 
-/// A member that says nothing but PONG where it listens: enough to be one.
+/// A minimal JSON member that only answers pings.
 pub(crate) struct Member {
     pub(crate) me: SocketAddr,
     pub(crate) over: Arc<AtomicBool>,
@@ -25,7 +25,7 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start(cluster: &TestCluster) -> Self {
         let listener = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
-        let me = listener.local_addr().expect("it is bound");
+        let me = listener.local_addr().expect("the listener is bound");
         let over = Arc::new(AtomicBool::new(false));
         let end = Arc::clone(&over);
         let listening = std::thread::spawn(move || {
@@ -47,7 +47,7 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         self.over.store(true, Ordering::SeqCst);
-        // It fails only where the listener is gone already.
+        // Wake the accept thread. The connect fails only if that thread has already exited.
         let _ = TcpStream::connect(self.me);
         if let Some(listening) = self.listening.take() {
             let _ = listening.join();
@@ -74,7 +74,7 @@ pub(crate) fn native(seeds: usize, peers: usize) -> TestCluster {
     let peers = cluster.peers();
     cluster.wait_for_all("LEADER", &seeds);
     cluster.wait_for_all("NEIGHBOURS", &peers);
-    // A peer may have joined before the last seed says so: what is logged from now on is the story's own.
+    // A peer may join before the last seed logs it. Wait, so that all later events belong to the test.
     for peer in peers {
         let name = cluster.address(peer).to_string();
         cluster.wait_for("a registration at every seed", 0, &seeds, |_, e| {
@@ -84,28 +84,28 @@ pub(crate) fn native(seeds: usize, peers: usize) -> TestCluster {
     cluster
 }
 
-/// Waits until every peer is linked with another: what is said then arrives.
+/// Waits until every peer has a link, so that broadcasts arrive.
 pub(crate) fn wait_for_links(cluster: &mut TestCluster) {
     let peers = cluster.peers();
     cluster.wait_for_all("LINK_UP", &peers);
 }
 
-/// What the seed has counted under `name`.
+/// Returns the value of a seed's counter.
 pub(crate) fn counter(seed: SocketAddr, name: &str) -> u64 {
     counted(&status(seed), name)
 }
 
-/// That count, in what `coterie status` tells.
+/// Returns the value of a counter in the output of `coterie status`, or 0 if it is absent.
 pub(crate) fn counted(status: &str, name: &str) -> u64 {
     let count = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
     count.unwrap_or(0)
 }
 
-/// What a peer has counted under `name`, as its console tells it.
+/// Returns the value of a peer's counter, read through its console.
 pub(crate) fn peer_counter(cluster: &mut TestCluster, peer: usize, name: &str) -> u64 {
     let before = stderr_of(cluster, peer).lines().count();
     cluster.say(peer, "/counters");
-    // The answer to an unknown command comes after that to the one before it.
+    // The error for this unknown command marks the end of the counters.
     cluster.say(peer, "/end-of-counters");
     let mut told = String::new();
     wait_until("the counters on the console", || {
@@ -122,18 +122,19 @@ pub(crate) fn stderr_of(cluster: &TestCluster, node: usize) -> String {
 }
 
 pub(crate) fn pid(cluster: &TestCluster, node: usize) -> u32 {
-    cluster.cluster.nodes[node].record.pid.expect("it runs")
+    cluster.cluster.nodes[node].record.pid.expect("the node is running")
 }
 
-/// What a process holds in memory, in KiB.
+/// Returns a node's resident memory in KiB.
 pub(crate) fn resident(cluster: &TestCluster, node: usize) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", pid(cluster, node))).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("Linux tells it");
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", pid(cluster, node))).expect("the node is running");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the status has VmRSS");
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }
 
 pub(crate) fn descriptors(cluster: &TestCluster, node: usize) -> usize {
-    fs::read_dir(format!("/proc/{}/fd", pid(cluster, node))).expect("it runs").count()
+    fs::read_dir(format!("/proc/{}/fd", pid(cluster, node))).expect("the node is running").count()
 }
 
 pub(crate) fn assert_bounded(cluster: &TestCluster, before: &[u64]) {
@@ -150,11 +151,11 @@ pub(crate) fn residents(cluster: &TestCluster) -> Vec<u64> {
 pub(crate) fn assert_nobody_panicked(cluster: &mut TestCluster) {
     assert!(!cluster.stderr().contains("panicked"), "{}", cluster.stderr());
     for node in 0..cluster.cluster.nodes.len() {
-        assert!(cluster.cluster.is_alive(node), "node {node} has ended: {}", cluster.stderr());
+        assert!(cluster.cluster.is_alive(node), "node {node} has exited: {}", cluster.stderr());
     }
 }
 
-/// A newcomer is admitted and made known to every node, and what a peer says reaches the others.
+/// Asserts that a new member can join and that a broadcast reaches all peers. Returns the new member.
 pub(crate) fn assert_serves(cluster: &mut TestCluster, word: &str) -> Member {
     let mark = cluster.mark();
     let newcomer = Member::start(cluster);
@@ -173,7 +174,7 @@ pub(crate) fn assert_serves(cluster: &mut TestCluster, word: &str) -> Member {
     newcomer
 }
 
-/// The last peer is killed, and everybody else confirms it dead.
+/// Kills the last peer and waits until all other nodes have logged its death.
 pub(crate) fn assert_finds_a_death(cluster: &mut TestCluster) {
     let mark = cluster.mark();
     let victim = *cluster.peers().last().expect("there are peers");

@@ -1,4 +1,4 @@
-//! Raw sockets, and frames made by hand.
+//! Raw sockets and hand-built frames.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -22,9 +22,9 @@ pub(crate) fn ping() -> Value {
 }
 
 pub(crate) fn connect(to: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(to).expect("our node takes connections");
-    stream.set_nodelay(true).expect("an option of every socket");
-    stream.set_read_timeout(Some(DEADLINE)).expect("an option of every socket");
+    let stream = TcpStream::connect(to).expect("the node accepts connections");
+    stream.set_nodelay(true).expect("the socket option is supported");
+    stream.set_read_timeout(Some(DEADLINE)).expect("the socket option is supported");
     stream
 }
 
@@ -38,21 +38,21 @@ pub(crate) fn read_message(mut stream: &TcpStream) -> io::Result<Value> {
 
 pub(crate) fn ask(to: SocketAddr, question: &Value) -> Value {
     let mut stream = connect(to);
-    stream.write_all(&said(question)).expect("our node reads");
-    read_message(&stream).expect("our node answers")
+    stream.write_all(&said(question)).expect("the node reads the data");
+    read_message(&stream).expect("the node answers")
 }
 
-/// Waits until the other end has closed the connection; what it says before that is passed over.
+/// Waits until the other end closes the connection, ignoring any data that arrives first.
 pub(crate) fn wait_for_close(what: &str, mut stream: &TcpStream) {
     let mut rest = [0; 4096];
-    let mut said = Vec::new();
+    let mut received = Vec::new();
     loop {
         match stream.read(&mut rest) {
             Ok(0) => return,
-            Ok(count) => said.extend_from_slice(&rest[..count]),
+            Ok(count) => received.extend_from_slice(&rest[..count]),
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return,
             Err(error) => {
-                panic!("{what}: still open after {DEADLINE:?} ({error}), said {} bytes", said.len())
+                panic!("{what}: still open after {DEADLINE:?} ({error}), received {} bytes", received.len())
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Too much of everything.
+//! Floods of requests and of partial frames.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -29,10 +29,10 @@ fn who_asks_without_reading_is_cut_off() {
                 let mut stream = connect(address);
                 stream
                     .set_write_timeout(Some(Duration::from_millis(100)))
-                    .expect("an option of every socket");
+                    .expect("the socket option is supported");
                 let many: Vec<u8> = said(&ping()).repeat(500);
                 let mut left = &many[..];
-                // Whole frames only, so that nothing but the missing reader is wrong.
+                // Send only whole frames, so that the client's only fault is that it does not read.
                 wait_until(&format!("node {node} to close the connection"), || match stream.write(left) {
                     Ok(count) => {
                         left = if count == left.len() { &many[..] } else { &left[count..] };
@@ -45,10 +45,10 @@ fn who_asks_without_reading_is_cut_off() {
             })
         })
         .into();
-    wait_until("the seed to count it", || counter(seed, "connections_cut_off") > before);
+    wait_until("the seed to count the closed connection", || counter(seed, "connections_cut_off") > before);
     let _newcomer = assert_serves(&mut cluster, "others do read");
     let ends: Vec<bool> = floods.into_iter().map(|flood| flood.join().is_ok()).collect();
-    assert_eq!(ends, [true, true], "closed by the seed, by the peer");
+    assert_eq!(ends, [true, true], "both the seed and the peer must close the connection");
     assert_nobody_panicked(&mut cluster);
 }
 
@@ -67,9 +67,9 @@ fn a_flood_of_questions_keeps_nobody_else_waiting() {
                 let many: Vec<u8> = said(&ping()).repeat(200);
                 let mut answers = 0;
                 while !over.load(Ordering::SeqCst) {
-                    stream.write_all(&many).expect("it is read");
+                    stream.write_all(&many).expect("the node reads the data");
                     for _ in 0..200 {
-                        assert_eq!(read_message(&stream).expect("it answers")["type"], "PONG");
+                        assert_eq!(read_message(&stream).expect("the node answers")["type"], "PONG");
                         answers += 1;
                     }
                 }
@@ -81,7 +81,7 @@ fn a_flood_of_questions_keeps_nobody_else_waiting() {
     assert_finds_a_death(&mut cluster);
     over.store(true, Ordering::SeqCst);
     for flood in floods {
-        assert!(flood.join().expect("it was answered to the end") > 0);
+        assert!(flood.join().expect("every ping was answered") > 0);
     }
     let wrongly: Vec<&LogEvent> = {
         let victim = cluster.address(5).to_string();
@@ -89,7 +89,7 @@ fn a_flood_of_questions_keeps_nobody_else_waiting() {
         let dead = cluster.seen.iter().map(|(_, e)| e).filter(|e| e.event == "DEAD_CONFIRMED");
         dead.filter(|e| e.get("dead") != victim).collect()
     };
-    assert_eq!(wrongly, Vec::<&LogEvent>::new(), "nobody died of it");
+    assert_eq!(wrongly, Vec::<&LogEvent>::new(), "the flood caused a false death");
     assert_bounded(&cluster, &memory[..5]);
 }
 
@@ -105,14 +105,16 @@ fn half_frames_of_many_connections_are_held_once() {
     for node in targets {
         for _ in 0..CONNECTIONS {
             let mut stream = connect(cluster.socket(node));
-            stream.write_all(&0x0020_0000_u32.to_be_bytes()).expect("it is read");
-            stream.write_all(&vec![b' '; usize::try_from(BYTES).expect("it fits")]).expect("it is read");
+            stream.write_all(&0x0020_0000_u32.to_be_bytes()).expect("the node reads the data");
+            stream
+                .write_all(&vec![b' '; usize::try_from(BYTES).expect("the length fits in usize")])
+                .expect("the node reads the data");
             open.push(stream);
         }
     }
     let _newcomer = assert_serves(&mut cluster, "with little memory");
     for (node, before) in targets.iter().zip(before) {
-        // A buffer that doubles may be twice as long as what is in it.
+        // A buffer that grows by doubling may be twice as large as its content.
         let most = before + 2 * CONNECTIONS * BYTES / 1024 + GROWTH_MAX;
         assert!(
             resident(&cluster, *node) <= most,
@@ -121,6 +123,6 @@ fn half_frames_of_many_connections_are_held_once() {
         );
     }
     for stream in &open {
-        wait_for_close("a frame of which one byte is missing", stream);
+        wait_for_close("a frame without its last byte", stream);
     }
 }

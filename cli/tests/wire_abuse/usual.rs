@@ -1,4 +1,4 @@
-//! What a cluster is like in peace. After an attack it has to be so again.
+//! A cluster's baseline state, to which it must return after an attack.
 
 use super::shared::{assert_bounded, assert_finds_a_death, assert_nobody_panicked, residents};
 use crate::common::{TestCluster, Watched};

@@ -1,4 +1,4 @@
-//! What documents tell a reader to type.
+//! Checks that the commands in the documents are valid and are run by a test or by CI.
 
 use clap::Parser;
 use clap::error::ErrorKind;
@@ -7,8 +7,8 @@ use coterie_cli::command::Cli;
 use super::documents::{documents, quoted, tests};
 use super::sources::{read, root};
 
-/// The start of a command, and what runs it: a test, or words in `.ci/run` or `.ci/full`. The first match counts. `$`
-/// stands for the end of the command.
+/// Pairs of a command prefix and what runs that command: a test name, or text in `.ci/run` or `.ci/full`. The first
+/// match counts. `$` matches the end of the command.
 const RUN: &[(&str, &str)] = &[
     (".ci/run", "#!/usr/bin/env bash"),
     (".ci/full", "#!/usr/bin/env bash"),
@@ -68,7 +68,7 @@ const RUN: &[(&str, &str)] = &[
     ("docker", "the_compose_file_starts_nine_healthy_nodes_and_more_on_request"),
 ];
 
-/// What takes an hour or more, and is no part of what is checked for each change.
+/// Commands that take an hour or more, and that CI therefore does not run.
 const BY_HAND: [&str; 2] = ["cargo install cargo-mutants", "cargo mutants"];
 
 /// Returns every command in a document, with the document's name.
@@ -85,7 +85,7 @@ fn commands() -> Vec<(String, String)> {
     commands
 }
 
-/// As it is typed at a shell that has `coterie`; none, if these words are no command.
+/// Normalises `words` to a command line for an installed `coterie`. Returns `None` if they are not a command.
 fn command(words: &str) -> Option<String> {
     let words: Vec<&str> = words.split_whitespace().skip_while(|word| word.contains('=')).collect();
     let words = words.join(" ");
@@ -126,20 +126,20 @@ fn every_command_of_a_document_is_run_somewhere() {
             None => missing.push(format!("{document}: {command}")),
         }
     }
-    assert!(missing.is_empty(), "nothing runs\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "no test or CI step runs:\n{}", missing.join("\n"));
     for (&(begin, proof), is_used) in RUN.iter().zip(used) {
         assert!(is_used, "no document has a command that begins with {begin:?}");
         assert!(tests.contains(proof) || ci.contains(proof), "{begin:?} is not run by {proof:?}");
     }
 }
 
-/// An option that there is not is refused before help is given.
+/// clap rejects an unknown option before it handles `--help`.
 #[test]
 fn every_option_in_a_document_exists() {
     let mut tried = 0;
     for (document, command) in commands() {
         let Some(arguments) = command.strip_prefix("coterie ") else { continue };
-        // Brackets stand around what may be left out, and words in capitals for something else.
+        // Brackets enclose optional arguments, and words in capitals are placeholders.
         let arguments = arguments.split([' ', '[', ']', '\'']).filter(|word| !word.is_empty());
         let arguments = arguments.take_while(|word| !["then", "it"].contains(word)).map(|word| match word {
             "N" | "N/10" => "10",

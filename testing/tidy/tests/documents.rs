@@ -28,13 +28,13 @@ pub(crate) fn documents() -> Vec<(String, String)> {
     names.map(|name| (name.clone(), read(&root().join(name)))).collect()
 }
 
-/// What stands between backticks in a text, but for its blocks.
+/// Returns the inline code spans of a Markdown text, excluding fenced blocks.
 pub(crate) fn quoted(text: &str) -> Vec<String> {
     let prose = text.split("```").step_by(2).collect::<String>();
     prose.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Whether a word is meant as a place in the tree: it has a slash, and begins where something of the tree does.
+/// Returns whether a word looks like a repository path, that is, starts with a known directory and a slash.
 fn is_place(word: &str) -> bool {
     let begins = CRATES.into_iter().chain(["testing", "docs", "docker", ".ci", "released"]);
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
@@ -45,7 +45,7 @@ fn is_place(word: &str) -> bool {
 fn exists(word: &str) -> bool {
     let word = word.trim_end_matches('/');
     let places = [word.to_owned(), format!("{word}.rs")];
-    // `peer/core/failure` is short for what lies in the crate's `src`.
+    // A path may omit the crate's `src`, as in `peer/core/failure`.
     let in_src = word.split_once('/').map(|(first, rest)| format!("{first}/src/{rest}"));
     let places = places.into_iter().chain(in_src.iter().flat_map(|p| [p.clone(), format!("{p}.rs")]));
     places.into_iter().any(|place| root().join(place).exists())
@@ -71,7 +71,7 @@ fn every_place_that_a_document_names_exists() {
             }
         }
     }
-    assert!(missing.is_empty(), "what is not there: {}", missing.join("\n"));
+    assert!(missing.is_empty(), "missing paths:\n{}", missing.join("\n"));
 }
 
 /// Returns the anchors that GitHub gives to the headings of a document.
@@ -129,7 +129,7 @@ fn pages_named_in_code_exist() {
     assert!(named > 0);
 }
 
-/// The names of the packages of the workspace.
+/// Returns the names of the workspace's packages.
 fn packages() -> BTreeSet<String> {
     let manifests = CRATES.into_iter().chain(["testing/fuzz", "seed/base2histogram"]);
     let name = |part: &str| {
@@ -154,14 +154,14 @@ fn every_command_of_a_document_names_a_package_that_exists() {
     }
 }
 
-/// Names of all test functions and golden scripts.
+/// Returns the names of all test functions and golden scripts.
 pub(crate) fn tests() -> BTreeSet<String> {
     let mut tests = tests_in(&[sources_of(&CRATES), sources_of(&["testing/fuzz/tests"])].concat());
     tests.extend(scripts().iter().map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()));
     tests
 }
 
-/// Names of test functions: those that follow a `#[test]`, and those of a macro that makes tests of functions.
+/// Returns the names of the test functions in `files`, including those that a macro generates.
 pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
     let mut tests = BTreeSet::new();
     for path in files {
@@ -176,7 +176,7 @@ pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
             });
             tests.extend(function.map(str::to_owned));
         }
-        // Stories are told twice, in containers and in namespaces, by a macro that lists them.
+        // The lab's `tell!` macro generates each listed test twice: for containers and for network namespaces.
         if let Some(list) = text.split("\ntell! {").nth(1).and_then(|rest| rest.split('}').next()) {
             tests.extend(list.split_whitespace().map(str::to_owned));
         }
@@ -184,7 +184,7 @@ pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
     tests
 }
 
-/// Each such row of a document names tests, and they exist. Returns how many there are.
+/// Asserts that each table row selected by `is_row` names existing tests. Returns the number of rows.
 fn proven_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
     let tests = tests();
     let table = read(&root().join(document));

@@ -5,10 +5,10 @@ use std::fmt;
 use super::generated::check_generated;
 use super::sources::{before_tests, name_of, read, root, sources_of};
 
-/// Where the knobs are.
+/// The directories that define knobs.
 const PARTS: [&str; 3] = ["common/src", "peer/src/core", "seed/src/core"];
 
-/// What a knob can be, as the code writes it.
+/// A knob's value, parsed from the source code.
 #[derive(Clone, Debug, PartialEq)]
 enum Amount {
     Time(f64),
@@ -30,7 +30,7 @@ impl Amount {
             return Some(Amount::Time(number(count)? / 1_000.0));
         }
         if text == "DEFAULT" {
-            // That of `--patience`, beside it.
+            // The default of `--failure-timeout`.
             let text = read(&root().join("common/src/patience.rs"));
             let value = text.split("pub const DEFAULT: Duration = ").nth(1)?.split(';').next()?.to_owned();
             return Amount::parse(&value);
@@ -80,7 +80,7 @@ impl fmt::Display for Amount {
     }
 }
 
-/// The knobs of one file: their names, and the rows about them.
+/// Returns the name and the table row of each knob in a file.
 fn knobs_of(path: &std::path::Path) -> Vec<(String, String)> {
     let text = before_tests(path).join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
     let mut rows = Vec::new();
@@ -110,7 +110,7 @@ fn the_table_of_knobs_is_that_of_the_code() {
         knobs.extend(knobs_of(path));
     }
     let names: std::collections::BTreeSet<&String> = knobs.iter().map(|(name, _)| name).collect();
-    assert_eq!(names.len(), knobs.len(), "two knobs of one name would be drawn together");
+    assert_eq!(names.len(), knobs.len(), "two knobs with one name would get the same random value");
     assert!(knobs.len() > 80, "only {} knobs", knobs.len());
     let forced = read(&root().join("testing/simulator/src/plan/planted_bug.rs"));
     let forced =
@@ -118,7 +118,7 @@ fn the_table_of_knobs_is_that_of_the_code() {
     for name in forced.split('"').skip(1).step_by(2) {
         assert!(
             names.iter().any(|known| *known == name),
-            "a mechanism is switched off by {name}, which is no knob"
+            "an injected bug forces {name}, which is not a knob"
         );
     }
     let head = "| Constant | Module | Default | Simulated range |\n|---|---|---|---|\n";

@@ -1,4 +1,4 @@
-//! Where the outside world may be named: clocks, chance, sockets, and libraries that were chosen.
+//! Restricts where the code may use clocks, randomness, I/O and third-party libraries.
 
 use std::path::PathBuf;
 
@@ -28,7 +28,7 @@ fn cores_know_no_clock_no_chance_and_no_io() {
         for path in sources_of(&[core]) {
             let code = code_of(&path);
             for word in banned {
-                assert!(!code.contains(word), "{} says {word:?}", path.display());
+                assert!(!code.contains(word), "{} contains {word:?}", path.display());
             }
         }
     }
@@ -73,7 +73,7 @@ fn each_foreign_library_stays_in_its_room() {
                 let code = code_of(&path).replace("openraft=off", "");
                 assert!(
                     !code.contains(word),
-                    "{} says {word:?}, which belongs into {rooms:?}",
+                    "{} contains {word:?}, which is allowed only in {rooms:?}",
                     path.display()
                 );
             }
@@ -81,9 +81,7 @@ fn each_foreign_library_stays_in_its_room() {
     }
 }
 
-/// A node that is simulated differs from a real one in these places, and in no other.
-/// A leader that is replaced on proof may still run for a moment, and its lease with it: whatever it answered by that
-/// alone could be out of date.
+/// A leader that is replaced early may still run briefly with a valid Raft lease, so a lease read could be stale.
 #[test]
 fn nothing_is_read_by_a_leaders_lease() {
     let reads = |path: &PathBuf| code_of(path).contains("LeaseRead");
@@ -91,6 +89,7 @@ fn nothing_is_read_by_a_leaders_lease() {
     assert!(found.is_empty(), "{found:?}");
 }
 
+/// A simulated node differs from a real one only in these files.
 #[test]
 fn few_places_know_that_a_node_is_simulated() {
     let known = [

@@ -1,11 +1,11 @@
-//! Who may name whom.
+//! Enforces the dependency rules between modules and between crates.
 
 use std::collections::BTreeSet;
 
 use super::sources::{CORES, before_tests, code_of, name_of, read, root, sources, sources_of};
 
-/// The rooms of the cores, and which others each may name. What a room needs to know of one that it may not name, it is
-/// told by its parent.
+/// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
+/// information as an argument from its parent.
 const ROOMS: [(&str, &[&str]); 13] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context"]),
@@ -22,10 +22,10 @@ const ROOMS: [(&str, &[&str]); 13] = [
     ("testing/simulator/src/invariants", &["check", "model"]),
 ];
 
-/// Vocabulary that every room of a core may use: plain values without a state of their own.
+/// Modules of plain, stateless types that every module of a core may use.
 const VOCABULARY: [&str; 3] = ["config", "effect", "entry"];
 
-/// The names that a text takes from `crate::core::` or `crate::`.
+/// Returns the first path segments that follow `prefix` (`crate::core::` or `crate::`) in `code`.
 fn named(code: &str, prefix: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for rest in code.split(prefix).skip(1) {
@@ -53,11 +53,12 @@ fn each_room_names_only_the_rooms_below_it() {
                     || VOCABULARY.contains(&name.as_str())
                     || name.chars().next().is_some_and(char::is_uppercase);
                 if !is_allowed {
-                    trespasses.push(format!("{} names {name}, which {room} may not", name_of(&path)));
+                    trespasses.push(format!("{} uses {name}, which {room} may not use", name_of(&path)));
                 }
             }
             if code.contains("super::super") {
-                trespasses.push(format!("{}: a room is named from its crate on", name_of(&path)));
+                trespasses
+                    .push(format!("{}: use a `crate::` path instead of `super::super`", name_of(&path)));
             }
         }
     }
@@ -68,7 +69,7 @@ fn each_room_names_only_the_rooms_below_it() {
 fn gossip_never_speaks_of_failure() {
     for path in sources_of(&["peer/src/core/gossip"]) {
         for word in ["failure", "suspicion", "suspect"] {
-            assert!(!code_of(&path).to_lowercase().contains(word), "{} says {word:?}", name_of(&path));
+            assert!(!code_of(&path).to_lowercase().contains(word), "{} contains {word:?}", name_of(&path));
         }
     }
 }
@@ -85,7 +86,7 @@ fn what_must_hold_is_checked_by_who_knows_no_invariant_and_modelled_by_who_knows
         for path in sources_of(&[room]) {
             for other in others {
                 let says = code_of(&path).contains(&format!("crate::{other}"));
-                assert!(!says, "{} names {other}", name_of(&path));
+                assert!(!says, "{} uses {other}", name_of(&path));
             }
         }
     }
@@ -110,7 +111,7 @@ fn a_parent_is_implemented_where_its_routes_are_and_a_sub_core_in_its_own_room()
     }
 }
 
-/// Each sub-core's room and the name of what owns its state.
+/// The directory of each core module, and the type that owns its state.
 const SUB_CORES: [(&str, &str); 11] = [
     ("peer/src/core/seeds", "SeedSessions"),
     ("peer/src/core/membership", "Membership"),
@@ -135,7 +136,7 @@ fn a_sub_core_shows_no_field_to_anybody() {
             .collect();
         assert_eq!(structs.len(), 1, "{room} has one {sub_core}");
         for line in &structs[0].inside {
-            assert!(!line.trim_start().starts_with("pub"), "{sub_core} shows {line:?}");
+            assert!(!line.trim_start().starts_with("pub"), "{sub_core} exposes {line:?}");
         }
     }
 }
@@ -145,11 +146,11 @@ fn the_list_of_effects_is_handed_through_no_signature() {
     for path in sources_of(&CORES) {
         let name = name_of(&path);
         let is_home = name.ends_with("core/mod.rs") || name.ends_with("core/context.rs");
-        assert!(is_home || !code_of(&path).contains("Vec<Effect>"), "{name} hands effects on");
+        assert!(is_home || !code_of(&path).contains("Vec<Effect>"), "{name} passes a list of effects");
     }
 }
 
-/// A crate boundary, not a feature that somebody may switch on: the program cannot contain a planted bug.
+/// A crate boundary, unlike a feature flag, guarantees that the shipped program contains no injected bug.
 #[test]
 fn the_operators_program_depends_on_nothing_that_breaks_clusters() {
     for program in ["coterie", "cli"] {

@@ -1,8 +1,8 @@
-//! Reading the tree as text.
+//! Helpers that read the source tree as text.
 
 use std::path::{Path, PathBuf};
 
-/// The crates whose code is held against every rule.
+/// The crates that the tidy checks cover.
 pub(crate) const CRATES: [&str; 11] = [
     "common",
     "integrations",
@@ -24,7 +24,7 @@ pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
-/// A path as it is written in documents.
+/// Returns a path relative to the repository's root.
 pub(crate) fn name_of(path: &Path) -> String {
     path.strip_prefix(root()).unwrap_or(path).display().to_string()
 }
@@ -53,12 +53,12 @@ pub(crate) fn sources(directory: &Path) -> Vec<PathBuf> {
     files_below(directory, "rs")
 }
 
-/// All files of Rust of these parts.
+/// Returns the Rust files below each of `parts`.
 pub(crate) fn sources_of(parts: &[&str]) -> Vec<PathBuf> {
     parts.iter().flat_map(|part| sources(&root().join(part))).collect()
 }
 
-/// The golden scripts.
+/// Returns the paths of all golden scripts.
 pub(crate) fn scripts() -> Vec<PathBuf> {
     ["peer/tests/scripts", "seed/tests/scripts"]
         .iter()
@@ -66,7 +66,7 @@ pub(crate) fn scripts() -> Vec<PathBuf> {
         .collect()
 }
 
-/// The lines of a file before its tests; none of a room's `tests.rs`.
+/// Returns the lines of a file that precede its test module. Returns no lines for a `tests.rs`.
 pub(crate) fn before_tests(path: &Path) -> Vec<String> {
     if path.ends_with("tests.rs") {
         return Vec::new();
@@ -75,21 +75,21 @@ pub(crate) fn before_tests(path: &Path) -> Vec<String> {
     text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// The same without comments.
+/// Returns a file's code without its test module and its comment lines.
 pub(crate) fn code_of(path: &Path) -> String {
     let lines = before_tests(path);
     lines.iter().filter(|line| !line.trim_start().starts_with("//")).cloned().collect::<Vec<_>>().join("\n")
 }
 
-/// A part of a file that begins with a line and ends where its indentation comes back.
+/// An item in braces, such as a struct or a function.
 pub(crate) struct Block {
-    /// What follows the keyword: the name, and the rest of the line.
+    /// The rest of the first line after the keyword, starting with the name.
     pub(crate) head: String,
     /// The lines between the first and the last.
     pub(crate) inside: Vec<String>,
 }
 
-/// The functions, or structs, of a file. The formatter puts every closing brace where its opening line begins.
+/// Returns the items that `keyword` declares. Relies on rustfmt, which indents a closing brace like its opening line.
 pub(crate) fn blocks(lines: &[String], keyword: &str) -> Vec<Block> {
     let mut found = Vec::new();
     for (place, line) in lines.iter().enumerate() {
@@ -108,7 +108,7 @@ pub(crate) fn blocks(lines: &[String], keyword: &str) -> Vec<Block> {
     found
 }
 
-/// What a declaration says after `pub(..)`, `const` and `async`.
+/// Removes a leading `pub`, `pub(..)`, `const` and `async` from a declaration.
 fn strip_visibility(line: &str) -> &str {
     let line = match line.strip_prefix("pub") {
         Some(rest) if rest.starts_with('(') => rest.split_once(") ").map_or(line, |(_, rest)| rest),
