@@ -1,4 +1,4 @@
-//! The program `simulate`: runs of models, as many as one likes.
+//! The `simulate` program, which runs batches of simulations.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::scenario::Scenario;
 use crate::shrink::shrink;
 use crate::sink::Sink;
 
-/// What repeats a run.
+/// The command that reproduces a run.
 const PROGRAM: &str = "cargo sim";
 
 /// Simulate clusters under random faults and check their invariants
@@ -49,7 +49,7 @@ pub struct SimulateArgs {
     until: Option<Duration>,
 }
 
-/// Places of faults in a plan.
+/// Indices into the faults of a plan.
 #[derive(Clone, Debug)]
 struct Places(Vec<usize>);
 
@@ -65,7 +65,7 @@ fn parse_places(text: &str) -> Result<Places, String> {
     text.split(',').map(place).collect::<Result<_, _>>().map(Places)
 }
 
-/// Runs them, and fails at the first that fails, after it was shrunk.
+/// Runs the simulations. If one fails, shrinks it and returns the failure.
 pub fn execute(args: &SimulateArgs) -> Result<(), Failure> {
     if let Some(scenario) = args.scenario {
         return measure(scenario, args.runner.from.unwrap_or(1), args.large.unwrap_or(1_000));
@@ -86,7 +86,7 @@ fn run_one(args: &SimulateArgs, number: u64) -> Result<RunReport, Violation> {
     run::tell(&plan(args, number), None, sink)
 }
 
-/// A scenario's table, a row as soon as it is there.
+/// Runs a scenario and prints each row of its table as soon as it is measured.
 fn measure(scenario: Scenario, number: u64, peers: usize) -> Result<(), Failure> {
     print(format_args!(
         "{:>6} {:>7} {:>8} {:>9} {:>8} {:>6} {:>6} {:>10} {:>10} {:>8}",
@@ -133,7 +133,7 @@ fn plan(args: &SimulateArgs, number: u64) -> Plan {
     plan
 }
 
-/// Shrinks the run, and says how to see it again.
+/// Shrinks a failed run and prints how to reproduce it.
 fn fail(args: &SimulateArgs, number: u64, violation: &Violation) -> Failure {
     let plan = plan(args, number);
     print(format_args!("run {number} violates {violation}"));

@@ -1,15 +1,15 @@
-//! A run as it can be shown: what every node logged, and what flew from whom to whom.
+//! Traces for the browser page: every log event, fault and frame of a scripted run.
 //!
 //! ```text
-//! what is asked for                 the film, a line for each thing that happened
-//!   run 7                                0.412 seed 0 LEADER leader=10.0.0.1:7000 term=2
-//!   nodes 3 9                         5000.000 -- Kill(Peer(4))
-//!   until 20000                       5000.311 > 5001.127 peer 2 > seed 0 Hint
-//!   5000 kill peer 4                 5000.311 ~ peer 2 sessions=2 probes=1 unwell=1
+//! script                  trace, one line per event
+//!   run 7                      0.412 seed 0 LEADER leader=10.0.0.1:7000 term=2
+//!   nodes 3 9               5000.000 -- Kill(Peer(4))
+//!   until 20000             5000.311 > 5001.127 peer 2 > seed 0 Hint
+//!   5000 kill peer 4        5000.311 ~ peer 2 sessions=2 probes=1 unwell=1
 //! ```
 //!
-//! The same words make the same film. So whoever shows it goes back by looking at an earlier line, and does something
-//! to a node by asking for the film that has that in it.
+//! The same script always produces the same trace. The page therefore rewinds by showing earlier lines, and injects a
+//! fault by adding it to the script and requesting a new trace.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -24,16 +24,16 @@ use crate::plan::swarm::Swarm;
 use crate::sink::Sink;
 use crate::world::World;
 
-/// What a world takes a slice of time for.
+/// The simulated time that one call of `Simulation::run_slice` covers.
 const SLICE: Duration = Duration::from_millis(250);
 
-/// Longer films are not made: they would not fit a page.
+/// The maximum duration of a trace. A longer one would be too large for the page.
 const UNTIL_MAX: Duration = Duration::from_secs(600);
 
-/// Most nodes of either kind.
+/// The maximum number of seeds, and of peers.
 const NODES_MAX: usize = 100;
 
-/// What is to be shown.
+/// A parsed script: the plan to run and the duration of the trace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FilmScript {
     plan: Plan,
@@ -70,7 +70,7 @@ impl FromStr for FilmScript {
             }
         }
         let mut plan = match nodes {
-            // It is over before anything would be healed.
+            // The trace ends before the simulator would heal the faults.
             Some((seeds, peers)) => {
                 let swarm = Swarm { chaos: until + 2 * SLICE, ..Swarm::calm(seeds, peers) };
                 Plan::of(number, swarm, Vec::new())
@@ -90,7 +90,7 @@ impl FromStr for FilmScript {
     }
 }
 
-/// What may be done to nodes.
+/// Parses the fault in a script line.
 fn fault(words: &[&str]) -> Option<Fault> {
     let host = |kind: &str, index: &str| match kind {
         "peer" => Some(Host::Peer(index.parse().ok()?)),
@@ -107,7 +107,7 @@ fn fault(words: &[&str]) -> Option<Fault> {
         }
         ["leave", "peer", index] => Fault::Leave(index.parse().ok()?),
         ["say", "peer", index] => Fault::Say(index.parse().ok()?),
-        // One does not hear the other any more.
+        // The first node stops receiving from the second.
         ["deafen", kind, index, "to", other, place] => Fault::Cut(host(other, place)?, host(kind, index)?),
         ["cut", kind, index, other, place] => {
             Fault::Partition(vec![host(kind, index)?], vec![host(other, place)?])
@@ -117,7 +117,7 @@ fn fault(words: &[&str]) -> Option<Fault> {
 }
 
 impl FilmScript {
-    /// Makes the film; each line is handed to `reader`. It ends early where an invariant is violated.
+    /// Runs the script and passes each line of the trace to `reader`. Stops at the first violation.
     pub fn film(&self, reader: impl FnMut(&str) + 'static) -> Result<(), Violation> {
         let mut world = World::new(self.plan.clone(), Checker::new(invariants::all()), Sink::film(reader));
         for _ in 0..self.until.div_duration_f64(SLICE).ceil() as u64 {
@@ -158,13 +158,13 @@ mod tests {
         assert_eq!(lines, film(text));
     }
 
-    /// What the page's stories say is so in their films.
+    /// The traces of the page's chapters show what their texts claim.
     #[test]
     fn the_stories_of_the_page_are_true() {
         let page = include_str!("../wasm/page/chapters.js").replace("'\n      + '", "");
         let scripts = page.split("script: '").skip(1).map(|rest| rest.split('\'').next().unwrap());
         let films: Vec<Vec<String>> = scripts.map(|script| film(&script.replace("\\n", "\n"))).collect();
-        let [death, cut, seeds] = &films[..] else { panic!("{} stories", films.len()) };
+        let [death, cut, seeds] = &films[..] else { panic!("{} chapters", films.len()) };
         let find = |film: &[String], words: &str| film.iter().position(|line| line.contains(words));
         assert!(find(death, "DEAD_CONFIRMED").is_some());
         assert!(find(cut, " SUSPICION_DROPPED ").is_some());
@@ -173,7 +173,7 @@ mod tests {
             .max(seeds.iter().rposition(|line| line.contains("-- Start(Seed")));
         assert!(find(seeds, "DEAD_CONFIRMED") > back);
         let began = find(seeds, "-- Kill").unwrap();
-        assert_eq!(find(&seeds[began..], " JOINED "), None, "nobody had to join again");
+        assert_eq!(find(&seeds[began..], " JOINED "), None, "no peer should have to rejoin");
     }
 
     #[test]

@@ -1,27 +1,26 @@
-//! Whole clusters in simulated time: the real cores of peers and seeds, over models of network, clocks and log.
+//! A deterministic simulator that runs the real peer and seed cores over models of the network, clocks and Raft log.
 //!
 //! ```text
-//! number --> Plan (options, faults) --> World: one thread, one queue of happenings, one generator
-//!                                         |  Observed
-//!                                         v
-//!                                       Checker: the invariants, each in a file of its own
+//! RNG seed --> Plan (options, faults) --> Simulation: one thread, one event queue, one RNG
+//!                                           |  Observed
+//!                                           v
+//!                                         Checker: the invariants, one per file
 //! ```
 //!
-//! One number determines a run. It draws the options of a world (swarm testing: each world lacks most kinds of
-//! faults and exaggerates the others, see Groce et al., *Swarm Testing*, ISSTA 2012) and a list of faults. They
-//! happen while every invariant is checked after every event; then everything is healed, and the cluster must
-//! become one again within a bound. A run that fails is shrunk: fewer faults, fewer nodes, a shorter time.
+//! The RNG seed determines a run. It generates the run's options and a list of faults. Each run omits most kinds of
+//! faults and exaggerates the others (Groce et al., *Swarm Testing*, ISSTA 2012). The simulator injects the faults and
+//! checks the invariants after every event. Then it heals all faults, and the cluster must converge within a time
+//! limit. A run that fails is shrunk to fewer faults, fewer peers and a shorter time.
 //!
-//! What is real: every decision of peers and seeds. What is modelled: TCP (`model::tcp`, `model::network`),
-//! probes, clocks (`model::process`), and the replicated log (`model::replicated_log`), whose promises alone
-//! matter here; openraft itself is put to the test by the seeds' own suites. Left out: JSON programs, which are
-//! tested on sockets; readers that do not read; probers that find no descriptor; elections that fail; logs that are
-//! compacted.
+//! Every decision of a peer or seed is real. TCP (`model::tcp`, `model::network`), probes, clocks (`model::process`)
+//! and Raft (`model::replicated_log`) are models. The Raft model provides only Raft's guarantees; the seed's tests and
+//! `testing/turmoil` run openraft itself. JSON clients, running out of file descriptors, and log compaction are not
+//! simulated.
 //!
-//! Who may name whom: `model` names nothing of this crate, `plan` and `check` name `model`, `invariants` name `check`
-//! and `model`, `world` names all of these. A world owns its plan, tells its lines to a [`sink::Sink`] and can be run
-//! a slice at a time, so it runs wherever cores run, in a browser too. The feature `command` adds the program.
-#![cfg_attr(not(feature = "command"), allow(dead_code, reason = "what only the program and real nodes use"))]
+//! `model` depends on no other module of this crate. `plan` and `check` use `model`, `invariants` uses `check` and
+//! `model`, and `sim` uses all of them. A simulation writes only to a [`sink::Sink`] and can run one time slice at a
+//! time, so it also works in a browser. The `command` feature adds the command-line program.
+#![cfg_attr(not(feature = "command"), allow(dead_code, reason = "some items need the `command` feature"))]
 
 pub mod check;
 #[cfg(feature = "command")]

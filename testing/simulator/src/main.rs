@@ -1,4 +1,4 @@
-//! The program `simulate`.
+//! The `simulate` program.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! One run, from its plan to its end.
+//! Runs one plan to completion.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -11,18 +11,18 @@ use crate::plan::Plan;
 use crate::sink::Sink;
 use crate::world::World;
 
-/// Runs a plan, held against all invariants or against that one alone.
+/// Runs a plan and checks all invariants, or just the one that `only` names.
 pub fn run(plan: &Plan, only: Option<&str>) -> Result<RunReport, Violation> {
     tell(plan, only, Sink::nobody())
 }
 
-/// The same, for somebody who wants to read what happens.
+/// Runs a plan like `run`, and writes its trace to `sink`.
 pub fn tell(plan: &Plan, only: Option<&str>, sink: Sink) -> Result<RunReport, Violation> {
     let world = || World::new(plan.clone(), Checker::new(invariants::only(only)), sink).run();
     caught(world)
 }
 
-/// A panic in a run is a violation like any other.
+/// Calls `run` and converts a panic into a violation.
 pub fn caught(run: impl FnOnce() -> Result<RunReport, Violation>) -> Result<RunReport, Violation> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();

@@ -1,4 +1,4 @@
-//! Many runs, on all cores of this machine: what the program for models and that for real nodes share.
+//! Executes batches of runs in parallel. This simulator and the one for real nodes both use it.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -53,11 +53,11 @@ fn default_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// What all runs came to.
+/// The combined results of a batch of runs.
 #[derive(Debug, Default)]
 pub struct Total {
     report: RunReport,
-    /// In how many runs each mark was reached.
+    /// The number of runs that reached each mark.
     reached_in: Marks,
     digests: BTreeMap<u64, u64>,
     seconds: f64,
@@ -73,7 +73,7 @@ impl Total {
         report.marks.iter().filter(|(_, times)| *times > 0).for_each(|(mark, _)| self.reached_in.hit(mark));
     }
 
-    /// Prints it; fails where a mark was not reached that must be.
+    /// Prints the results. With `--marks`, fails if a mark in `marks_wanted` was not reached.
     pub fn show(&self, args: &RunnerArgs, marks_wanted: &[&'static str]) -> Result<(), Failure> {
         let RunReport { simulated, events, steps, marks, .. } = &self.report;
         print(format_args!(
@@ -99,15 +99,15 @@ impl Total {
 
 fn check_marks(marks: &Marks, wanted: &[&'static str]) -> Result<(), Failure> {
     let missing = marks.missing(wanted);
-    match missing.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(Failure::running(format!("no run reached these coverage marks: {}", missing.join(", "))))
-        }
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::running(format!("no run reached these coverage marks: {}", missing.join(", "))))
     }
 }
 
-/// Runs them, each by `run_one`, until one fails, of which `explain` makes the failure. `program` is what repeats it.
+/// Calls `run_one` for each RNG seed of the batch until a run fails. `explain` converts that violation into the
+/// failure. `program` is the command that reproduces the batch.
 pub fn run_all(
     args: &RunnerArgs,
     program: &str,
@@ -121,7 +121,7 @@ pub fn run_all(
     let limit = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
     let count = if limit.is_some() { u64::MAX - from } else { args.seeds };
     let is_over = || limit.is_some_and(|limit| clock.now() - Instant::START >= limit);
-    // A run that panics has failed; what it would print is shown once, at the end.
+    // Silence the panic hook, because a panic is reported once, as a violation.
     if !args.tell {
         std::panic::set_hook(Box::new(|_| {}));
     }
@@ -169,7 +169,7 @@ fn collect(
     Ok(total)
 }
 
-/// Prints a line. A reader that has gone has read what it wanted: that is no failure of the run.
+/// Prints a line. Ignores write errors, because a closed pipe is not a failure of the run.
 pub fn print(line: impl Display) {
     let _ = writeln!(io::stdout(), "{line}");
 }

@@ -1,9 +1,8 @@
-//! The faults by which papers measure membership systems, put to this one.
+//! Fault scenarios from papers on membership systems.
 //!
-//! (a) to (c) are those of Rapid (Suresh et al., USENIX ATC 2018, section 7), (d) that of Lifeguard (Dadgar, Phillips
-//! and Currey, 2018), (e) that of HyParView (Leitão, Pereira and Rodrigues, DSN 2007); (f) is (e) with the biggest
-//! hubs first. A cluster is formed in a calm network, one fault is brought about, and everything is counted from that
-//! moment on.
+//! (a) to (c) come from Rapid (Suresh et al., USENIX ATC 2018, section 7), (d) from Lifeguard (Dadgar, Phillips and
+//! Currey, 2018), and (e) from HyParView (Leitão, Pereira and Rodrigues, DSN 2007). (f) is (e) with the best-connected
+//! peers first. Each scenario starts a healthy cluster, injects one fault, and measures from that moment on.
 
 use std::time::Duration;
 
@@ -17,10 +16,10 @@ use crate::plan::swarm::Swarm;
 use crate::sink::Sink;
 use crate::world::World;
 
-/// Messages that are said in the first second after a mass death.
+/// The number of broadcasts that are sent in the first second after a mass death.
 const MESSAGES: usize = 1_000;
 
-/// Which fault.
+/// A fault scenario to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "command", derive(clap::ValueEnum))]
 pub enum Scenario {
@@ -39,7 +38,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// Its rows: how large a cluster, and what happens to it.
+    /// Returns the cluster size and script of each row of the scenario's table.
     fn rows(self, peers: usize) -> Vec<(usize, Script)> {
         let script = |what, count, seconds, messages| Script {
             count,
@@ -64,7 +63,7 @@ impl Scenario {
         }
     }
 
-    /// Runs it with `peers` peers, and hands each row over as it is there.
+    /// Runs the scenario with `peers` peers, and passes each row to `show` as soon as it is measured.
     pub fn run(
         self,
         number: u64,

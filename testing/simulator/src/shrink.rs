@@ -1,16 +1,16 @@
-//! The smallest run that still fails in the same way.
+//! Shrinks a failed run to a smaller one that violates the same invariant.
 //!
-//! Delta debugging over the list of faults (Zeller and Hildebrandt, 2002): halves, quarters, and so on are left out for
-//! as long as the run still violates the same invariant; then peers are taken away, and time.
+//! It applies delta debugging to the list of faults (Zeller and Hildebrandt, 2002): it removes halves, then quarters,
+//! and so on. Then it removes peers, and finally shortens the run.
 
 use crate::check::report::Violation;
 use crate::plan::{Plan, Restriction};
 use crate::run::run;
 
-/// Runs that may be spent on it.
+/// The maximum number of runs that shrinking may use.
 const TRIES_MAX: usize = 400;
 
-/// What is left of `plan`, which violates that invariant, when all is left out that can be.
+/// Returns the smallest restriction of `plan` found that still violates the same invariant, and that violation.
 pub fn shrink(plan: &Plan, violation: &Violation) -> (Restriction, Violation) {
     let mut best = (Restriction::default(), violation.clone());
     let mut tries = 0;

@@ -1,4 +1,4 @@
-//! Where the lines of a run go.
+//! The destination of a run's trace.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display, Formatter};
@@ -7,42 +7,42 @@ use coterie_common::Instant;
 
 use crate::model::host::Host;
 
-/// Takes the lines that a run tells of itself: nobody's, or somebody's who wants to read them.
+/// Passes the lines of a trace to a callback, or discards them.
 #[derive(Default)]
 pub struct Sink {
     reader: Option<Reader>,
-    /// Whether the reader wants to know of each frame, too.
+    /// Whether the trace includes frames and node states.
     films: bool,
-    /// How each node was when that was told last.
+    /// The last state that was written for each node.
     told: BTreeMap<Host, String>,
 }
 
 type Reader = Box<dyn FnMut(&str)>;
 
 impl Sink {
-    /// Nobody reads: no line is even made.
+    /// Returns a sink that discards all lines without formatting them.
     pub fn nobody() -> Self {
         Sink::default()
     }
 
-    /// Each line is handed to `reader`.
+    /// Returns a sink that passes each line to `reader`.
     pub fn to(reader: impl FnMut(&str) + 'static) -> Self {
         Sink { reader: Some(Box::new(reader)), ..Sink::default() }
     }
 
-    /// The same, and a line for each frame that goes from one node to another.
+    /// Returns a sink that also passes frames and node states to `reader`.
     pub(crate) fn film(reader: impl FnMut(&str) + 'static) -> Self {
         Sink { films: true, ..Sink::to(reader) }
     }
 
-    /// A line, if anybody reads.
+    /// Writes a line to the trace.
     pub fn tell(&mut self, line: impl Display) {
         if let Some(reader) = &mut self.reader {
             reader(&line.to_string());
         }
     }
 
-    /// How a node is now, for who wants to know of each frame. Told where it has changed.
+    /// Writes a node's state, if the trace is detailed and the state has changed.
     pub(crate) fn tell_state<State: Display>(
         &mut self,
         now: Instant,
@@ -59,7 +59,7 @@ impl Sink {
         }
     }
 
-    /// A frame sets out.
+    /// Writes a line about a sent frame, if the trace is detailed.
     pub(crate) fn tell_flight(&mut self, line: impl Display) {
         if self.films {
             self.tell(line);

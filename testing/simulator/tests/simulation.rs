@@ -1,4 +1,5 @@
-//! Short simulations: a few seeds, one injected bug, and determinism. `testing/simulator/tests/long` has the long ones.
+//! Short simulations: a few random runs, one injected bug, and determinism. `testing/simulator/tests/long` has the long
+//! ones.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ fn injected_bug_violates_an_invariant() {
     assert_eq!(run(&with_bug, Some("leases")).unwrap_err().invariant, "leases");
 }
 
-/// The same number makes the same run, down to every line; another number makes another.
+/// The same RNG seed gives the same report and digest. Another seed gives another digest.
 #[test]
 fn a_run_is_determined_by_its_number() {
     let report = |number| run(&Plan::draw(number), None).unwrap();

@@ -1,4 +1,4 @@
-//! Holds everything that nodes do against the invariants that it was given.
+//! Checks each observation of a run against a set of invariants.
 
 use coterie_common::{Epoch, Instant, Life, Member, MemberId, Tags, Wire};
 use coterie_seed::core::Commit;
@@ -10,47 +10,47 @@ use super::processes::Processes;
 use super::report::Violation;
 use super::truth::Truth;
 
-/// The invariants, what really is, and the first thing that was against one of them.
+/// The invariants of a run, the ground truth that they read, and the first violation.
 pub struct Checker {
     truth: Truth,
     invariants: Vec<Box<dyn Invariant>>,
     violation: Option<Violation>,
-    /// What is counted meanwhile, in a scenario.
+    /// The measurement in progress. Only scenarios have one.
     measure: Option<Measure>,
 }
 
 impl Checker {
-    /// Holds a run against these.
+    /// Creates a checker for `invariants`.
     pub fn new(invariants: Vec<Box<dyn Invariant>>) -> Self {
         Checker { truth: Truth::default(), invariants, violation: None, measure: None }
     }
 
-    /// What really is.
+    /// Returns the ground truth.
     pub fn truth(&self) -> &Truth {
         &self.truth
     }
 
-    /// For who makes networks fail: who reaches whom is no longer what it was.
+    /// Returns the ground truth, so that fault injection can update reachability.
     pub fn truth_mut(&mut self) -> &mut Truth {
         &mut self.truth
     }
 
-    /// The first thing that was against an invariant.
+    /// Removes and returns the first violation.
     pub fn take_violation(&mut self) -> Option<Violation> {
         self.violation.take()
     }
 
-    /// From now on this is counted too.
+    /// Starts passing observations to `measure`.
     pub(crate) fn begin_measure(&mut self, measure: Measure) {
         self.measure = Some(measure);
     }
 
-    /// What was counted.
+    /// Stops the measurement and returns it.
     pub(crate) fn end_measure(&mut self) -> Option<Measure> {
         self.measure.take()
     }
 
-    /// Something happened: every invariant is asked whether it may.
+    /// Passes an observation to every invariant.
     pub fn observe(&mut self, now: Instant, observed: &Observed<'_>) {
         if let Some(measure) = &mut self.measure {
             measure.observe(now, observed);
@@ -62,12 +62,12 @@ impl Checker {
         }
     }
 
-    /// Something is not as it must be.
+    /// Records a violation, unless an earlier one is recorded.
     pub fn object(&mut self, violation: Violation) {
         self.violation.get_or_insert(violation);
     }
 
-    /// The log has grown.
+    /// Applies a newly committed entry to the ground truth. The invariants observe the state before and after.
     pub fn commit(&mut self, now: Instant, commit: &Commit) {
         let Commit { index, payload } = commit;
         self.observe(now, &Observed::Committing { index: *index, payload });
@@ -75,7 +75,7 @@ impl Checker {
         self.observe(now, &Observed::Committed { index: *index, outcome: outcome.as_ref() });
     }
 
-    /// A life that has ended, as if it were a member.
+    /// Returns a made-up member record for `id` if that member was removed. Bug injection uses it.
     pub fn revenant(&self, id: MemberId) -> Option<Member> {
         let ended = self.truth.end_of(id).is_some();
         ended.then(|| Member {
@@ -87,7 +87,7 @@ impl Checker {
         })
     }
 
-    /// The whole state, now and then.
+    /// Checks the state of all processes against every invariant.
     pub fn look(&mut self, now: Instant, processes: &Processes<'_>) {
         for invariant in &mut self.invariants {
             if let Err(what) = invariant.look(now, processes, &self.truth) {
@@ -96,7 +96,7 @@ impl Checker {
         }
     }
 
-    /// What is not yet as it must be once everything was healed, and whose demand that is.
+    /// Returns the name and message of the first invariant for which the cluster has not converged.
     pub fn unsettled(&self, processes: &Processes<'_>) -> Option<(&'static str, String)> {
         self.invariants
             .iter()

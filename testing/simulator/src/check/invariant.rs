@@ -1,8 +1,8 @@
-//! What must hold, as a trait.
+//! The trait that every invariant implements.
 //!
-//! Three kinds of questions: every observation is shown to every invariant ([`Invariant::observe`]); now and then each
-//! looks at the whole state ([`Invariant::look`]); and after everything was healed each says what is not yet as it
-//! must be ([`Invariant::unsettled`]), until nobody has anything to say or the time is over.
+//! An invariant can check three things. [`Invariant::observe`] sees every observation. [`Invariant::check_state`]
+//! periodically sees all processes. After all faults are healed, the simulator polls [`Invariant::find_unconverged`]
+//! until every invariant returns `None` or the time limit passes.
 
 use coterie_common::Instant;
 
@@ -10,22 +10,22 @@ use super::observed::Observed;
 use super::processes::Processes;
 use super::truth::Truth;
 
-/// Something that must hold.
+/// A safety or liveness property of the cluster.
 pub trait Invariant {
-    /// Its name, that of its file.
+    /// Returns the invariant's name, which is also the name of its file.
     fn name(&self) -> &'static str;
 
-    /// Something happened: may it?
+    /// Checks one observation.
     fn observe(&mut self, _now: Instant, _observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         Ok(())
     }
 
-    /// Whether the whole state is as it may be.
+    /// Checks the state of all processes.
     fn look(&mut self, _now: Instant, _processes: &Processes<'_>, _truth: &Truth) -> Result<(), String> {
         Ok(())
     }
 
-    /// What is not yet as it must be after everything was healed.
+    /// Describes what has not converged after all faults were healed, or returns `None`.
     fn unsettled(&self, _processes: &Processes<'_>, _truth: &Truth) -> Option<String> {
         None
     }

@@ -1,14 +1,13 @@
-//! Coverage marks: what a batch of runs has really visited.
+//! Coverage marks: counters of the rare events that a batch of runs has reached.
 //!
-//! A simulation that never meets a lost ballot proves nothing about lost ballots. Cores count what is rare where it
-//! happens, for their operators; a batch sums these counters up, together with the lines that nodes log, and fails
-//! when one of the marks below was not reached.
+//! A simulation that never rejects a ballot proves nothing about rejected ballots. The cores already count rare events
+//! for their metrics. A batch adds up those counters and some log events, and fails if a required mark is zero.
 
 use std::collections::BTreeMap;
 
 use coterie_common::Line;
 
-/// What a batch of a few hundred runs must have visited.
+/// The marks that a batch of a few hundred runs must reach.
 pub const MARKS: [&str; 71] = [
     // links and gossip
     "links_refused_full",
@@ -74,13 +73,13 @@ pub const MARKS: [&str; 71] = [
     "history_checks",
     "reads_failed",
     "epoch_resets",
-    // what was drawn together
+    // elections and fault sequences
     "elections_without_winner",
     "story_crowd_comes_back",
     "story_mass_join",
     "story_seeds_change_among_losses",
     "story_elections_fail",
-    // what happens to many at once, and ends
+    // triggers
     "trigger_steal",
     "trigger_stop_all",
     "trigger_flood",
@@ -91,7 +90,7 @@ pub const MARKS: [&str; 71] = [
     "trigger_uplink_gone",
 ];
 
-/// The same of runs of real nodes, where it is the logs and disks that matter.
+/// The marks that a batch of runs with real nodes must reach. Those runs focus on Raft logs and disks.
 pub const MARKS_OF_NODES: [&str; 23] = [
     "ballots_lost",
     "ballots_joined",
@@ -118,17 +117,17 @@ pub const MARKS_OF_NODES: [&str; 23] = [
     "voter_changes",
 ];
 
-/// How often what happened.
+/// Hit counts by mark name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Marks(BTreeMap<String, u64>);
 
 impl Marks {
-    /// It happened.
+    /// Counts one hit of `mark`.
     pub fn hit(&mut self, mark: &str) {
         self.add(mark, 1);
     }
 
-    /// It happened so often.
+    /// Counts `times` hits of `mark`.
     pub fn add(&mut self, mark: &str, times: u64) {
         match self.0.get_mut(mark) {
             Some(count) => *count += times,
@@ -136,12 +135,12 @@ impl Marks {
         }
     }
 
-    /// What a core has counted in its life.
+    /// Adds the counters of a core.
     pub fn add_counters(&mut self, counters: &BTreeMap<&'static str, u64>) {
         counters.iter().for_each(|(name, times)| self.add(name, *times));
     }
 
-    /// What a line tells of.
+    /// Counts the mark, if any, that corresponds to a log event.
     pub fn note(&mut self, line: &Line) {
         match line.event() {
             "SUSPICION" => {
@@ -156,28 +155,28 @@ impl Marks {
         }
     }
 
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Marks) {
         other.0.iter().for_each(|(mark, times)| self.add(mark, *times));
     }
 
-    /// So many suspicions there were, whatever the cause.
+    /// Returns the number of suspicions of any cause.
     pub fn suspicions(&self) -> u64 {
         let causes = ["connection_lost", "pings_missed", "connect_refused", "asked", "absent", "deaf"];
         causes.iter().map(|cause| self.get(&format!("cause_{cause}"))).sum()
     }
 
-    /// How often it happened.
+    /// Returns the number of hits of `mark`.
     pub fn get(&self, mark: &str) -> u64 {
         self.0.get(mark).copied().unwrap_or(0)
     }
 
-    /// Of `wanted`, those that nothing has reached.
+    /// Returns the marks in `wanted` that have no hits.
     pub fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
         wanted.iter().copied().filter(|mark| self.get(mark) == 0).collect()
     }
 
-    /// All of them, by name.
+    /// Iterates over all marks and their counts, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().map(|(mark, times)| (mark.as_str(), *times))
     }

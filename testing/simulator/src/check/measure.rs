@@ -1,4 +1,4 @@
-//! What is counted in a scenario: who was removed, how many views that took, and how long.
+//! Measures a scenario: which peers were removed, in how many views, and how quickly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use coterie_common::{Address, Epoch, Event, Instant};
 use crate::check::observed::Observed;
 use crate::model::host::Host;
 
-/// Counts, from the moment of the fault on.
+/// A measurement in progress. It starts when the fault is injected.
 #[derive(Debug)]
 pub(crate) struct Measure {
     from: Instant,
@@ -23,31 +23,31 @@ pub(crate) struct Measure {
     heard: BTreeMap<(Address, Bytes), usize>,
 }
 
-/// What a scenario came to.
+/// The results of a scenario.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Measured {
-    /// Peers that something was wrong with.
+    /// The number of peers that the fault affected.
     pub faulty: usize,
-    /// Those of them that were removed.
+    /// The number of faulty peers that were removed.
     pub faulty_removed: usize,
-    /// Removals of them: one that came back may be removed again.
+    /// The number of removals of faulty peers. A peer that rejoins can be removed again.
     pub removals: usize,
-    /// Removals of peers that nothing was wrong with.
+    /// The number of removals of healthy peers.
     pub healthy_removed: usize,
-    /// Views that healthy peers saw.
+    /// The number of distinct views that healthy peers saw.
     pub views: usize,
-    /// Sizes of the cluster that healthy peers saw.
+    /// The number of distinct cluster sizes that healthy peers saw.
     pub sizes: usize,
-    /// From the fault to the last healthy peer's last confirmation of a death.
+    /// The time from the fault to the last `DEAD_CONFIRMED` at a healthy peer.
     pub last_confirmation: Option<Duration>,
-    /// Until the overlay of the living was one.
+    /// The time from the fault until the overlay of the running peers was connected again.
     pub one_again: Option<Duration>,
     /// The share of survivors that a message reached, on average.
     pub reached: Option<f64>,
 }
 
 impl Measure {
-    /// From `from` on, with something wrong with these.
+    /// Starts a measurement at `from` for a fault that affects the peers in `faulty`.
     pub(crate) fn new(from: Instant, faulty: BTreeSet<Address>) -> Self {
         Measure {
             from,
@@ -91,7 +91,7 @@ impl Measure {
         }
     }
 
-    /// The share of `others` that each of these messages reached, on average.
+    /// Returns the mean share of the `others` peers that each message reached.
     fn reached(&self, said: &[(Address, Bytes)], others: usize) -> Option<f64> {
         let share = |message: &(Address, Bytes)| {
             self.heard.get(message).copied().unwrap_or(0) as f64 / others.max(1) as f64
@@ -99,7 +99,8 @@ impl Measure {
         (!said.is_empty()).then(|| said.iter().map(share).sum::<f64>() / said.len() as f64)
     }
 
-    /// The counts, with `said` by one of `survivors` peers, and the overlay one again at that moment.
+    /// Returns the results. `sent` lists the broadcasts of the `survivors` healthy peers, and `reconnected` is the time
+    /// at which the overlay was connected again.
     pub(crate) fn finish(
         &self,
         said: &[(Address, Bytes)],

@@ -1,4 +1,4 @@
-//! Holding a run against what must hold: what was seen, what really is, and who judges.
+//! Checks a run: observations, the ground truth, and the interface of invariants.
 
 pub mod checker;
 pub mod invariant;

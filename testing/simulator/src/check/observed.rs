@@ -1,6 +1,6 @@
-//! What somebody saw, for the invariants to judge.
+//! The observations that invariants check.
 //!
-//! A value that borrows, made for one call by whoever saw something: the world of models, or the taps of real nodes.
+//! Both this simulator and the one that runs real nodes produce them. An observation borrows its data for one call.
 
 use bytes::Bytes;
 use coterie_common::ProbeTarget;
@@ -12,10 +12,11 @@ use coterie_seed::core::{Payload, Registry};
 
 use crate::model::host::Host;
 
-/// So begins what a peer that lies has others say.
+/// The prefix of every broadcast that a Byzantine peer forges.
 pub const FORGED: &[u8] = b"forged: ";
 
-/// Whether a frame is one that doubts make: questions and answers of juries, hints, reports, proposals and votes.
+/// Returns whether suspicions cause this kind of message: jury requests and votes, hints, reports, proposals and votes
+/// of seeds.
 pub fn is_of_doubts(message: &Message) -> bool {
     match message {
         Message::Link(message) => matches!(
@@ -30,46 +31,47 @@ pub fn is_of_doubts(message: &Message) -> bool {
         ),
         Message::Mesh(message) => is_of_ballots(message),
         Message::Ping { .. } | Message::Pong { .. } | Message::Close(_) | Message::Log(_) => false,
-        // People ask for that.
+        // Only clients request these.
         Message::ConfirmedRequest(_) | Message::ConfirmedAt { .. } => false,
     }
 }
 
-/// Whether a frame between seeds is one that doubts make. Votes on registrations are counted with them.
+/// Returns whether a message between seeds belongs to a death ballot. Votes on registrations count too.
 pub fn is_of_ballots(message: &MeshMessage) -> bool {
     matches!(message, MeshMessage::DeathProposal(_) | MeshMessage::Vote(_))
 }
 
-/// Something that happened, as the invariants see it.
+/// An event in a run, as the invariants see it.
 #[derive(Debug)]
-#[allow(missing_docs, reason = "the sentence of each variant tells of its fields")]
+#[allow(missing_docs, reason = "the doc of each variant describes its fields")]
 pub enum Observed<'a> {
-    /// An entry is about to be committed; the truth still has the registry as it was before.
+    /// An entry is about to be committed. The ground truth does not include it yet.
     Committing { index: u64, payload: &'a Payload },
-    /// It is committed, and this is what it did to the registry.
+    /// An entry was committed. `outcome` is its effect on the registry.
     Committed { index: u64, outcome: Option<&'a Outcome> },
-    /// A seed's log hands an entry to its core as committed.
+    /// A seed's log delivers a committed entry to its core.
     HandedOver { seed: SeedId, index: u64, payload: &'a Payload },
-    /// A leader wants an entry in the log.
+    /// A leader proposes an entry.
     Proposed { entry: &'a Entry },
     /// A seed opened a ballot about a death.
     Ballot { dead: MemberId },
-    /// The view of a peer has moved; by what a seed of that cluster has told, where the world knows.
+    /// A peer's view has changed. `source_cluster` is the cluster of the seed that sent the change, if known.
     Viewed { peer: Address, start: u64, from: Epoch, view: &'a View, told_by: Option<ClusterId> },
-    /// A seed has applied something.
+    /// A seed has applied entries or a snapshot.
     Applied { seed: SeedId, start: u64, registry: &'a Registry },
-    /// A seed takes part in the log, with a directory of this directory id.
+    /// A seed participates in Raft with this data directory.
     TakesPart { seed: SeedId, directory_id: u64 },
-    /// A seed lost its directory before any log was on any disk: what it took part in was nowhere yet.
+    /// A seed lost its data directory before any seed had a log, so no acknowledged state was lost.
     LostBeforeTheBeginning { seed: SeedId },
-    /// A seed lets another in, whose directory of this number has this on disk; and the clusters of both.
+    /// A seed accepts the handshake of another seed, whose data directory has this ID and state. `clusters` holds the
+    /// cluster IDs of the accepting and the accepted seed.
     Greeted {
         by: Host,
         directory_id: u64,
         state: &'a DirectoryState,
         clusters: (Option<ClusterId>, Option<ClusterId>),
     },
-    /// A seed hears what the directory of this number has on disk. It may be overtaken by a greeting.
+    /// A seed receives the state of another seed's data directory. A later handshake can overtake this message.
     Heard { by: Host, directory_id: u64, state: &'a DirectoryState },
     /// A seed's directory was emptied, or an older copy took its place.
     DirectoryReplaced { host: Host },
@@ -87,39 +89,39 @@ pub enum Observed<'a> {
     Requested { peer: Address, request: &'a SessionMessage },
     /// An operator starts to revoke a member.
     Revoking { member: MemberId, life: Life },
-    /// A process was started.
+    /// A process started.
     Started { host: Host },
-    /// A node begins to probe somebody, and opens so many connections for that.
+    /// A node starts a probe that opens this number of connections.
     Probing { by: Host, connections: usize },
     /// A seed's probe has ended.
     Probed { seed: SeedId, target: ProbeTarget, finding: Finding },
     /// A seed answered a registration with `ok`.
     Answered { member: MemberId },
-    /// A peer takes itself for that member until then, whatever it hears or does not hear meanwhile.
+    /// A peer considers itself active as `member` until `until`, even if it receives nothing more.
     Active { member: MemberId, until: Instant },
-    /// A node has written a line.
+    /// A node logged an event.
     Said { by: Host, line: &'a Line },
-    /// A node has warned its operator.
+    /// A node logged a warning.
     Warned { by: Host, text: &'a str },
     /// A peer asks to be registered.
     Registering { peer: Address },
-    /// A node sends a frame that doubts make.
+    /// A node sends a frame that a suspicion caused.
     Doubting,
-    /// Something is done to so many hosts.
+    /// A fault affects this number of hosts.
     Hit { hosts: usize },
-    /// So many links are cut, in one direction or both, until the network is healed.
+    /// This number of links is cut, in one or both directions, until the network is healed.
     Parted { links: usize },
     /// The network is healed.
     Healed,
-    /// A peer is told to mend the overlay by dialling another.
+    /// A seed instructs a peer to repair the overlay by dialling `target`.
     Mends { peer: Address, target: Address },
-    /// A message is handed to the user of a peer.
+    /// A peer delivers a broadcast to its application.
     Delivered { peer: Address, life: Life, origin: Address, content: &'a Bytes },
-    /// A peer ended in order, as this incarnation.
+    /// A member left gracefully.
     LeftInOrder { member: MemberId },
 }
 
-/// The life that a line names under `key` and `incarnation`.
+/// Returns the member that a log event names in its fields `key` and `incarnation`.
 pub fn named(line: &Line, key: &str) -> Option<MemberId> {
     let address = line.get(key)?.to_string().parse().ok()?;
     let incarnation = line.get("incarnation")?.to_string().parse().ok()?;

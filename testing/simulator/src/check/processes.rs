@@ -1,4 +1,4 @@
-//! All processes as they are, for a look at the whole.
+//! A borrowed view of all processes, for checks of the whole cluster.
 
 use bytes::Bytes;
 use coterie_common::Address;
@@ -6,15 +6,15 @@ use coterie_common::message::SeedId;
 use coterie_peer::core::Peer;
 use coterie_seed::core::Seed;
 
-/// All processes as they are: borrowed for one look.
+/// The state of all processes at one moment.
 #[derive(Debug)]
 pub struct Processes<'a> {
-    /// Every peer's host: its core, where one runs.
+    /// The address of each peer's host, with its core if a process runs there.
     pub peers: Vec<(Address, Option<&'a Peer>)>,
-    /// The seeds that take part.
+    /// The seeds that participate in Raft.
     pub seeds: Vec<(SeedId, &'a Seed)>,
-    /// What each peer must have heard: who said what, when everything was well again.
+    /// The origin and content of the broadcasts that were sent after convergence. Every peer must receive them.
     pub last_words: &'a [(Address, Bytes)],
-    /// Most links of a peer.
+    /// The maximum number of links per peer.
     pub max_neighbours: usize,
 }

@@ -1,4 +1,4 @@
-//! What comes of a run: a violation, or what it has visited.
+//! The result of a run: a violation or a report.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use coterie_common::Instant;
 
 use super::marks::Marks;
 
-/// What was against which invariant.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant, or `panic`.
+    /// The name of the invariant, or `panic`.
     pub invariant: &'static str,
-    /// When.
+    /// The simulated time of the violation.
     pub at: Instant,
-    /// What.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -24,19 +24,19 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What came of a run that kept every promise.
+/// The statistics of a run that violated no invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RunReport {
-    /// Time that passed in it.
+    /// The simulated time that the run took.
     pub simulated: Duration,
-    /// Happenings.
+    /// The number of simulation events.
     pub events: u64,
-    /// Steps of cores.
+    /// The number of steps that the cores took.
     pub steps: u64,
     /// The last epoch.
     pub epoch: u64,
-    /// A digest of everything that nodes logged: the same for the same plan.
+    /// A hash of all log events and their times. The same plan always gives the same digest.
     pub digest: u64,
-    /// What was visited.
+    /// The coverage marks that the run reached.
     pub marks: Marks,
 }

@@ -1,7 +1,6 @@
-//! What really is: the registry of a reader of the log who is never late, and who reaches whom.
+//! The ground truth of a run: the registry that the committed log defines, and which seeds can reach which peers.
 //!
-//! Owned by the checker of a run, read by every invariant, written only by what is committed and by who makes networks
-//! fail.
+//! The checker owns it and every invariant reads it. Only commits and fault injection change it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +13,10 @@ use coterie_common::{
 use coterie_seed::core::entry::Outcome;
 use coterie_seed::core::{Commit, Payload, Registry};
 
-/// Which life is at an address, and since which epoch it carries its tags.
+/// The incarnation of the member at an address, and the epoch at which its tags last changed.
 pub type Tenant = (Incarnation, Epoch);
 
-/// A member, as the tenant of its address.
+/// Returns the incarnation of `member` and the epoch at which its tags last changed.
 pub fn tenant(member: &Member) -> Tenant {
     (member.id.incarnation, member.updated)
 }
@@ -25,34 +24,34 @@ pub fn tenant(member: &Member) -> Tenant {
 /// Everything that follows from the committed log. A restore of all seeds sets it back.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    /// The registry of a reader of the log who is never late.
+    /// The registry with every committed entry applied.
     registry: Registry,
-    /// How many members there were at each epoch.
+    /// The number of members at each epoch.
     sizes: BTreeMap<Epoch, usize>,
-    /// Who was at each address, from which epoch on.
+    /// The successive members at each address, each with its first epoch.
     tenants: BTreeMap<Address, Vec<(Epoch, Option<Tenant>)>>,
-    /// The changes that each epoch made.
+    /// The addresses that each epoch changed.
     changes: BTreeMap<Epoch, Vec<Address>>,
-    /// How and when lives ended.
+    /// The epoch and reason of each member's removal.
     ended: BTreeMap<MemberId, (Epoch, Ending)>,
     /// The member record that each join or change of tags made, by its epoch.
     records: BTreeMap<Epoch, Arc<Member>>,
 }
 
-/// What really is.
+/// The ground truth against which invariants compare the nodes.
 #[derive(Debug, Default)]
 pub struct Truth {
     history: History,
     /// The peers that ran during a restore of all seeds and may still act on the discarded history.
     stale: BTreeSet<Address>,
-    /// The life that runs at each peer's address, and since when each seed reaches it without hindrance.
+    /// The run ID at each peer's address, and the time since which each seed can reach that process.
     reached: BTreeMap<Address, (Life, BTreeMap<SeedId, Instant>)>,
-    /// Since when nothing is wrong with the network and nobody is paused or down.
+    /// The time since which the network has no faults and no node is paused or down.
     calm_since: Option<Instant>,
 }
 
 impl Truth {
-    /// The log has grown; returns what an entry did.
+    /// Applies a committed entry and returns its outcome.
     pub(super) fn commit(&mut self, commit: &Commit) -> Option<Outcome> {
         let Commit { index, payload } = commit;
         match payload {
@@ -98,12 +97,12 @@ impl Truth {
         }
     }
 
-    /// The registry of a reader of the log who is never late.
+    /// Returns the registry with every committed entry applied.
     pub fn registry(&self) -> &Registry {
         &self.history.registry
     }
 
-    /// The present history, for a backup.
+    /// Returns the present history, for a backup.
     pub(crate) fn history(&self) -> &History {
         &self.history
     }
@@ -114,7 +113,7 @@ impl Truth {
         self.stale = running.collect();
     }
 
-    /// Whether `peer` may still act on a history that a restore has discarded. Always false without a restore.
+    /// Returns whether `peer` may still act on a history that a restore has discarded.
     pub fn may_be_stale(&self, peer: Address) -> bool {
         self.stale.contains(&peer)
     }
@@ -124,7 +123,7 @@ impl Truth {
         self.stale.remove(&peer);
     }
 
-    /// Whether the present history has exactly this view at its epoch, including run IDs and tags.
+    /// Returns whether the present history has exactly this view at its epoch, including run IDs and tags.
     pub fn has_view(&self, view: &View) -> bool {
         let is_right = |member: &Arc<Member>| {
             self.tenant(view.epoch, member.id.address) == Some(tenant(member))
@@ -133,43 +132,43 @@ impl Truth {
         self.is_epoch(view.epoch) && view.len() == self.size(view.epoch) && view.members().all(is_right)
     }
 
-    /// How and when a life ended.
+    /// Returns the epoch and reason of a member's removal.
     pub fn end_of(&self, id: MemberId) -> Option<(Epoch, Ending)> {
         self.history.ended.get(&id).copied()
     }
 
-    /// Whether some other life has ended at its address.
+    /// Returns whether another member was removed at the address of `id`.
     pub fn has_another_life(&self, id: MemberId) -> bool {
         self.history.ended.keys().any(|ended| ended.address == id.address && *ended != id)
     }
 
-    /// Since when nothing is wrong with the network and nobody is paused or down.
+    /// Returns the time since which the network has no faults and no node is paused or down.
     pub fn calm_since(&self) -> Option<Instant> {
         self.calm_since
     }
 
-    /// Whether that is so now.
+    /// Records whether the cluster is free of faults at `now`.
     pub fn set_calm(&mut self, now: Instant, is_calm: bool) {
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
     }
 
-    /// Who was a member at `address` at `epoch`.
+    /// Returns the member that was at `address` at `epoch`.
     pub fn tenant(&self, epoch: Epoch, address: Address) -> Option<Tenant> {
         let history = self.history.tenants.get(&address)?;
         history.iter().rev().find(|(since, _)| *since <= epoch).and_then(|(_, tenant)| *tenant)
     }
 
-    /// How many members there were at `epoch`.
+    /// Returns the number of members at `epoch`.
     pub fn size(&self, epoch: Epoch) -> usize {
         self.history.sizes.range(..=epoch).next_back().map_or(0, |(_, size)| *size)
     }
 
-    /// Whether a view was made at `epoch`.
+    /// Returns whether the log produced a view at `epoch`.
     pub fn is_epoch(&self, epoch: Epoch) -> bool {
         epoch == Epoch(0) || self.history.sizes.contains_key(&epoch)
     }
 
-    /// The addresses where something changed after `from`, up to `to`.
+    /// Returns the addresses that changed after epoch `from`, up to and including `to`.
     pub fn changed(&self, from: Epoch, to: Epoch) -> impl Iterator<Item = Address> + '_ {
         let range = from.0 + 1..=to.0.max(from.0);
         self.history
@@ -179,21 +178,21 @@ impl Truth {
             .flat_map(|(_, a)| a.iter().copied())
     }
 
-    /// Which seeds have reached that life, without anything in between, for so long.
+    /// Returns the seeds that have been able to reach this process without interruption for at least `time`.
     pub fn reached_by(&self, address: Address, life: Life, now: Instant, time: Duration) -> BTreeSet<SeedId> {
         let Some((well, since)) = self.reached.get(&address) else { return BTreeSet::new() };
         let long = |(seed, since): (&SeedId, &Instant)| (now.since(*since) >= time).then_some(*seed);
         if *well == life { since.iter().filter_map(long).collect() } else { BTreeSet::new() }
     }
 
-    /// That seed has not reached who runs at `peer`, so far.
+    /// Records that `seed` failed to reach the process at `peer`.
     pub fn does_not_reach(&mut self, seed: SeedId, peer: Address) {
         if let Some((_, since)) = self.reached.get_mut(&peer) {
             since.remove(&seed);
         }
     }
 
-    /// The life that runs at `peer`, and the seeds that reach it now.
+    /// Records the run ID at `peer` and the seeds that can reach it. `None` means that no process can answer there.
     pub fn reaches(&mut self, now: Instant, peer: Address, life: Option<(Life, BTreeSet<SeedId>)>) {
         let Some((life, seeds)) = life else {
             self.reached.remove(&peer);

@@ -1,8 +1,8 @@
-//! *A peer that answers the probes of a majority of the seeds, at the time they ask, stays a member: under 20 % packet
-//! loss, one-way cuts, long pauses of its accusers.* (Promise 4)
+//! A peer that answers the probes of a majority of the seeds stays a member. This holds under 20% packet loss, one-way
+//! partitions, and long pauses of its reporters.
 //!
-//! A verdict is about the moment of its votes, so that is the moment that is looked at: when a death is proposed, the
-//! peer must not have been reached by a majority, without any hindrance, during the time from which its evidence is.
+//! Votes describe the moment at which they are cast, so the check happens when a death is proposed. A majority of the
+//! seeds must not have been able to reach the peer during the whole period that the evidence can come from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,24 +17,24 @@ use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::truth::Truth;
 
-/// The longest patience of a probe.
+/// The longest probe timeout.
 const PROBE: Duration = Duration::from_millis(1_500);
 
-/// By so much clocks may be off.
+/// The allowance for clock drift.
 const DRIFT: Duration = Duration::from_millis(500);
 
-/// The age that evidence may have, and the longest patience of the probe behind it, and a clock that is off.
+/// Returns the period that evidence can come from: its maximum age, plus a probe timeout, plus clock drift.
 fn well_for() -> Duration {
     Patience::default().scale(EVIDENCE_AGE_MAX.get() + PROBE) + DRIFT
 }
 
 #[derive(Default)]
 pub(super) struct Accuracy {
-    /// Deaths that were proposed while the one they are about was well, and how well.
+    /// The deaths that were proposed while the member was reachable, with the number of seeds that could reach it.
     wrong: BTreeMap<(MemberId, BallotId), usize>,
     /// The keys of `wrong` from before a restore of all seeds. The new history can use their ballot IDs again.
     discarded: BTreeSet<(MemberId, BallotId)>,
-    /// Those of the entry that is being committed.
+    /// The deaths from `wrong` that are in the entry that is being committed.
     committing: BTreeMap<MemberId, usize>,
 }
 

@@ -1,8 +1,8 @@
-//! *Every join, leave and death is decided by one entry of one log, committed by floor(n/2)+1 seeds. No two nodes ever
-//! see different views under one epoch.* (Promise 1)
+//! No two nodes ever have different views at the same epoch. One entry of one log, committed by a majority of the
+//! seeds, decides every join, leave and death.
 //!
-//! The truth applies the log once, without ever being late. Whatever view a peer has must be the one of that log at
-//! that epoch, and whatever registry a seed has must be the one of that log at that index.
+//! The ground truth applies each entry when it is committed. A peer's view must equal the ground truth at that epoch,
+//! and a seed's registry must equal it at that index.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use crate::check::observed::Observed;
 use crate::check::processes::Processes;
 use crate::check::truth::{Truth, tenant};
 
-/// Views that are compared in full at each look: the rest is compared by what changed.
+/// The number of views that each state check compares in full. Otherwise only the changed addresses are compared.
 const LOOKED_AT: usize = 4;
 
-/// Members of a registry that is compared after every entry.
+/// A registry with at most this many members is compared after every entry.
 const COMPARED_ALWAYS: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Agreement {
-    /// Whose view is compared in full next.
+    /// The index of the last peer whose view was compared in full.
     next: usize,
     seeds: BTreeMap<SeedId, Epoch>,
 }
@@ -68,17 +68,18 @@ impl Invariant for Agreement {
                 compare(view, truth, truth.changed(*from, view.epoch), *peer)
             }
             Observed::Applied { seed, registry, .. } => {
-                // To compare large registries at every entry would cost more than all the rest.
+                // Comparing large registries after every entry would dominate the run time.
                 let is_news = self.seeds.insert(*seed, registry.epoch()) != Some(registry.epoch());
                 let is_compared = is_news || registry.members().len() <= COMPARED_ALWAYS;
                 let differs =
                     || registry.applied() == truth.registry().applied() && *registry != truth.registry();
-                match is_compared && !registry.seed_sets().is_empty() && differs() {
-                    true => Err(format!(
+                if is_compared && !registry.seed_sets().is_empty() && differs() {
+                    Err(format!(
                         "seed {seed} built a different registry from the log up to entry {}",
                         registry.applied()
-                    )),
-                    false => Ok(()),
+                    ))
+                } else {
+                    Ok(())
                 }
             }
             _ => Ok(()),

@@ -1,5 +1,6 @@
-//! *Within ten seconds of the end of whatever disturbed them, nobody alive is suspected, and no ballot about a death is
-//! open.* (DESIGN, Calm) That everybody has the newest view by then, the other invariants demand at the same moment.
+//! Within 10 s after a disturbance ends, no live member is suspected and no death ballot is open.
+//!
+//! The other invariants require at the same moment that every node has the latest view.
 
 use crate::check::invariant::Invariant;
 use crate::check::processes::Processes;

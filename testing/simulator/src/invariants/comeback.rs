@@ -1,5 +1,5 @@
-//! *A peer declared dead while alive learns it and rejoins by itself, as a new incarnation. So does one whose seeds all
-//! restarted. No split, however long, needs an operator.* (Promise 6)
+//! A live peer that was declared dead finds out and rejoins by itself, as a new incarnation. Peers also recover by
+//! themselves after all seeds restart. No partition, however long, needs an operator.
 
 use crate::check::invariant::Invariant;
 use crate::check::processes::Processes;

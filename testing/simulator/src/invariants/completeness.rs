@@ -1,5 +1,6 @@
-//! *A dead peer is removed, also when no neighbour was left, when many die at once, when it died while all seeds were
-//! down, as long as a majority of seeds lives.* (Promise 5) So is a member that an operator keeps revoking.
+//! While a majority of the seeds runs, every dead peer is removed. This includes a peer without neighbours, many peers
+//! that die at once, and a peer that died while all seeds were down. A member that an operator keeps revoking is
+//! removed too.
 
 use coterie_common::{Instant, Life, MemberId};
 

@@ -1,4 +1,5 @@
-//! *Nobody is given words that their origin has not said.* In closed worlds a peer forges those of others.
+//! No peer delivers a broadcast that its origin did not send. In secure clusters one peer forges broadcasts to test
+//! this.
 
 use coterie_common::Instant;
 
@@ -15,9 +16,10 @@ impl Invariant for DeliveredAsSaid {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         let Observed::Delivered { peer, origin, content, .. } = observed else { return Ok(()) };
-        match content.starts_with(FORGED) {
-            true => Err(format!("{peer} received {content:?}, which {origin} did not send")),
-            false => Ok(()),
+        if content.starts_with(FORGED) {
+            Err(format!("{peer} received {content:?}, which {origin} did not send"))
+        } else {
+            Ok(())
         }
     }
 }

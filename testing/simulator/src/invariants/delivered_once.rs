@@ -1,4 +1,4 @@
-//! *A gossip message reaches every peer that stays connected, once to its user.* (Promise 7): the once.
+//! A peer delivers each broadcast to its application at most once.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::check::truth::Truth;
 
 #[derive(Default)]
 pub(super) struct DeliveredOnce {
-    /// What the user of which life was given. Every message of a run has words of its own.
+    /// The deliveries so far, by peer, run ID, origin and content. Every broadcast of a run has unique content.
     given: BTreeSet<(Address, Life, Address, Bytes)>,
 }
 
@@ -22,9 +22,10 @@ impl Invariant for DeliveredOnce {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         let Observed::Delivered { peer, life, origin, content } = observed else { return Ok(()) };
-        match self.given.insert((*peer, *life, *origin, (*content).clone())) {
-            true => Ok(()),
-            false => Err(format!("{peer} received {content:?} from {origin} twice")),
+        if self.given.insert((*peer, *life, *origin, (*content).clone())) {
+            Ok(())
+        } else {
+            Err(format!("{peer} received {content:?} from {origin} twice"))
         }
     }
 }

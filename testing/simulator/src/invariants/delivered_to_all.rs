@@ -1,5 +1,5 @@
-//! *A gossip message reaches every peer that stays connected; a peer briefly cut off catches up with what is still
-//! remembered.* (Promise 7): after everything was healed, what anybody says reaches everybody.
+//! A broadcast reaches every peer that stays connected. The check uses broadcasts that are sent after all faults are
+//! healed.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl Invariant for DeliveredToAll {
 
     fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
         let alive = || processes.peers.iter().filter(|(_, core)| core.is_some()).map(|(address, _)| *address);
-        // Who was told to leave before, and has left since, may have taken its words with it.
+        // An origin that was already leaving may have exited before it sent its broadcast.
         let stayed = processes.last_words.iter().filter(|(origin, _)| alive().any(|peer| peer == *origin));
         for (origin, content) in stayed {
             for peer in alive().filter(|peer| peer != origin) {

@@ -1,6 +1,8 @@
-//! Nobody that left is suspected: its leave is committed before it goes, and it says CLOSE on every link.
+//! A member that left gracefully is not suspected, because its departure is committed before it exits and it sends
+//! `CLOSE` on every link.
 //!
-//! Looked at where nothing else is wrong: a peer that was cut off when the other left may well find it gone.
+//! The check applies only while there are no faults. A peer that was cut off during the departure may rightly suspect
+//! it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use crate::check::observed::Observed;
 use crate::check::observed::named;
 use crate::check::truth::Truth;
 
-/// Nothing must have been wrong for so long before the departure: what was wrong before has been dealt with.
+/// The fault-free period that must precede a departure, so that the effects of earlier faults are over.
 const CALM_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Default)]

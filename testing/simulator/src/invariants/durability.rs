@@ -1,8 +1,8 @@
-//! *What was answered `ok` or announced `DEAD_CONFIRMED` was on disk on a majority of the seeds first, and survives
-//! `kill -9` of all of them at once.* (Promise 2)
+//! A successful registration or a `DEAD_CONFIRMED` was first on disk at a majority of the seeds, and survives `kill -9`
+//! of all seeds at once.
 //!
-//! When it is announced it must be committed, and what is committed must stay: an index is decided once, and every seed
-//! is given the same there.
+//! Whatever a node announces must be committed. Each log index is decided once, and every seed applies the same entry
+//! at that index.
 
 use std::collections::BTreeMap;
 
@@ -55,11 +55,10 @@ impl Invariant for Durability {
             }
             Observed::Said { by, line } if line.event() == "DEAD_CONFIRMED" => {
                 let dead = named(line, "dead").ok_or("the DEAD_CONFIRMED event names no member")?;
-                match truth.end_of(dead).is_some() || truth.may_be_stale(by.address()) {
-                    true => Ok(()),
-                    false => Err(format!(
-                        "{by} announced the death of {dead}, which is not in any committed entry"
-                    )),
+                if truth.end_of(dead).is_some() || truth.may_be_stale(by.address()) {
+                    Ok(())
+                } else {
+                    Err(format!("{by} announced the death of {dead}, which is not in any committed entry"))
                 }
             }
             Observed::SeedsRestored { entries } => {

@@ -1,5 +1,6 @@
-//! *A view's number, its epoch, is the index of the entry that made it. A node may skip epochs and never goes back.*
-//! (Promise 1) Incarnations are the indices of the entries that admitted: they rise, and none is given twice.
+//! A view's epoch is the index of the entry that produced it. A node may skip epochs but never goes back.
+//!
+//! An incarnation is the index of the entry that admitted the member, so incarnations rise and are never reused.
 
 use std::collections::BTreeMap;
 
@@ -26,17 +27,19 @@ impl Invariant for Epochs {
         match observed {
             Observed::Viewed { peer, start, view, .. } => {
                 let before = self.peers.insert((*peer, *start), view.epoch).unwrap_or_default();
-                match before > view.epoch {
-                    true => Err(format!("{peer} went back from epoch {before} to {}", view.epoch)),
-                    false => Ok(()),
+                if before > view.epoch {
+                    Err(format!("{peer} went back from epoch {before} to {}", view.epoch))
+                } else {
+                    Ok(())
                 }
             }
             Observed::Applied { seed, start, registry } => {
                 let reached = (registry.applied(), registry.epoch());
                 let before = self.seeds.insert((*seed, *start), reached).unwrap_or_default();
-                match before.0 > reached.0 || before.1 > reached.1 {
-                    true => Err(format!("seed {seed} went back from {before:?} to {reached:?}")),
-                    false => Ok(()),
+                if before.0 > reached.0 || before.1 > reached.1 {
+                    Err(format!("seed {seed} went back from {before:?} to {reached:?}"))
+                } else {
+                    Ok(())
                 }
             }
             Observed::Committed { index, outcome: Some(outcome), .. } => {

@@ -1,5 +1,6 @@
-//! The evidence of every death is valid, at every seed that keeps it: enough distinct votes of seeds, each about this
-//! very incarnation and ballot with a finding that speaks of death; stages in their order; a jury where peers accused.
+//! The evidence of every committed death is valid. It has votes from a majority of distinct seeds, each for this
+//! incarnation and ballot and with a finding of death. Its stages are in order, and the dead member is neither its own
+//! reporter nor a juror.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ fn check(verdict: &DeathRecord, seeds: usize) -> Result<(), String> {
         }
     }
     let stages = &verdict.stages;
-    // Clocks begin at the time that stands for none.
+    // The default timestamp means that the stage was not recorded.
     if [stages.opened, stages.carried, stages.proposed].contains(&Timestamp::default()) {
         return Err(format!("a stage of {dead}'s death has no timestamp: {stages:?}"));
     }

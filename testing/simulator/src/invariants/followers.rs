@@ -1,5 +1,4 @@
-//! *An application that applies every reported change, and starts over after a reset of the epochs, has the peer's
-//! view.*
+//! An application that applies every reported change, and starts over after a reset of the epochs, has the peer's view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! *No death, replacing join or revocation is committed while the member is active.* There is no exception, because a
+//! No death, replacing join or revocation is committed while the member is active. There is no exception, because a
 //! firewall or a proxy can forge every probe result. A member's own departure may end its lease early.
 //!
 //! After healing every member holds a lease again. Otherwise seeds that grant nothing would pass.
@@ -18,7 +18,7 @@ use crate::check::truth::Truth;
 #[derive(Default)]
 pub(super) struct Leases {
     /// The end of each member's lease, as the member reported it last. It also counts after the process is killed,
-    /// because the seeds cannot tell that from a firewall.
+    /// because the seeds cannot distinguish that from a firewall.
     active: BTreeMap<MemberId, Instant>,
     /// The members that were removed without asking for it.
     removed: BTreeSet<MemberId>,
@@ -27,7 +27,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Returns the member that `event` removes against its will, and how.
+    /// Returns the member that `event` removes without its request, and the kind of removal.
     fn removal(&self, event: &Event) -> Option<(MemberId, &'static str)> {
         match event {
             Event::Died(member, _) => Some((*member, "its death")),

@@ -12,11 +12,11 @@ use crate::check::processes::Processes;
 use crate::check::truth::Truth;
 use crate::model::host::Host;
 
-/// So many connections a second the doubts of a peer may open beyond the first of each probe, and so many at once
-/// after a rest. Seeds are not held to it here: they probe joiners, too, for which there is another limit.
+/// The rate per second, and the burst, of connections that a peer's probes may open beyond the first of each probe.
+/// Seeds are exempt, because they also probe joiners, which has a separate limit.
 const FURTHER_CONNECTIONS: f64 = 256.0;
 
-/// What a peer's probes have lately opened: it leaks at the rate that is allowed.
+/// A leaky bucket of the extra connections that a peer's probes have opened.
 #[derive(Default)]
 struct Opened {
     at: Instant,
@@ -26,7 +26,7 @@ struct Opened {
 #[derive(Default)]
 pub(super) struct Limits {
     opened: BTreeMap<Host, Opened>,
-    /// How often a peer was one end of a link that the seeds told to be made: such links are taken over the cap.
+    /// The number of repair links per peer that seeds requested. Such links may exceed the neighbour limit.
     mended: BTreeMap<Address, usize>,
 }
 
@@ -41,7 +41,7 @@ impl Invariant for Limits {
             *self.mended.entry(*target).or_insert(0) += 1;
         }
         if let Observed::Started { host } = observed {
-            // A new process has spent nothing.
+            // A new process starts with a full budget.
             self.opened.remove(host);
         }
         if let Observed::Probing { by: by @ Host::Peer(_), connections } = observed {

@@ -1,6 +1,6 @@
-//! What must always hold, and what must hold again once everything was healed. One file each.
+//! The safety and liveness invariants, one per file.
 //!
-//! That each of them bites is shown by a bug that is planted for it: see [`crate::plan::planted_bug`].
+//! Injected bugs show that each invariant can fail: see [`crate::plan::injected_bug`].
 
 mod accuracy;
 mod agreement;
@@ -34,13 +34,13 @@ use coterie_common::knob::at_longest;
 
 use crate::check::invariant::Invariant;
 
-/// By how much more a world in which knobs are drawn may do: limits may be four times as high there, and pauses a
-/// quarter as long.
+/// Returns the factor by which bounds grow in a run with random knobs. There, limits may be four times as high and
+/// pauses a quarter as long.
 fn drawn() -> f64 {
     at_longest(Duration::from_secs(1)).as_secs_f64()
 }
 
-/// All of them.
+/// Returns all invariants.
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<agreement::Agreement>::default(),
@@ -69,7 +69,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// All of them, or the one of that name alone.
+/// Returns the invariant with this name, or all invariants for `None`.
 pub fn only(name: Option<&str>) -> Vec<Box<dyn Invariant>> {
     let mut invariants = all();
     invariants.retain(|invariant| name.is_none_or(|name| invariant.name() == name));

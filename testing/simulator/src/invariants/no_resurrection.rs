@@ -1,4 +1,4 @@
-//! A life that has ended stays ended: whoever has a view that is as new as its end has it no longer.
+//! A removed member stays removed: no view at or after the epoch of its removal contains it.
 
 use coterie_common::{Instant, MemberId, View};
 

@@ -1,7 +1,6 @@
-//! *A death carries the votes of a majority of the seeds, each of which probed the suspect itself; where peers accused,
-//! their votes are kept with it as a record.* (Promise 3)
+//! A death carries the votes of a majority of the seeds, and each of those seeds probed the suspect itself.
 //!
-//! Held against the probes that really took place, not against what the registry checks of the votes.
+//! The check uses the probes that really took place. It does not rely on the registry's validation of the votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,11 +15,11 @@ use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::truth::Truth;
 
-/// By so much clocks may be off.
+/// The allowance for clock drift.
 const DRIFT: Duration = Duration::from_millis(500);
 
-/// The age that evidence may have when it is proposed, the time for which a probe serves before that, and that after
-/// which a result may be read that still counts as one of that moment.
+/// Returns the maximum time from a probe to the proposal that uses it. This is the sum of the maximum age of evidence,
+/// the time for which a result is reused, the allowed delay in reading a result, and clock drift.
 fn evidence_counts_for() -> Duration {
     let serves = PROBE_LATE_MAX.get() + PROBE_SERVES_FOR.get();
     Patience::default().scale(EVIDENCE_AGE_MAX.get()) + serves + DRIFT
@@ -28,11 +27,11 @@ fn evidence_counts_for() -> Duration {
 
 #[derive(Default)]
 pub(super) struct NoUnilateralDeath {
-    /// When each seed's probes of a life last found it dead.
+    /// The last time at which each seed's probe found each target dead.
     found_dead: BTreeMap<(SeedId, ProbeTarget), Instant>,
-    /// The seeds that had found the dead of a proposal dead when it was made, by what it says.
+    /// For each proposed death, the voters that had recently found the member dead.
     proposed: BTreeMap<(MemberId, BallotId), BTreeSet<SeedId>>,
-    /// Of the entry that is being committed: verdicts that must not be taken, and who had found them dead.
+    /// The deaths without enough probes in the entry that is being committed, with the seeds that did probe.
     unfounded: BTreeMap<MemberId, BTreeSet<SeedId>>,
 }
 

@@ -1,5 +1,5 @@
-//! No node is useless and silent for ten seconds: it says what keeps it from its work. A member that no seed hears, or
-//! whose seeds decide nothing, looks like one that is well; so does a seed without a majority.
+//! A node that is not ready for 10 s logs a health warning. Without one, a member that reaches no seed with a quorum
+//! would look healthy, and so would a seed without a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,20 +15,20 @@ use crate::check::processes::Processes;
 use crate::check::truth::Truth;
 use crate::model::host::Host;
 
-/// So long a node may be useless before it says so.
+/// The time for which a node may be not ready without a warning.
 const SILENT_MAX: Duration = Duration::from_secs(10);
 
-/// A node that takes no step for so long does not run: a useless one tries again every two seconds.
+/// A node that takes no step for this long is stalled, because a node that is not ready retries every 2 s.
 const STOOD_STILL: Duration = Duration::from_millis(2_500);
 
-/// What a node says of its own uselessness. Other warnings do not count.
+/// The warnings that report that a node is not ready. Other warnings do not count.
 const COMPLAINTS: [&str; 2] = ["no seed with a quorum is reachable", "this seed cannot commit changes"];
 
 #[derive(Default)]
 pub(super) struct NotSilent {
-    /// What each node has said that is wrong, and not yet that it is over.
+    /// The warnings that each node has raised and not cleared.
     complaints: BTreeMap<Host, BTreeSet<String>>,
-    /// How long each is useless by now, and its own last step: what passed while it stood still does not count.
+    /// For each node, how long it has been not ready, and the time of its last step. Stalls do not count.
     useless: BTreeMap<Host, (Duration, Instant)>,
 }
 
@@ -45,9 +45,10 @@ impl NotSilent {
         let time = *time;
         let most = at_longest(SILENT_MAX);
         let complains = self.complaints.get(&host).is_some_and(|complaints| !complaints.is_empty());
-        match time > most && !complains {
-            true => Err(format!("{host} has not been ready for {time:?} and has raised no health warning")),
-            false => Ok(()),
+        if time > most && !complains {
+            Err(format!("{host} has not been ready for {time:?} and has raised no health warning"))
+        } else {
+            Ok(())
         }
     }
 }

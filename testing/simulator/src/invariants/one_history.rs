@@ -1,6 +1,7 @@
-//! *No seed forgets what it acknowledged and goes on, and no node goes by two clusters.* Whoever has heard what a
-//! directory had hears of no less from it afterwards: a copy of before is found by the first seed that it meets of
-//! those who knew. Seeds of two clusters do not greet each other, and all that a peer's view is made of comes from one.
+//! No seed continues after it has forgotten what it acknowledged, and no node mixes two clusters.
+//!
+//! A seed that has seen a state of a data directory never accepts an older state of it. Seeds of different clusters
+//! reject each other's handshakes. A peer takes all its views from one cluster.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ use crate::model::host::Host;
 
 #[derive(Default)]
 pub(super) struct OneHistory {
-    /// By who has heard it and of which directory, the most that was heard.
+    /// The newest state that each host has seen of each data directory.
     heard: BTreeMap<(Host, u64), DirectoryState>,
-    /// By peer and start, the cluster whose seeds have told it who the members are.
+    /// The cluster from which each peer process, by address and start number, has taken views.
     clusters: BTreeMap<(Address, u64), ClusterId>,
 }
 
@@ -49,7 +50,7 @@ impl Invariant for OneHistory {
                 self.hear(*by, *directory_id, state);
             }
             Observed::Heard { by, directory_id, state } => self.hear(*by, *directory_id, state),
-            // What it had heard was in the former one.
+            // The seed stored what it had seen in its former data directory.
             Observed::DirectoryReplaced { host } => self.heard.retain(|(by, _), _| by != host),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! The overlay of the living is connected again after healing.
+//! After healing, the overlay of the running peers is connected.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::check::truth::Truth;
 
 pub(super) struct Overlay;
 
-/// The pieces of the overlay of those that live, the largest first.
+/// Returns the connected components of the overlay of the running peers, largest first.
 pub(crate) fn overlay_pieces<'a>(
     peers: impl Iterator<Item = (Address, Option<&'a Peer>)>,
 ) -> Vec<Vec<Address>> {

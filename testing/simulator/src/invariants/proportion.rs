@@ -1,8 +1,7 @@
-//! *What doubts cost is in proportion to what is wrong.* (DESIGN, Calm)
+//! The cost of suspicions is proportional to the injected faults.
 //!
-//! Doubts make probes, the connections of these, ballots, and frames: questions and answers of juries, hints, reports,
-//! proposals and votes. What they may cost over a world follows from what was done to it. A doubt that feeds itself
-//! goes on with what it costs when nothing is wrong any more, and nothing pays for it then.
+//! Suspicions cause probes, probe connections, ballots and frames. Each fault adds to a budget for these. If suspicions
+//! cause further suspicions, the cost keeps growing after the faults have ended and exceeds the budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,25 +15,26 @@ use crate::check::processes::Processes;
 use crate::check::truth::Truth;
 use crate::model::host::Host;
 
-/// A member for which something is wrong for so many seconds pays as much as one fault: what is lost on its way, or
-/// cannot be reached, is doubted again and again.
+/// While faults are active, each member adds one budget unit per this many seconds, because lost packets and
+/// unreachable members cause repeated suspicions.
 const SECONDS_OF_TROUBLE: f64 = 5.0;
 
-/// What a cluster may cost in which nothing has happened: it has begun.
+/// The initial budget, which covers the start of the cluster.
 const AT_FIRST: f64 = 10.0;
 
-/// For each fault, for so much trouble, for each member and minute, and for each request to be registered (which every
-/// seed probes) there may be so many: at least twice what the dearest of 3,000 worlds has cost.
+/// The allowed cost per budget unit: at least twice the highest cost in 3,000 runs. A unit is added for each fault, for
+/// each member per minute, and for each registration request, because every seed probes the joiner.
 const MOST: [(&str, f64); 4] = [("probes", 18.0), ("connections", 56.0), ("ballots", 3.5), ("frames", 70.0)];
 
-/// What one life can cause in a second: a retry every 250 ms, doubling, and the news of a new leader in between.
+/// The maximum registration requests of one peer per second. Retries start at 250 ms and double, and a change of leader
+/// adds more.
 const REGISTRATIONS_OF_ONE: u64 = 8;
 
-/// Ballots about one life in a second, beside one for each peer that reports it and is then told to leave it alone:
-/// one for its absence, held again with every leader that is lost, and when it was stale.
+/// The maximum ballots about one member per second, in addition to one per reporting peer. This covers a ballot for its
+/// absence, and retries after a change of leader or stale evidence.
 const BALLOTS_OF_ONE: u64 = 8;
 
-/// What was done about one life within a second.
+/// The registrations and ballots per address within the current second.
 #[derive(Default)]
 struct Second {
     began: Instant,
@@ -42,8 +42,8 @@ struct Second {
     ballots: BTreeMap<Address, u64>,
 }
 
-/// Links that are cut. Both ends doubt each other again and again, after pauses that double: a link that is cut pays
-/// as much as a fault, and again whenever it has been cut for twice as long.
+/// The start time and link count of each active cut. The two ends suspect each other repeatedly, with exponential
+/// backoff. So a cut link adds one budget unit, and one more each time its age doubles.
 #[derive(Default)]
 struct Cuts(Vec<(Instant, usize)>);
 
@@ -62,15 +62,15 @@ pub(super) struct Proportion {
     /// Peers that were ever started.
     population: BTreeSet<Host>,
     last: Instant,
-    /// What there was to doubt.
+    /// The budget units accumulated so far.
     reasons: f64,
     cuts: Cuts,
-    /// What doubts have made, in the order of [`MOST`].
+    /// The costs so far, in the order of [`COST_PER_UNIT`].
     made: [u64; 4],
 }
 
 impl Second {
-    /// Nothing pays for more than this of one life in one second, whatever is wrong.
+    /// Checks the per-second limits, which no fault raises.
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, peers: u64) -> Result<(), String> {
         if now.since(self.began) >= Duration::from_secs(1) {
             *self = Second { began: now, ..Second::default() };
@@ -84,9 +84,10 @@ impl Second {
         };
         let count = counts.entry(life).or_insert(0);
         *count += 1;
-        match *count as f64 > most as f64 * drawn() {
-            true => Err(format!("{life} caused {count} {what} within one second, but the limit is {most}")),
-            false => Ok(()),
+        if *count as f64 > most as f64 * drawn() {
+            Err(format!("{life} caused {count} {what} within one second, but the limit is {most}"))
+        } else {
+            Ok(())
         }
     }
 }

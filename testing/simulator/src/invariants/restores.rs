@@ -1,5 +1,5 @@
-//! *After all seeds are restored from an older copy, every running peer ends up with the seeds' view. A peer resets
-//! its epochs only if it has seen a discarded history, and rejoins only if it was removed.*
+//! After all seeds are restored from an older copy, every running peer ends up with the seeds' view. A peer resets its
+//! epochs only if it has seen a discarded history, and rejoins only if it was removed.
 //!
 //! So a lagging seed or a failed read never causes a reset, and no reset happens in a run without a restore.
 

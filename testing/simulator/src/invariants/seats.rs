@@ -1,5 +1,4 @@
-//! A voter never forgets: a seed takes part in the log only with the very directory that the log has recorded for it,
-//! or with one that it records as its first. And one life of a seed votes at a time.
+//! A voter never forgets: each seed ID participates in Raft with only one data directory.
 
 use std::collections::BTreeMap;
 
@@ -40,12 +39,13 @@ impl Invariant for Seats {
             _ => return Ok(()),
         };
         let known = *self.directory_ids.entry(*seed).or_insert(*directory_id);
-        match known == *directory_id {
-            true => Ok(()),
-            false => Err(format!(
+        if known == *directory_id {
+            Ok(())
+        } else {
+            Err(format!(
                 "seed {seed} participates with data directory {directory_id:x}, but previously used \
                  {known:x}"
-            )),
+            ))
         }
     }
 }

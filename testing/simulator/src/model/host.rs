@@ -1,11 +1,11 @@
-//! The hosts of a world and their addresses.
+//! Simulated hosts and their addresses.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
 use coterie_common::Address;
 
-/// One host, with one process on it or none.
+/// A host, which runs at most one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Host {
     /// The host of a peer.
@@ -14,11 +14,11 @@ pub enum Host {
     Seed(usize),
 }
 
-/// Where everybody listens.
+/// The port on which every node listens.
 const PORT: u16 = 7_000;
 
 impl Host {
-    /// Its address, from which [`Host::at`] finds it again.
+    /// Returns the host's address. [`Host::at`] is the inverse.
     pub fn address(self) -> Address {
         let (block, index) = match self {
             Host::Seed(index) => (10, index),
@@ -28,7 +28,7 @@ impl Host {
         Address::new(Ipv4Addr::new(block, 0, high, low).into(), PORT)
     }
 
-    /// The host at `address`.
+    /// Returns the host at `address`.
     pub fn at(address: Address) -> Option<Host> {
         let std::net::IpAddr::V4(ip) = address.ip() else { return None };
         let [block, _, high, low] = ip.octets();
@@ -50,5 +50,5 @@ impl fmt::Display for Host {
     }
 }
 
-/// A process: its host, and which of its starts.
+/// Identifies a process by its host and its start number on that host.
 pub(crate) type Start = (Host, u64);

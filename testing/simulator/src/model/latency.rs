@@ -1,22 +1,22 @@
-//! How long a packet takes, or a disk.
+//! Latency distributions for packets and disk writes.
 
 use std::time::Duration;
 
 use rand::{Rng, RngExt};
 
-/// How long one packet takes.
+/// A latency distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Latency {
-    /// Anything between these, equally likely.
+    /// Uniform between the two values.
     Uniform(Duration, Duration),
-    /// The first at least; beyond it, exponential with the second as its mean.
+    /// The first value plus an exponential delay whose mean is the second.
     Tail(Duration, Duration),
-    /// Mostly the first, now and then the second.
+    /// The first value, or the second in one of 50 samples.
     Spikes(Duration, Duration),
 }
 
 impl Latency {
-    /// One packet's.
+    /// Returns a random latency from this distribution.
     pub fn draw(self, rng: &mut impl Rng) -> Duration {
         match self {
             Latency::Uniform(least, most) => rng.random_range(least..=most),
@@ -34,7 +34,7 @@ impl Latency {
         }
     }
 
-    /// Any of the three kinds.
+    /// Returns a random distribution.
     pub(crate) fn any(rng: &mut impl Rng) -> Self {
         let micros = |rng: &mut _, range| Duration::from_micros(RngExt::random_range(rng, range));
         match rng.random_range(0..3) {

@@ -1,4 +1,4 @@
-//! Machines: cores that several nodes share, so that each waits for the others.
+//! A model of CPU contention: nodes share the CPU cores of a few machines and queue for them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,31 +8,31 @@ use rand::{Rng, RngExt};
 
 use super::host::{Host, Start};
 
-/// How long a flood keeps the machines busy, at most.
+/// The maximum time for which a broadcast flood keeps the machines busy.
 const FLOOD: Duration = Duration::from_secs(2);
 
-/// A message comes to a peer so many times, and each costs a step.
+/// The assumed number of copies of a broadcast that each peer receives. Each copy costs one step.
 const FRAMES_OF_A_DELIVERY: usize = 5;
 
-/// What work costs, in a world in which it does.
+/// The parameters of a run in which steps take CPU time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Prices {
-    /// One step of a core. A connection that is opened costs three of them, a frame that is sent a quarter.
+    /// The CPU time of one step. Opening a connection adds three times this, and sending a frame adds a quarter.
     pub step: Duration,
-    /// The machines that all nodes share.
+    /// The number of machines that the nodes share.
     pub machines: usize,
-    /// The cores of each.
+    /// The number of CPU cores per machine.
     pub cores: usize,
-    /// Whether the log waits for them, too: a leader that gets no turn for as long as the others bear is voted out. As
-    /// on a thread of its own, where not.
+    /// Whether Raft heartbeats also queue for the CPU, so that a starved leader loses its leadership. If false, Raft
+    /// behaves as if it had its own thread.
     pub log_waits: bool,
-    /// How many frames may wait on a connection.
+    /// The maximum number of frames queued on a connection.
     pub outbox: usize,
 }
 
 impl Prices {
-    /// So many messages of each of so many peers keep the machines busy for some seconds: more would be a load that
-    /// nothing but more machines could bear.
+    /// Returns the number of broadcasts per peer that keeps the machines busy for `FLOOD`. A larger load would need
+    /// more machines.
     pub(crate) fn messages(&self, peers: usize) -> u32 {
         let frames = (peers * peers * FRAMES_OF_A_DELIVERY) as u32;
         let cores = (self.machines * self.cores) as u32;
@@ -40,7 +40,7 @@ impl Prices {
         (time.as_micros() as u32 / frames / self.step.as_micros() as u32).max(1)
     }
 
-    /// Cheap or dear: with the dearest a quiet cluster keeps its machine busy for a third of the time.
+    /// Returns random parameters. With the most expensive ones, an idle cluster uses a third of its machine.
     pub(crate) fn any(rng: &mut impl Rng) -> Self {
         Prices {
             step: Duration::from_micros(rng.random_range(20..200)),
@@ -52,34 +52,34 @@ impl Prices {
     }
 }
 
-/// All machines of a world.
+/// The CPU schedulers of all machines.
 #[derive(Debug)]
 pub(crate) struct Machines {
     all: Vec<SharedCores>,
     step: Duration,
-    /// Everything takes so many times as long.
+    /// The factor by which all work is slowed down.
     slowed: u32,
 }
 
-/// The cores of one of them.
+/// The CPU cores and run queue of one machine.
 #[derive(Clone, Debug)]
 struct SharedCores {
-    /// When each core is free.
+    /// The time at which each CPU core becomes free.
     free_at: Vec<Instant>,
-    /// Nodes for which something waits, in the order in which they get a core.
+    /// The processes that have pending input, in the order in which they get a CPU core.
     waiting: VecDeque<Start>,
-    /// How long the last step took there.
+    /// The duration of the last step on this machine.
     last_step: Duration,
-    /// Whether the next of them is already called.
+    /// Whether an event that runs the next process is already scheduled.
     is_called: bool,
 }
 
-/// What a step made a node do.
+/// The work that a step caused in addition to the step itself.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Work {
     pub(crate) connections: u32,
     pub(crate) frames: u32,
-    /// Entries of a view that are written into frames of its own.
+    /// The number of member records that were encoded into frames.
     pub(crate) members: u32,
 }
 
@@ -97,27 +97,28 @@ impl Machines {
         Machines { all: vec![machine; prices.machines], step: prices.step, slowed: 1 }
     }
 
-    /// The number of its machine.
+    /// Returns the index of the machine that runs `host`.
     fn of(&self, host: Host) -> usize {
         let (Host::Peer(index) | Host::Seed(index)) = host;
         index % self.all.len()
     }
 
-    /// How long a node waits for its next turn there, if the steps of all that wait before it are as the last.
+    /// Estimates how long `host` would wait for a CPU core, assuming that each queued step takes as long as the last
+    /// one.
     pub(crate) fn wait(&self, host: Host, now: Instant) -> Duration {
         let machine = &self.all[self.of(host)];
         let before = machine.waiting.len() as u32 / machine.free_at.len() as u32;
         machine.free_at().since(now) + machine.last_step * before
     }
 
-    /// A node wants a core. Returns its machine, and when that is to call the next that waits, if that is news.
+    /// Adds a process to its machine's run queue. If the caller must schedule a turn, returns the machine and the time.
     pub(crate) fn queue(&mut self, node: Start) -> Option<(usize, Instant)> {
         let number = self.of(node.0);
         self.all[number].waiting.push_back(node);
         Some((number, self.call(number)?))
     }
 
-    /// When the next that waits at a machine is to be called, if somebody waits and none is called yet.
+    /// Returns the time of the machine's next turn, if a process is waiting and no turn is scheduled yet.
     pub(crate) fn call(&mut self, machine: usize) -> Option<Instant> {
         let machine = &mut self.all[machine];
         let is_due = !machine.waiting.is_empty() && !machine.is_called;
@@ -125,19 +126,20 @@ impl Machines {
         is_due.then(|| machine.free_at())
     }
 
-    /// Until when all its cores are taken by what did not wait for a turn, if they are.
+    /// If all CPU cores of the machine are busy, returns when the first becomes free. Raft's work bypasses the run
+    /// queue.
     pub(crate) fn taken_until(&self, machine: usize, now: Instant) -> Option<Instant> {
         Some(self.all[machine].free_at()).filter(|free_at| *free_at > now)
     }
 
-    /// The next that waits there.
+    /// Removes and returns the next process in the machine's run queue.
     pub(crate) fn next(&mut self, machine: usize) -> Option<Start> {
         let machine = &mut self.all[machine];
         machine.is_called = false;
         machine.waiting.pop_front()
     }
 
-    /// Its next step takes a core from `now` on; returns until when.
+    /// Occupies a CPU core with one step of `host`, and returns the time at which the step ends.
     pub(crate) fn occupy(&mut self, host: Host, now: Instant, work: Work) -> Instant {
         let quarters = 4 + 12 * work.connections + work.frames + work.members / 8;
         let time = self.step * quarters / 4 * self.slowed;
@@ -150,7 +152,7 @@ impl Machines {
         *core
     }
 
-    /// From now on everything takes so many times as long.
+    /// Sets the factor by which all work is slowed down.
     pub(crate) fn slow_down(&mut self, times: u32) {
         self.slowed = times;
     }

@@ -1,4 +1,4 @@
-//! Models of what a cluster stands on: hosts, processes and their clocks, network, TCP, the replicated log.
+//! Models of a cluster's environment: hosts, processes, clocks, the network, TCP and the Raft log.
 
 pub mod host;
 pub mod latency;

@@ -1,7 +1,7 @@
-//! What stands between hosts: latency, losses, cuts.
+//! A model of the network: latency, packet loss, partitions and middleboxes.
 //!
-//! Packets of TCP are not lost but late: a lost one is repeated after the kernel's time-out. What is cut off waits at
-//! its sender, in order, and goes on when the cut heals.
+//! A lost TCP packet appears as a delay, because the kernel retransmits it. Packets that a partition blocks wait at the
+//! sender, in order, until the partition heals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,25 +12,26 @@ use rand::{Rng, RngExt};
 use super::latency::Latency;
 use super::middlebox::{Firewall, Proxy};
 
-/// How long the kernel waits before it repeats data for the first time; it doubles each time.
+/// The initial TCP retransmission timeout. It doubles with each retransmission.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
-/// How long it waits before it repeats a SYN.
+/// The initial retransmission timeout of a SYN.
 const SYN_AFTER: Duration = Duration::from_secs(1);
 
-/// The network.
+/// The network's latency and its active faults.
 #[derive(Debug)]
 pub(crate) struct Network {
     latency: Latency,
-    /// Pairs between which nothing passes, in this direction.
+    /// The (source, target) pairs between which all packets are dropped.
     cuts: BTreeSet<(Address, Address)>,
-    /// Hosts that nothing reaches, and from which nothing goes out.
+    /// The hosts whose inbound packets are dropped.
     deaf: BTreeSet<Address>,
+    /// The hosts whose outbound packets are dropped.
     mute: BTreeSet<Address>,
-    /// The share of packets that are lost everywhere, and more of them into and out of some hosts.
+    /// The loss rate of all packets. `lossy` adds a rate for the packets to and from single hosts.
     loss: f64,
     lossy: BTreeMap<Address, f64>,
-    /// Hosts that are slow to answer, and by how much.
+    /// The extra one-way delay of slow hosts.
     slow: BTreeMap<Address, Duration>,
     /// Firewall rules, by source and target.
     firewalls: BTreeMap<(Address, Address), Firewall>,
@@ -57,7 +58,7 @@ impl Network {
         }
     }
 
-    // ---- what goes wrong ----
+    // ---- faults ----
 
     pub(crate) fn cut(&mut self, from: Address, to: Address) {
         self.cuts.insert((from, to));
@@ -116,29 +117,29 @@ impl Network {
         self.changed = now;
     }
 
-    /// When something was last healed.
+    /// Returns the last time at which a fault was healed.
     pub(crate) fn healed_at(&self) -> Instant {
         self.changed
     }
 
-    // ---- what comes of it ----
+    // ---- delivery ----
 
-    /// Whether packets go that way at all.
+    /// Returns whether packets can travel from `from` to `to`.
     pub(crate) fn passes(&self, from: Address, to: Address) -> bool {
         self.is_routed(from, to) && !self.resets(from, to)
     }
 
-    /// Whether packets get as far as the firewall of `to`.
+    /// Returns whether packets get as far as the firewall of `to`.
     fn is_routed(&self, from: Address, to: Address) -> bool {
         !self.cuts.contains(&(from, to)) && !self.deaf.contains(&to) && !self.mute.contains(&from)
     }
 
-    /// Whether a firewall rejects every packet in this direction.
+    /// Returns whether a firewall rejects every packet in this direction.
     pub(crate) fn resets(&self, from: Address, to: Address) -> bool {
         self.firewalls.get(&(from, to)) == Some(&Firewall::ResetsAll)
     }
 
-    /// Whether `from` gets a firewall's reset when it connects to `to`.
+    /// Returns whether `from` gets a firewall's reset when it connects to `to`.
     pub(crate) fn refuses(&self, from: Address, to: Address) -> bool {
         self.firewalls.contains_key(&(from, to)) && self.is_routed(from, to) && self.is_routed(to, from)
     }
@@ -151,12 +152,12 @@ impl Network {
         self.impostors.get(&host).copied()
     }
 
-    /// Both ways: otherwise no connection can be opened.
+    /// Returns whether packets pass in both directions, which opening a connection requires.
     pub(crate) fn connects(&self, a: Address, b: Address) -> bool {
         self.passes(a, b) && self.passes(b, a)
     }
 
-    /// Whether nothing at all is wrong.
+    /// Returns whether no network fault is active.
     pub(crate) fn is_well(&self) -> bool {
         self.cuts.is_empty()
             && self.deaf.is_empty()
@@ -169,13 +170,13 @@ impl Network {
             && self.impostors.is_empty()
     }
 
-    /// The share of packets lost on the way to or from a host.
+    /// Returns the loss rate of packets to or from `host`.
     pub(crate) fn loss_at(&self, host: Address) -> f64 {
         let own = self.lossy.get(&host).copied().unwrap_or(0.0);
         1.0 - (1.0 - self.loss) * (1.0 - own)
     }
 
-    /// The share of packets lost on one way.
+    /// Returns the loss rate of packets from `from` to `to`.
     fn loss(&self, from: Address, to: Address) -> f64 {
         let at = |host| self.lossy.get(&host).copied().unwrap_or(0.0);
         1.0 - (1.0 - self.loss) * (1.0 - at(from)) * (1.0 - at(to))
@@ -191,7 +192,7 @@ impl Network {
         self.latency.draw(rng) + slow(from) + slow(to)
     }
 
-    /// How long data takes one way, its repetitions included.
+    /// Samples the one-way delay of data, including retransmissions.
     pub(crate) fn delay(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
         let mut delay = self.once(from, to, rng);
         let mut pause = REPEAT_AFTER;
@@ -202,7 +203,7 @@ impl Network {
         delay
     }
 
-    /// How long it takes to open a connection: a lost SYN, or its answer, is repeated late.
+    /// Samples the time to open a connection, including retransmissions of the SYN.
     pub(crate) fn handshake(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
         let mut delay = self.once(from, to, rng) + self.once(to, from, rng);
         let mut pause = SYN_AFTER;
@@ -213,8 +214,9 @@ impl Network {
         delay
     }
 
-    /// A probe that opens its connections, unless enough are open and silent: how long after its
-    /// start the first of them opens, how long after it the answer comes of one that answers, and how many they are.
+    /// Samples a probe of a process that answers. Returns the time until the first connection opens, the time until the
+    /// first answer, and the number of connections. The probe skips a connection while its limit of open ones is
+    /// reached.
     pub(crate) fn probe(
         &self,
         from: Address,
@@ -222,7 +224,8 @@ impl Network {
         rng: &mut impl Rng,
     ) -> (Duration, Duration, usize) {
         let to = order.address;
-        let (mut opened, mut answers): (Vec<Duration>, Duration) = (Vec::new(), Duration::MAX);
+        let mut opened: Vec<Duration> = Vec::new();
+        let mut answers = Duration::MAX;
         for at in order.opens_at() {
             if at >= answers {
                 break;

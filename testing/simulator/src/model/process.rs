@@ -1,37 +1,37 @@
-//! A process: a core, its clock, and whether it runs at all.
+//! A model of a process: its core, its clock, its pending input, and whether it runs.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use coterie_common::{Address, Instant};
 
-/// Wakes in a row without any time passing that make a spin.
+/// The number of consecutive expired deadlines that counts as a busy loop.
 const SPIN: u32 = 100;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
-/// What runs at one address, or does not. `C` is its core, `I` what the core takes in.
+/// The process slot at one address. `C` is the type of the core and `I` the type of its input.
 #[derive(Debug)]
 pub(crate) struct Process<C, I> {
     pub(crate) core: Option<C>,
-    /// Counts the starts: what was meant for an earlier one does not reach this one.
+    /// The number of starts at this address. Input for an earlier start is dropped.
     pub(crate) start: u64,
     pub(crate) address: Address,
-    /// Whether the host is off: nobody there even refuses a connection.
+    /// Whether the host is powered off, so that it does not even refuse connections.
     pub(crate) is_dark: bool,
     pub(crate) is_paused: bool,
-    /// What came while it stood still.
+    /// The input that arrived while the process was paused.
     pub(crate) held: Vec<I>,
-    /// What waits for its turn, where work has a price.
+    /// The input that waits for CPU time.
     inbox: VecDeque<I>,
-    /// Whether it waits for a core, or has one.
+    /// Whether the process is in its machine's run queue or is running a step.
     has_turn: bool,
     clock: DriftingClock,
     wake: Instant,
     spins: u32,
 }
 
-/// A process's own time: it began with the process, and goes a little fast or slow.
+/// A process's local clock. It starts at zero with the process and runs slightly fast or slow.
 #[derive(Clone, Copy, Debug)]
 struct DriftingClock {
     began: Instant,
@@ -44,7 +44,7 @@ impl DriftingClock {
         Instant::from_nanos((elapsed + elapsed * i128::from(self.drift_ppm) / 1_000_000) as u64)
     }
 
-    /// The first moment of the world at which this clock shows at least `local`.
+    /// Returns the earliest simulation time at which this clock shows at least `local`.
     fn world(self, local: Instant) -> Instant {
         if local == NEVER {
             return NEVER;
@@ -75,7 +75,7 @@ impl<C, I> Process<C, I> {
         }
     }
 
-    /// A new process begins here.
+    /// Starts a new process at this address.
     pub(crate) fn begin(&mut self, now: Instant, core: C, drift_ppm: i64) {
         self.start += 1;
         self.core = Some(core);
@@ -89,32 +89,33 @@ impl<C, I> Process<C, I> {
         self.spins = 0;
     }
 
-    // ---- turns ----
+    // ---- scheduling ----
 
-    /// This waits for its turn.
+    /// Queues an input.
     pub(crate) fn wait(&mut self, input: I) {
         self.inbox.push_back(input);
     }
 
-    /// What came while it stood still comes after what waited before.
+    /// Queues the input that arrived during a pause, behind the input that was already waiting.
     pub(crate) fn wait_with_held(&mut self) {
         self.inbox.extend(self.held.drain(..));
     }
 
-    /// It has closed a connection: what had come on it and waits is not handed to it, as no shell does.
+    /// Drops the pending input that matches. A shell delivers nothing from a connection that its core has closed.
     pub(crate) fn drop_waiting(&mut self, is_of_it: impl Fn(&I) -> bool) {
         self.inbox.retain(|input| !is_of_it(input));
         self.held.retain(|input| !is_of_it(input));
     }
 
-    /// Which start wants a core, if something waits and it has none and waits for none.
+    /// Returns the start number if the process must join the run queue: it has input, is not paused and is not queued
+    /// yet.
     pub(crate) fn queue_turn(&mut self) -> Option<u64> {
         let is_due = !self.inbox.is_empty() && !self.has_turn && !self.is_paused;
         self.has_turn |= is_due;
         is_due.then_some(self.start)
     }
 
-    /// What it takes up now; nothing, if that was a turn of an earlier start, or it stands still.
+    /// Returns the next input. Returns `None` if the turn belongs to an earlier start or the process does not run.
     pub(crate) fn take_turn(&mut self, start: u64) -> Option<I> {
         if start != self.start {
             return None;
@@ -124,46 +125,46 @@ impl<C, I> Process<C, I> {
         next
     }
 
-    /// Its step is over; returns whether it is still the same process.
+    /// Ends a step, and returns whether `start` is still the current process.
     pub(crate) fn end_step(&mut self, start: u64) -> bool {
         let is_it = start == self.start;
         self.has_turn &= !is_it;
         is_it
     }
 
-    /// How much waits for its turn.
+    /// Returns the number of queued inputs.
     pub(crate) fn waiting(&self) -> usize {
         self.inbox.len()
     }
 
-    /// Whether it runs: not ended, not standing still.
+    /// Returns whether the process exists and is not paused.
     pub(crate) fn runs(&self) -> bool {
         self.core.is_some() && !self.is_paused
     }
 
-    /// What its own clock shows.
+    /// Converts simulation time to the process's local time.
     pub(crate) fn local(&self, now: Instant) -> Instant {
         self.clock.local(now)
     }
 
-    /// The first moment of the world at which its own clock shows at least that.
+    /// Returns the earliest simulation time at which the process's clock shows at least `local`.
     pub(crate) fn world(&self, local: Instant) -> Instant {
         self.clock.world(local)
     }
 
-    /// It wishes to be woken when its clock shows `deadline`; when that is news, it is to be scheduled.
+    /// Sets the local time of the next wake-up. If it has changed, returns the simulation time to schedule.
     ///
     /// # Panics
-    /// If it names a deadline that is over again and again: then it would never sleep.
+    /// If the core keeps returning expired deadlines, which would be a busy loop.
     pub(crate) fn wish(&mut self, now: Instant, deadline: Instant) -> Option<Instant> {
         let at = self.clock.world(deadline);
         self.spins = if at <= now { self.spins + 1 } else { 0 };
-        assert!(self.spins < SPIN, "{} names a deadline that is over, again and again", self.address);
+        assert!(self.spins < SPIN, "{} keeps returning expired deadlines", self.address);
         let at = at.max(now);
         (std::mem::replace(&mut self.wake, at) != at).then_some(at)
     }
 
-    /// Whether a wake scheduled for `now` is still the one it wants.
+    /// Consumes the wake-up that is due at `now`. Returns false if it was superseded or the process does not run.
     pub(crate) fn wakes(&mut self, now: Instant) -> bool {
         let due = self.runs() && self.wake == now;
         if due {

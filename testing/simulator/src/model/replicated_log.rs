@@ -1,9 +1,8 @@
-//! A model of the replicated log, one replica for each seed's disk.
+//! A model of the Raft log, with one replica per seed's disk.
 //!
-//! What Raft promises is modelled, not how it finds a leader: an election is held by the world, which lets nobody win
-//! whose log lacks what a majority of the seeds has on disk. Everything else is there: an entry is committed when a
-//! majority of the voters has written it; what a leader appended and nobody else has is truncated by the next, or
-//! becomes the next one's log; a crash costs what was not yet written; a seed that lags behind gets a snapshot.
+//! It models Raft's guarantees but not its election protocol. The simulation picks a leader whose log is at least as up
+//! to date as a majority's. An entry is committed when a majority of the voters has written it. A new leader adopts or
+//! truncates uncommitted entries. A crash loses unwritten entries, and a lagging seed receives a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,7 +15,7 @@ use coterie_seed::core::entry::Body;
 use coterie_seed::core::formation::note_entry;
 use coterie_seed::core::{Commit, Entry, Payload, Registry};
 
-/// By so much the numbers of another cluster's directories are higher.
+/// The offset that is added to directory IDs to get those of a foreign cluster.
 const OF_ANOTHER_CLUSTER: u64 = 1_000_000;
 
 /// An entry in a log, and the term in which it was appended.
@@ -27,31 +26,31 @@ pub(crate) struct LogSlot {
 }
 
 impl LogSlot {
-    /// What it is once it is committed.
+    /// Returns this entry as a commit at `index`.
     pub(crate) fn committed_at(&self, index: usize) -> Commit {
         Commit::appended_in(self.term, index as u64, self.payload.clone())
     }
 }
 
-/// The log of one seed. The index of an entry is its place.
+/// The Raft state of one seed. An entry's index is its position in `entries`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplicatedLog {
-    /// The highest term it has heard of.
+    /// The highest term that this seed has seen.
     pub(crate) term: u64,
-    /// Who leads in that term, as far as it has heard.
+    /// The leader of `term`, if this seed knows it.
     pub(crate) leader: Option<SeedId>,
-    /// The term whose leader it knows to be gone.
+    /// The term whose leader this seed knows to be dead.
     pub(crate) gone_in: u64,
     entries: Vec<Rc<LogSlot>>,
-    /// So many are on disk.
+    /// The number of entries on disk.
     written: usize,
-    /// So many are committed, as far as it knows.
+    /// The number of entries that this seed knows to be committed.
     pub(crate) committed: usize,
-    /// So many were handed to the core.
+    /// The number of entries that were delivered to the core.
     pub(crate) applied: usize,
-    /// A registry on disk, and how many entries made it.
+    /// The snapshot on disk, with the number of entries that it covers.
     snapshot: Option<(usize, Registry)>,
-    /// At the leader: how many of its entries each other seed has written.
+    /// At the leader, the number of entries that each other seed has written.
     matched: BTreeMap<SeedId, usize>,
     history: Option<History>,
 }
@@ -69,19 +68,19 @@ impl ReplicatedLog {
         self.entries.last().map_or(0, |slot| slot.term)
     }
 
-    /// How new its log is on disk; by this, elections are decided.
+    /// Returns the last term and the length of the log on disk. Elections compare this pair.
     pub(crate) fn freshness(&self) -> (u64, usize) {
         let last = self.written.checked_sub(1).and_then(|last| self.entries.get(last));
         (last.map_or(0, |slot| slot.term), self.written)
     }
 
-    /// Where the entry before that place stands.
+    /// Returns the position of the last of the first `len` entries.
     fn position(&self, len: usize) -> LogPosition {
         let last = len.checked_sub(1).and_then(|last| Some((last as u64, self.entries.get(last)?.term)));
         last.map_or_else(LogPosition::default, |(index, term)| LogPosition { term, index })
     }
 
-    /// What is on disk, but for what the process adds to it.
+    /// Returns the state on disk, without the run and process counters.
     pub(crate) fn on_disk(&self) -> DirectoryState {
         DirectoryState {
             term: self.term,
@@ -91,23 +90,23 @@ impl ReplicatedLog {
         }
     }
 
-    /// At the leader: what a seed has acknowledged.
+    /// At the leader, returns what `seed` has acknowledged.
     pub(crate) fn acknowledged_by(&self, seed: SeedId) -> Acknowledged {
         let matched = self.matched.get(&seed).copied().unwrap_or(0);
         let committed = self.position(matched.min(self.committed));
         Acknowledged { term: self.term, last: self.position(matched), committed }
     }
 
-    /// Begins the log of a new cluster of these seeds, in no term yet. A log that has begun stays as it is: a seed that
-    /// ended while its cluster formed is told to form once more.
+    /// Bootstraps the log with these voters, in term 0. Leaves a non-empty log unchanged, because a seed that crashed
+    /// during bootstrap bootstraps again.
     pub(crate) fn begin(&mut self, seeds: BTreeSet<SeedId>) {
         if self.entries.is_empty() {
             self.push(Rc::new(LogSlot { term: 0, payload: Payload::Seeds(vec![seeds]) }));
         }
-        assert!(matches!(self.entries[0].payload, Payload::Seeds(_)), "a log begins with its seeds");
+        assert!(matches!(self.entries[0].payload, Payload::Seeds(_)), "the first entry must list the voters");
     }
 
-    /// What the log tells of its cluster, applied or not.
+    /// Returns the cluster's history according to all entries, including unapplied ones.
     pub(crate) fn history(&self) -> Option<&History> {
         self.history.as_ref()
     }
@@ -135,7 +134,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// The voters: the sets of the last entry that names them.
+    /// Returns the voter sets of the last configuration entry. A joint configuration has two.
     pub(crate) fn voters(&self) -> Vec<BTreeSet<SeedId>> {
         let sets = |slot: &Rc<LogSlot>| match &slot.payload {
             Payload::Seeds(sets) => Some(sets.clone()),
@@ -144,7 +143,7 @@ impl ReplicatedLog {
         self.entries.iter().rev().find_map(sets).unwrap_or_default()
     }
 
-    /// The place of the last entry that names them, committed or not.
+    /// Returns the index of the last configuration entry, committed or not.
     pub(crate) fn voters_at(&self) -> usize {
         let names = |slot: &Rc<LogSlot>| matches!(slot.payload, Payload::Seeds(_));
         let last = self.entries.iter().rposition(names);
@@ -152,7 +151,7 @@ impl ReplicatedLog {
         last
     }
 
-    /// Whether that entry is committed.
+    /// Returns whether the last configuration entry is committed.
     pub(crate) fn voters_committed(&self) -> bool {
         !self.entries.is_empty() && self.voters_at() < self.committed
     }
@@ -163,7 +162,7 @@ impl ReplicatedLog {
         self.leader == Some(me)
     }
 
-    /// It has won an election; its first entry is blank.
+    /// Becomes the leader of `term` and appends a blank entry.
     pub(crate) fn lead(&mut self, me: SeedId, term: u64) {
         self.term = term;
         self.leader = Some(me);
@@ -171,13 +170,13 @@ impl ReplicatedLog {
         self.append(Payload::Blank);
     }
 
-    /// The leader appends.
+    /// Appends an entry at the leader.
     pub(crate) fn append(&mut self, payload: Payload) {
         let slot = LogSlot { term: self.term, payload };
         self.push(Rc::new(slot));
     }
 
-    /// Another seed has written so much.
+    /// Records that `seed` has written `len` entries.
     pub(crate) fn matched(&mut self, seed: SeedId, len: usize) {
         let known = self.matched.entry(seed).or_insert(0);
         *known = len.max(*known);
@@ -187,7 +186,7 @@ impl ReplicatedLog {
         self.matched.get(&seed).copied().unwrap_or(0) < self.entries.len()
     }
 
-    /// At the leader: how far the log is committed by what it knows. Only an entry of its own term counts.
+    /// At the leader, returns the number of entries that can be committed. Only an entry of its own term advances it.
     pub(crate) fn majority_has(&self, me: SeedId) -> usize {
         let has = |seed: &SeedId| {
             if *seed == me { self.written } else { self.matched.get(seed).copied().unwrap_or(0) }
@@ -204,7 +203,7 @@ impl ReplicatedLog {
 
     // ---- following ----
 
-    /// Takes a leader's entries from that place on, in place of its own. Returns how many of its own it had to give up.
+    /// Appends a leader's entries from index `from` on. Returns the number of conflicting entries that were truncated.
     pub(crate) fn follow(
         &mut self,
         (leader, term): (SeedId, u64),
@@ -228,13 +227,13 @@ impl ReplicatedLog {
         given_up
     }
 
-    /// At the leader: what a seed has not written yet, and from where on.
+    /// At the leader, returns the first index that `seed` has not written, and the entries from there on.
     pub(crate) fn missing_at(&self, seed: SeedId) -> (usize, Vec<Rc<LogSlot>>) {
         let from = self.matched.get(&seed).copied().unwrap_or(0).min(self.entries.len());
         (from, self.entries[from..].to_vec())
     }
 
-    /// The disk has written the first `len` entries, unless they are others by now.
+    /// Records that the first `len` entries are on disk, unless they have been replaced since the write began.
     pub(crate) fn wrote(&mut self, term: u64, len: usize) {
         let same = len > 0 && self.entries.get(len - 1).is_some_and(|slot| slot.term == term);
         if same {
@@ -242,7 +241,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// What `wrote` must be told when the disk has written everything that is here.
+    /// If some entries are unwritten, returns the arguments for `mark_written` once they are on disk.
     pub(crate) fn to_write(&self) -> Option<(u64, usize)> {
         (self.written < self.entries.len()).then(|| (self.last_term(), self.entries.len()))
     }
@@ -251,12 +250,12 @@ impl ReplicatedLog {
         self.written
     }
 
-    /// So many are committed, says the leader.
+    /// Advances the commit point to `len` entries.
     pub(crate) fn commit(&mut self, len: usize) {
         self.committed = self.committed.max(len.min(self.entries.len()));
     }
 
-    /// What is to be handed to the core now.
+    /// Returns the committed entries that the core has not received yet, and marks them as applied.
     pub(crate) fn take_committed(&mut self) -> Vec<Commit> {
         let from = std::mem::replace(&mut self.applied, self.committed);
         let commit = |(index, slot): (usize, &Rc<LogSlot>)| slot.committed_at(index);
@@ -267,17 +266,17 @@ impl ReplicatedLog {
             .collect()
     }
 
-    /// A registry is kept on disk.
+    /// Stores a snapshot on disk.
     pub(crate) fn keep_snapshot(&mut self, registry: Registry) {
         self.snapshot = Some((registry.applied() as usize + 1, registry));
     }
 
-    /// The registry on disk.
+    /// Returns the snapshot on disk.
     pub(crate) fn snapshot(&self) -> Option<&Registry> {
         self.snapshot.as_ref().map(|(_, registry)| registry)
     }
 
-    /// The process has ended: what was not written is lost. Returns the registry that the next one begins with.
+    /// Discards the unwritten entries and volatile state. Returns the registry with which the next process starts.
     pub(crate) fn crash(&mut self) -> Registry {
         let written =
             self.written.max(self.snapshot.as_ref().map_or(0, |(len, _)| *len)).min(self.entries.len());
@@ -286,14 +285,16 @@ impl ReplicatedLog {
         self.leader = None;
         self.matched.clear();
         let (applied, registry) = self.snapshot.clone().unwrap_or_default();
-        // What is committed is learnt again from the next leader.
+        // The seed learns the commit point again from the next leader.
         self.committed = applied;
         self.applied = applied;
         registry
     }
 
-    /// What is committed, as of a cluster of another name: one of the same seeds, whose directories were others, and of
-    /// the same members but for one, which has left, so that its views are newer. None before the founding.
+    /// Returns a copy of the committed log that belongs to a foreign cluster, or `None` before bootstrap.
+    ///
+    /// The copy has the same seeds but other cluster and directory IDs. One member has left in it, so its views are
+    /// newer.
     pub(crate) fn of_another_cluster(&self) -> Option<ReplicatedLog> {
         let mut registry = Registry::default();
         let mut other = ReplicatedLog { term: self.term, ..ReplicatedLog::default() };
@@ -335,7 +336,7 @@ impl ReplicatedLog {
         Some(other)
     }
 
-    /// Planted: the last committed entry is gone, on this disk and for ever.
+    /// Discards the last committed entry. Only bug injection calls this.
     pub(crate) fn forget_last(&mut self) {
         let len = self.committed.saturating_sub(1).max(self.snapshot.as_ref().map_or(1, |(len, _)| *len));
         self.committed = self.committed.min(len);
@@ -353,10 +354,10 @@ mod tests {
         let mut log = ReplicatedLog::default();
         log.begin(seeds.clone());
         log.lead(SeedId(0), 1);
-        let (term, len) = log.to_write().expect("nothing is on the disk yet");
+        let (term, len) = log.to_write().expect("the entries should be unwritten");
         log.wrote(term, len);
 
-        // Everybody ends before the cluster is founded, and comes back to form it.
+        // All seeds crash before the bootstrap completes, and then bootstrap again.
         log.crash();
         log.begin(seeds.clone());
 

@@ -1,8 +1,7 @@
-//! TCP as processes see it: ordered, reliable while it lasts, and each end with an opinion of its own.
+//! A model of TCP connections: ordered and reliable, with separate state at each end.
 //!
-//! An end that is closed says so to the other, if the network lets it. A host that is off says nothing: the other end
-//! stays open until it sends and is not acknowledged for as long as the kernel allows, or until the host is back and
-//! answers that it knows of no such connection.
+//! Closing an end notifies the other end if the network allows it. A host that is powered off sends nothing. The other
+//! end then stays open until its kernel times out, or until the host returns and resets the connection.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,67 +12,67 @@ use coterie_peer::core::SeedSlot;
 
 use super::host::Host;
 
-/// How long the kernel keeps data that nobody acknowledges before it gives a connection up, as nodes ask it to.
+/// The time after which the kernel drops a connection with unacknowledged data. Nodes configure this value.
 pub(crate) const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
 
-/// What the end that opened a connection wants with it.
+/// The purpose for which a connection was opened.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Use {
-    /// To be neighbours.
+    /// A link between neighbours.
     Link,
     /// A session of a peer with a seed.
     Session(SeedSlot),
-    /// One question to a juror.
+    /// One vote request to a juror.
     Question(Address),
-    /// From one seed to another: its host, and the id that it is known by to the one that dials.
+    /// A mesh connection, with the target's host index and the ID by which the dialling seed knows it.
     Mesh(usize, SeedId),
 }
 
-/// What goes over a connection.
+/// A unit of transmission: a message, or the end of the connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Packet {
     Message(Box<Message>),
     End,
 }
 
-/// One end: a process, and which of its starts.
+/// The process at one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TcpEnd {
     pub(crate) host: Host,
     pub(crate) start: u64,
 }
 
-/// A connection.
+/// A connection. Each array has one element per end.
 #[derive(Debug)]
 pub(crate) struct TcpConnection {
-    /// The end that opened it, and the one that accepted.
+    /// The end that dialled, then the end that accepted.
     pub(crate) ends: [TcpEnd; 2],
     pub(crate) purpose: Use,
     /// Whether each end has it open.
     open: [bool; 2],
-    /// When the last packet towards each end arrives: none overtakes it.
+    /// The arrival time of the last packet towards each end. Later packets cannot overtake it.
     arrives: [Instant; 2],
-    /// What each end has sent and a cut holds back.
+    /// The packets that each end has sent and a partition holds back.
     stalled: [VecDeque<Packet>; 2],
-    /// What has come to each end, which is too busy to read it.
+    /// The packets that have arrived at each end while it is too busy to read.
     unread: [VecDeque<Packet>; 2],
-    /// What each end awaits of its outbox.
+    /// The outbox notifications that each end is waiting for.
     awaits: [Awaited; 2],
     /// Whether a middlebox accepted the connection and discards everything that is sent on it.
     pub(crate) is_dead_end: bool,
 }
 
-/// What an end wants to know once all that it sent is read.
+/// The notifications that an end wants when its outbox drains.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Awaited {
-    /// That a push is written.
+    /// A seed waits until a push is written.
     pub(crate) drained: bool,
-    /// That there is room for the gossip that it left out.
+    /// A peer waits for capacity to send the gossip that it skipped.
     pub(crate) room: bool,
 }
 
 impl TcpConnection {
-    /// Which of the two ends `host` is.
+    /// Returns the index of `host`'s end.
     pub(crate) fn side(&self, host: Host) -> usize {
         usize::from(self.ends[0].host != host)
     }
@@ -82,13 +81,13 @@ impl TcpConnection {
         self.open[side]
     }
 
-    /// A packet that would arrive at `at` at that end: when it does, after all that came before it.
+    /// Returns the arrival time of a packet for `side`: `at`, or later if an earlier packet is still in flight.
     pub(crate) fn queue(&mut self, side: usize, at: Instant) -> Instant {
         self.arrives[side] = self.arrives[side].max(at);
         self.arrives[side]
     }
 
-    /// Whether something that this end sent is held back.
+    /// Returns whether a partition holds back packets that `side` has sent.
     pub(crate) fn is_stalled(&self, side: usize) -> bool {
         !self.stalled[side].is_empty()
     }
@@ -97,7 +96,7 @@ impl TcpConnection {
         self.stalled[side].push_back(packet);
     }
 
-    /// How much this end has sent that the other has not read.
+    /// Returns the number of packets from `side` that are held back or unread.
     pub(crate) fn waits(&self, side: usize) -> usize {
         self.stalled[side].len() + self.unread[1 - side].len()
     }
@@ -165,7 +164,7 @@ impl TcpConnections {
         self.all.get_mut(&id)
     }
 
-    /// One end has it open no longer. When neither has, it is forgotten.
+    /// Closes one end. Removes the connection once both ends are closed and this end has nothing left to send.
     pub(crate) fn close(&mut self, id: u64, side: usize) {
         let Some(connection) = self.all.get_mut(&id) else { return };
         connection.open[side] = false;
@@ -176,7 +175,7 @@ impl TcpConnections {
         }
     }
 
-    /// One end has given it up: what it had to send is gone too.
+    /// Closes one end and discards its unsent packets.
     pub(crate) fn abandon(&mut self, id: u64, side: usize) {
         if let Some(connection) = self.all.get_mut(&id) {
             connection.stalled[side].clear();
@@ -184,7 +183,7 @@ impl TcpConnections {
         self.close(id, side);
     }
 
-    /// All of them, with the hosts at their ends.
+    /// Returns the ID and hosts of every connection.
     pub(crate) fn ends(&self) -> Vec<(u64, [Host; 2])> {
         self.all.iter().map(|(id, connection)| (*id, connection.ends.map(|end| end.host))).collect()
     }
@@ -198,12 +197,12 @@ impl TcpConnections {
         }
     }
 
-    /// The connections of a host.
+    /// Returns the IDs of a host's connections.
     pub(crate) fn of(&self, host: Host) -> Vec<u64> {
         self.of.get(&host).map(|own| own.iter().copied().collect()).unwrap_or_default()
     }
 
-    /// Everything that was held back, to be sent again in the same order.
+    /// Removes and returns all held-back packets, in sending order.
     pub(crate) fn unstall(&mut self) -> Vec<(u64, usize, Packet)> {
         let mut released = Vec::new();
         for (id, connection) in &mut self.all {

@@ -1,6 +1,6 @@
-//! Draws middleboxes, revocations and restores of all seeds.
+//! Generates middleboxes, revocations and restores of all seeds.
 //!
-//! Each has its own random generator, so that it does not change the other faults of a plan.
+//! Each has its own RNG, so that it does not change the other faults of a plan.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const HAS_RESTORE: f64 = 0.2;
 /// Faults with their times in milliseconds.
 type Faults = Vec<(u64, Fault)>;
 
-/// Returns the additional faults of plan `number`, unsorted.
+/// Returns the additional faults of the plan with this RNG seed, unsorted.
 pub(super) fn draw(number: u64, swarm: &Swarm) -> Faults {
     let mut faults = Vec::new();
     let mut add = |stream: u64, share: f64, draw: fn(&mut ChaCha8Rng, &Swarm) -> Faults| {
@@ -96,9 +96,10 @@ fn proxy(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Faults {
 fn seed_failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64) -> Faults {
     let at = at + rng.random_range(0..=swarm.lease.as_millis() as u64 + 300);
     let seed = Host::Seed(rng.random_range(0..swarm.seeds));
-    match rng.random_bool(0.5) {
-        true => vec![(at, Fault::Depose)],
-        false => vec![(at, Fault::Kill(seed)), (at + rng.random_range(1..500), Fault::Start(seed))],
+    if rng.random_bool(0.5) {
+        vec![(at, Fault::Depose)]
+    } else {
+        vec![(at, Fault::Kill(seed)), (at + rng.random_range(1..500), Fault::Start(seed))]
     }
 }
 

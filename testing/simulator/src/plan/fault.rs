@@ -1,4 +1,4 @@
-//! What goes wrong in a run.
+//! The faults that a run can inject.
 
 use std::time::Duration;
 
@@ -12,44 +12,43 @@ use crate::model::host::Host;
 use crate::model::machine::Prices;
 use crate::model::middlebox::{Firewall, Proxy};
 
-/// Hosts on which seeds can be added later.
+/// The number of spare hosts on which seeds can be added later.
 pub const SPARE_SEEDS: usize = 3;
 
-/// When everybody has joined, and at rest.
+/// The time of the first trigger. By then all peers have joined and the cluster is idle.
 const FIRST_TRIGGER: Duration = Duration::from_secs(15);
 
-/// From the end of one trigger to the next: more than until what it left is done, and the ten seconds after that within
-/// which there must be rest.
+/// The gap between two triggers. It exceeds the 20 s for draining the backlog plus the 10 s for recovery.
 const TRIGGERS_APART: Duration = Duration::from_secs(32);
 
-/// One thing that goes wrong, or right again.
+/// A fault, a recovery, or an action of an operator or application.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// A process is killed: its kernel closes its connections.
+    /// A process is killed. Its kernel closes its connections.
     Kill(Host),
-    /// A host loses its power: nobody is told.
+    /// A host loses power. Its connections end without notice.
     Darken(Host),
-    /// A process is started, if none runs there.
+    /// A process starts, unless one already runs on the host.
     Start(Host),
-    /// A process stands still, and goes on after this time.
+    /// A process pauses for this time.
     Pause(Host, Duration),
-    /// A peer leaves in order.
+    /// A peer leaves gracefully.
     Leave(usize),
-    /// A host answers late from now on.
+    /// A host's packets are delayed by this time.
     Slow(Host, Duration),
-    /// Nothing passes from one host to another.
+    /// All packets from the first host to the second are dropped.
     Cut(Host, Host),
-    /// Hosts on either side do not reach each other.
+    /// All packets between the two groups are dropped.
     Partition(Vec<Host>, Vec<Host>),
-    /// Nothing reaches a host.
+    /// All packets to a host are dropped.
     Deafen(Host),
-    /// It is reached again.
+    /// A host receives packets again.
     Undeafen(Host),
-    /// Nothing that a host sends arrives.
+    /// All packets from a host are dropped.
     Mute(Host),
-    /// So many of a hundred packets are lost from now on.
+    /// This percentage of all packets is lost.
     Lose(u32),
-    /// So many of a hundred packets to and from a host are lost.
+    /// This percentage of the packets to and from a host is lost.
     LoseAt(Host, u32),
     /// A firewall in front of a peer answers these hosts with TCP resets.
     Firewall(usize, Firewall, Vec<Host>),
@@ -57,20 +56,20 @@ pub enum Fault {
     Proxy(Host, Proxy),
     /// A second process accepts the connections to a peer's address and asks to join, while the peer keeps running.
     Impostor(usize),
-    /// All cuts, losses, delays, firewalls, proxies and impostors are over.
+    /// All partitions, losses, delays, firewalls, proxies and impostors end.
     Heal,
-    /// All seeds are killed in one moment.
+    /// All seeds are killed at once.
     KillAllSeeds,
-    /// A seed is killed and started again without its directory.
+    /// A seed is killed and restarted with an empty data directory.
     Wipe(usize),
-    /// An operator copies a seed's directory, and puts the copy in its place after this time.
+    /// An operator copies a seed's data directory, and restores the copy after this time.
     Copy(usize, Duration),
-    /// The copy takes the place of the directory, and the seed is started again.
+    /// A seed is restarted on the copy of its data directory.
     Restore(usize),
-    /// A seed is stopped and started on a directory of another cluster, which had the same seeds; after this time its
-    /// own is back.
+    /// A seed is restarted on the data directory of a foreign cluster with the same seeds. After this time it gets its
+    /// own directory back.
     Mistake(usize, Duration),
-    /// A seed is started on its own directory again.
+    /// A seed is restarted on its own data directory.
     Undo(usize),
     /// An operator backs up the disks of all seeds at one moment.
     BackUpSeeds,
@@ -78,26 +77,26 @@ pub enum Fault {
     RestoreSeeds(Duration),
     /// An operator revokes the member at a peer's address. Does nothing in an insecure cluster.
     Revoke(usize),
-    /// An operator adds a seed on a host that has had none, and starts it.
+    /// An operator adds a seed on a spare host and starts it.
     AddSeed(usize),
     /// An operator removes a seed.
     RemoveSeed(usize),
     /// An operator replaces a seed that lost its directory, and starts it again.
     ReplaceSeed(usize),
-    /// Another seed leads.
+    /// Another seed is elected leader.
     Depose,
-    /// These seeds vote in a term in which nobody wins.
+    /// These seeds vote in an election without a winner.
     ElectNobody(Vec<usize>),
-    /// A peer says something.
+    /// A peer sends a broadcast.
     Say(usize),
-    /// A peer is to carry other tags.
+    /// A peer changes its tags.
     Carry(usize),
-    /// Something happens to many, and ends.
+    /// A temporary disturbance affects many nodes.
     Trigger(Trigger),
 }
 
 impl Fault {
-    /// The hosts that it is about.
+    /// Returns the hosts that the fault names.
     pub fn hosts(&self) -> Vec<Host> {
         match self {
             Fault::Kill(host)
@@ -134,7 +133,7 @@ impl Fault {
         }
     }
 
-    /// The faults of a world, each with the milliseconds from its start.
+    /// Generates the faults of a run, each with its time in milliseconds.
     pub fn draw(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
         let until = swarm.chaos.as_millis() as u64;
         let mut faults = Vec::new();
@@ -144,7 +143,7 @@ impl Fault {
             let at = rng.random_range(1_000..until);
             faults.push((at, Fault::of(kind, rng, swarm)));
             if rng.random_bool(0.3) {
-                // What follows closely on a fault is what nobody thought of.
+                // Faults in quick succession find races.
                 let kind = swarm.kinds.choose(rng).map_or(kind, |(kind, _)| *kind);
                 let at = (at + rng.random_range(0..50)).min(until - 1);
                 faults.push((at, Fault::of(kind, rng, swarm)));
@@ -154,14 +153,14 @@ impl Fault {
         faults
     }
 
-    /// The triggers of a world in which nothing else goes wrong: each ends, and leaves time to come to rest.
+    /// Generates the triggers of a run without other faults. Each is followed by time to recover.
     pub(super) fn triggers(rng: &mut ChaCha8Rng, swarm: &Swarm, prices: &Prices) -> Vec<(u64, Fault)> {
         let mut at = FIRST_TRIGGER;
         let mut faults = Vec::new();
         loop {
             let trigger = Trigger::any(rng, swarm, prices);
             let lasts = trigger.lasts();
-            // There is time left in which it must become calm.
+            // The last trigger also needs time to recover.
             if at + lasts + TRIGGERS_APART > swarm.chaos {
                 break;
             }
@@ -216,7 +215,7 @@ impl Fault {
         }
     }
 
-    /// A partition of any shape: among the seeds, among the peers, between them, through everybody.
+    /// Generates a partition among the seeds, among the peers, between seeds and peers, or across all nodes.
     fn partition(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Fault {
         let seeds = (0..swarm.seeds).map(Host::Seed);
         let peers = (0..swarm.peers).map(Host::Peer);

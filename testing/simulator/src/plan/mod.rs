@@ -1,4 +1,4 @@
-//! Everything that determines a run.
+//! Plans: the options and faults that determine a run.
 
 mod additions;
 pub mod fault;
@@ -21,52 +21,52 @@ use self::swarm::Swarm;
 use crate::model::host::Host;
 use crate::model::machine::Prices;
 
-/// How likely it is that a world has rows of faults, too.
+/// The share of plans with fault sequences.
 const HAS_STORIES: f64 = 0.3;
 
-/// How likely it is that its seeds behave as if they had thousands of sessions.
+/// The share of plans in which seeds behave as if they had thousands of sessions.
 const IS_CROWDED: f64 = 0.1;
 
-/// How likely it is that its seeds have keys.
+/// The share of plans with a secure cluster.
 const IS_CLOSED: f64 = 0.25;
 
-/// A run, before it happens.
+/// The complete description of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// Its number, from which everything else that is left to chance follows.
+    /// The RNG seed, which determines every random choice during the run.
     pub number: u64,
-    /// What the world is like.
+    /// The options of the run.
     pub swarm: Swarm,
-    /// What goes wrong, each with its time in milliseconds.
+    /// The faults, each with its time in milliseconds.
     pub faults: Vec<(u64, Fault)>,
-    /// What of it belongs together.
+    /// The fault sequences that are included in `faults`.
     pub stories: Vec<Story>,
-    /// A bug that is planted, to see that it is found.
+    /// A bug to inject, to check that an invariant detects it.
     pub planted_bug: Option<PlantedBug>,
-    /// The host whose words are changed on their way.
+    /// The host whose messages are corrupted in transit.
     pub garbled: Option<Host>,
 }
 
-/// Less than the whole of a plan: what is left of it when it is shrunk, as options of the command.
+/// The part of a plan that remains after shrinking. The fields correspond to command-line options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restriction {
-    /// Only so many peers.
+    /// The number of peers to keep.
     pub peers: Option<usize>,
-    /// Only these faults, by their places in the plan.
+    /// The indices of the faults to keep.
     pub keep: Option<Vec<usize>>,
-    /// Chaos ends after so many milliseconds.
+    /// The time in milliseconds at which fault injection ends.
     pub until: Option<u64>,
 }
 
 impl Plan {
-    /// The plan of that number.
+    /// Generates the plan for an RNG seed.
     pub fn draw(number: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(number);
         let mut swarm = Swarm::any(&mut rng);
         let mut faults = Fault::draw(&mut rng, &swarm);
-        // Last of all, so that the worlds that tests name are as they were.
+        // Sampled last, so that the plans that tests name by RNG seed do not change.
         swarm.draws_knobs = rng.random_bool(0.5);
-        // Of a generator of its own, for the same reason.
+        // These use separate RNGs for the same reason.
         swarm.is_crowded = ChaCha8Rng::seed_from_u64(!number).random_bool(IS_CROWDED);
         swarm.is_closed = ChaCha8Rng::seed_from_u64(number.rotate_left(32) ^ 1).random_bool(IS_CLOSED);
         swarm.draw_lease(&mut ChaCha8Rng::seed_from_u64(number.rotate_left(32) ^ 2));
@@ -80,7 +80,7 @@ impl Plan {
         Plan { number, swarm, faults, stories, planted_bug: None, garbled: None }
     }
 
-    /// A world in which work has a price and nothing goes wrong but what ends: its peace is looked at.
+    /// Generates a plan with CPU contention whose only faults are triggers. It tests recovery from overload.
     fn triggered(number: u64, drawn: &Swarm, rng: &mut ChaCha8Rng) -> Self {
         let mut swarm = Swarm { overlay: drawn.overlay, ..Swarm::calm(drawn.seeds, drawn.peers) };
         swarm.chaos = Duration::from_secs(rng.random_range(60..150));
@@ -90,25 +90,25 @@ impl Plan {
         Plan { number, swarm, faults, stories: Vec::new(), planted_bug: None, garbled: None }
     }
 
-    /// The plan of that number for so many peers, however many they are.
+    /// Generates the plan for an RNG seed with a given number of peers.
     pub fn large(number: u64, peers: usize) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(number);
         let mut swarm = Swarm::any(&mut rng);
         swarm.peers = peers;
         swarm.max_neighbours = 16;
-        // All at once they would be a queue of registrations, and nothing else would be seen.
+        // If all peers started at once, the run would test only the registration queue.
         swarm.start_within = Duration::from_millis(2 * peers as u64);
         swarm.chaos += swarm.start_within;
         let faults = Fault::draw(&mut rng, &swarm);
         Plan { number, swarm, faults, stories: Vec::new(), planted_bug: None, garbled: None }
     }
 
-    /// A calm world of so many nodes with these faults.
+    /// Creates a plan from explicit options and faults.
     pub fn of(number: u64, swarm: Swarm, faults: Vec<(u64, Fault)>) -> Self {
         Plan { number, swarm, faults, stories: Vec::new(), planted_bug: None, garbled: None }
     }
 
-    /// What is left of it.
+    /// Returns the part of the plan that `to` keeps.
     pub fn restricted(&self, to: &Restriction) -> Plan {
         let peers = to.peers.unwrap_or(self.swarm.peers);
         let there = |host: &Host| match host {
@@ -128,7 +128,7 @@ impl Plan {
 }
 
 impl fmt::Display for Restriction {
-    /// As the options of `simulate`.
+    /// Formats the restriction as options of `simulate`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(peers) = self.peers {
             write!(f, " --peers {peers}")?;

@@ -1,97 +1,97 @@
-//! Bugs that can be planted, each of which one invariant must find.
+//! Bugs that the simulator can inject, to show that the invariants detect them.
 //!
-//! They stand between cores and world, so that the cores stay clean: a core that leaves a change out of a push, and a
-//! world that takes it out of the push on its way, are the same to everybody else.
+//! The bugs are applied outside the cores, so the cores need no test hooks. For example, removing a change from a push
+//! in transit is indistinguishable from a seed that omits it.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A planted bug.
+/// A bug to inject. The variant names are the values of `--inject`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlantedBug {
-    /// Seeds leave the last change out of a push that has several.
+    /// Seeds omit the last change from a push with several changes.
     PushLeavesOneOut,
-    /// When the leader changes, the log forgets the last entry that was committed.
+    /// A change of leader discards the last committed entry.
     LogForgets,
-    /// In a closed world a leader is believed who signs in the name of others.
+    /// In a secure cluster, a leader can sign votes for other seeds.
     AnybodySigns,
-    /// In a closed world a member's words are believed whoever passes them on.
+    /// In a secure cluster, peers neither sign nor verify broadcasts.
     AnybodySpeaks,
-    /// Seeds vote for a death without waiting for their own probe.
+    /// Seeds vote for a death regardless of their own probe.
     VoteWithoutProbe,
-    /// The seeds' probes take a lost packet for silence.
+    /// Seeds' probes use one connection and a hundredth of the timeout, so a lost packet looks like silence.
     ProbesGiveUp,
-    /// The leader proposes no death that nobody reported.
+    /// The leader proposes only deaths that a peer reported.
     AbsenceIsIgnored,
-    /// A life that was removed is never told.
+    /// Seeds do not notify a member of its removal.
     RemovedAreNotTold,
-    /// A seed does not pass on that a member wants to carry other tags.
+    /// Requests to change tags are dropped.
     TagsAreForgotten,
-    /// Gossip is given another number on its way.
+    /// A forwarded broadcast gets a new sequence number.
     GossipRenumbered,
-    /// Gossip is not passed on, nor asked for.
+    /// Peers do not forward broadcasts.
     GossipNotPassedOn,
-    /// A seed installs a snapshot that is older than what it has.
+    /// A seed installs a snapshot that is older than its registry.
     OldSnapshot,
-    /// A push brings an ended life back.
+    /// A push adds a dead member again.
     EndedComeBack,
-    /// A ballot's record says that it was carried before it was opened.
+    /// A death record swaps the times at which the ballot was opened and proposed.
     StagesReversed,
-    /// Every HELLO claims to mend the overlay.
+    /// Every `HELLO` claims to repair the overlay.
     EveryHelloMends,
-    /// Nobody is told to mend the overlay.
+    /// Seeds' requests to repair the overlay are dropped.
     NobodyMends,
-    /// A peer that is to leave ends at once.
+    /// A leaving peer exits at once, without notifying any node.
     LeavesWithoutAWord,
-    /// A peer takes microseconds for milliseconds.
+    /// One peer's clock runs 1,000 times too fast.
     WrongUnitOfTime,
-    /// A seed without its directory takes part again.
+    /// A seed that lost its data directory votes again.
     EmptySeedTakesPart,
-    /// A seed that runs on a copy of its directory is let in, whatever it has forgotten.
+    /// Seeds accept a seed that runs on an old copy of its data directory.
     CopiesGoOn,
-    /// Seeds let in those of another cluster.
+    /// Seeds accept seeds of another cluster.
     ClustersMix,
-    /// On a session, either end takes the other for one of its own cluster.
+    /// Both ends of a session assume that the other belongs to their cluster.
     SessionsMix,
-    /// No node says what is wrong with it.
+    /// Nodes log no warnings.
     NobodyComplains,
-    /// Who reports a death that the seeds do not find is not told so.
+    /// Seeds do not notify a reporter that its report was rejected.
     RejectionsAreNotTold,
-    /// Of two links of one pair, one is closed without a word.
+    /// A duplicate link is closed without a `CLOSE` message.
     DuplicatesEndWithoutAWord,
-    /// A removal takes whoever has come to that address since, in the same push.
+    /// A removal applies to a newer member that joined at the same address in the same push.
     RemovalsNameAddresses,
-    /// What was found of the life before is held against whoever is at its address now.
+    /// Reports and votes about a former member apply to the current member at its address.
     DoubtsNameAddresses,
-    /// Who stood still takes that time for the silence of others, and everybody believes it.
+    /// A node counts its own stall as the silence of others, and jurors and seeds always vote dead.
     SleepersAreBelieved,
-    /// A PONG on a link answers no ping.
+    /// A `PONG` on a link matches no ping.
     PongsAnswerNothing,
-    /// That somebody was found alive is forgotten at once.
+    /// Nodes immediately forget that a suspect was found alive.
     AcquittalsAreForgotten,
-    /// No node finds itself unwell.
+    /// A node's health score recovers immediately.
     NobodyDoubtsItself,
-    /// Who stood still takes that time for the silence of others.
+    /// A node counts its own stall as the silence of others.
     LateIsNotLate,
-    /// Time-outs do not learn.
+    /// Timeouts do not adapt to round-trip times.
     NothingIsLearnt,
-    /// What a doubt may cost is bounded by nothing.
+    /// The budgets for probes and vote requests are unlimited.
     BudgetsAreEndless,
-    /// What was heard just now answers no doubt.
+    /// Recent traffic from a suspect does not count as evidence that it is alive.
     NothingIsHeldAsEvidence,
-    /// Where nearly everybody falls silent, it is taken for the fault of each of them.
+    /// A node blames its neighbours even if nearly all of them fall silent together.
     SilenceIsTheOthers,
-    /// That many were removed for silence and are back makes no seed go slower.
+    /// Seeds do not slow down removals when many members that were removed as silent rejoin.
     ReturnsTeachNothing,
-    /// Seeds call silence death, whatever they have promised.
+    /// Seeds vote for removals despite their grants.
     PromisesAreBroken,
-    /// Seeds promise members that their votes may still end.
+    /// Seeds grant leases to members whose removal they have voted for.
     VotersPromise,
-    /// A seed that has just started, and forgotten what it has promised, calls silence death.
+    /// A restarted seed votes for removals without waiting for its forgotten grants to expire.
     StartersForget,
-    /// Members count a lease from when the answer comes, and not from when they asked for it.
+    /// Members count a lease from the arrival of the grant, not from their request.
     LeasesCountFromTheAnswer,
-    /// Seeds that know of new voters let members count by the former ones.
+    /// Seeds grant leases while a change of voters is in their log but not applied.
     FormerVotersPromise,
     /// A seed votes for a death despite its grant if its probe was refused or another process answered.
     RefusalsEndLeases,
@@ -116,7 +116,7 @@ pub enum PlantedBug {
 }
 
 impl PlantedBug {
-    /// The knobs that switch a mechanism off, with what they are multiplied by.
+    /// Returns the knobs that disable a mechanism for this bug, each with its multiplier.
     pub fn forced_knobs(self) -> &'static [(&'static str, f64)] {
         match self {
             PlantedBug::AcquittalsAreForgotten => &[
@@ -147,8 +147,8 @@ impl PlantedBug {
         }
     }
 
-    /// Each with the invariant that must find it, in any worlds. Those that are not here are found in worlds
-    /// of their own, in which other systems had them (`testing/simulator/tests/long/races`).
+    /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
+    /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
     pub const ALL: [(PlantedBug, &'static str); 29] = [
         (PlantedBug::PushLeavesOneOut, "agreement"),
         (PlantedBug::LogForgets, "durability"),
@@ -181,8 +181,8 @@ impl PlantedBug {
         (PlantedBug::UpdatesAreNotReported, "followers"),
     ];
 
-    /// Mechanisms that keep doubts in proportion, each switched off. Found in worlds of their own, in which they matter
-    /// (`testing/simulator/tests/long/doubts`).
+    /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in
+    /// `testing/simulator/tests/long/suspicions.rs` detect them.
     pub const MECHANISMS: [PlantedBug; 8] = [
         PlantedBug::AcquittalsAreForgotten,
         PlantedBug::NobodyDoubtsItself,
@@ -194,8 +194,8 @@ impl PlantedBug {
         PlantedBug::ReturnsTeachNothing,
     ];
 
-    /// Clauses of the rules about leases, each left out. Found in worlds of their own, in which members have one
-    /// (`testing/simulator/tests/long/leases` and `testing/simulator/tests/leases`).
+    /// The bugs that each omit one lease rule. The scenarios in `testing/simulator/tests/long/leases.rs` and
+    /// `testing/simulator/tests/leases.rs` detect them.
     pub const CLAUSES: [PlantedBug; 8] = [
         PlantedBug::PromisesAreBroken,
         PlantedBug::VotersPromise,
@@ -207,8 +207,8 @@ impl PlantedBug {
         PlantedBug::RevocationsIgnoreLeases,
     ];
 
-    /// Parts of the history check, each left out. Scenarios of their own find them (`testing/simulator/tests/restores` and
-    /// `testing/simulator/tests/long/history_load`).
+    /// The bugs that each omit one part of the history check. The scenarios in `testing/simulator/tests/restores.rs`
+    /// and `testing/simulator/tests/long/history_load.rs` detect them.
     pub const HISTORY_CHECK: [PlantedBug; 2] =
         [PlantedBug::ListsAreNotCompared, PlantedBug::ChecksAreNotSpread];
 }

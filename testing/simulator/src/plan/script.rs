@@ -1,4 +1,4 @@
-//! One fault, put to one cluster, to be measured.
+//! The script of one measurement in a scenario: a fault and the peers that it affects.
 
 use std::time::Duration;
 
@@ -9,29 +9,29 @@ use rand::{RngExt, SeedableRng};
 use crate::model::host::Host;
 use crate::plan::fault::Fault;
 
-/// Which peers it happens to.
+/// The way in which the faulty peers are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Choice {
-    /// Any.
+    /// Uniformly at random.
     Random,
-    /// Those with the most links.
+    /// The peers with the most links.
     Hubs,
 }
 
-/// One fault, put to one cluster.
+/// The parameters of one measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
-    /// How many peers it happens to, and which.
+    /// The number of faulty peers.
     pub(crate) count: usize,
     pub(crate) choice: Choice,
-    /// How long it is looked at.
+    /// The duration of the measurement.
     pub(crate) time: Duration,
-    /// How many messages survivors say in the first second.
+    /// The number of broadcasts that the survivors send, about one per millisecond.
     pub(crate) messages: usize,
     pub(crate) what: What,
 }
 
-/// What happens to them.
+/// The fault that a script applies to the chosen peers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum What {
     Killed,
@@ -42,7 +42,7 @@ pub(crate) enum What {
 }
 
 impl Script {
-    /// What happens to these, each with its milliseconds from the beginning.
+    /// Returns the faults for the `faulty` peers, each with its offset in milliseconds.
     pub(crate) fn faults(&self, faulty: &[usize], rng: &mut ChaCha8Rng) -> Vec<(u64, Fault)> {
         let hosts = faulty.iter().map(|index| Host::Peer(*index));
         match self.what {
@@ -64,7 +64,7 @@ impl Script {
         }
     }
 
-    /// Stops of random length, from Lifeguard's shortest to its longest, with random times between them.
+    /// Generates pauses of 128 ms to 32.8 s, the range in the Lifeguard paper, with random gaps between them.
     fn stops(&self, host: Host, rng: &mut ChaCha8Rng) -> Vec<(u64, Fault)> {
         let until = self.time.as_millis() as u64;
         let mut at = rng.random_range(0..2_000);
@@ -78,7 +78,7 @@ impl Script {
     }
 }
 
-/// The peers that a script is about.
+/// Returns the indices of the faulty peers. `links` holds each peer's number of links.
 pub(crate) fn choose(script: &Script, links: &[usize], number: u64) -> Vec<usize> {
     let mut rng = ChaCha8Rng::seed_from_u64(number);
     let mut all: Vec<usize> = (0..links.len()).collect();

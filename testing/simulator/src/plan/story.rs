@@ -1,8 +1,8 @@
-//! What comes together too rarely where each fault is drawn by itself.
+//! Fault sequences that independent random faults would rarely produce.
 //!
-//! Twenty peers that come back within a second, or a seed that is replaced while another's disk is lost: drawn one by
-//! one, such a row of faults comes about once in ten thousand worlds. So some worlds have one or two such rows besides
-//! what else goes wrong in them.
+//! Examples are twenty peers that return within a second, or a seed that is replaced while another loses its disk. By
+//! chance, such a sequence occurs in about one of 10,000 runs. So some plans get one or two in addition to their other
+//! faults.
 
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
@@ -13,25 +13,25 @@ use super::fault::{Fault, SPARE_SEEDS};
 use super::swarm::Swarm;
 use crate::model::host::Host;
 
-/// Faults that follow closely on each other.
+/// A kind of sequence of related faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Story {
-    /// A crowd of peers ends or stands still in one moment, and within a second all of them go on.
+    /// Many peers are killed or paused at once, and all return within a second of each other.
     CrowdComesBack,
-    /// All peers end, and are started at once; half of them end again in the midst of it, and are started again.
+    /// All peers are killed and restarted at once. Half of them are killed and restarted again while they join.
     MassJoin,
-    /// Seeds are added, removed and replaced while directories are lost and seeds end.
+    /// Seeds are added, removed and replaced while other seeds crash or lose their data directories.
     SeedsChangeAmongLosses,
-    /// One election after another has no winner, among joins and deaths.
+    /// Successive elections have no winner, while peers join and die.
     ElectionsFail,
 }
 
 impl Story {
-    /// All of them.
+    /// All kinds of sequences.
     pub const ALL: [Story; 4] =
         [Story::CrowdComesBack, Story::MassJoin, Story::SeedsChangeAmongLosses, Story::ElectionsFail];
 
-    /// Its name, as a mark.
+    /// Returns the name of the sequence's coverage mark.
     pub fn name(self) -> &'static str {
         match self {
             Story::CrowdComesBack => "story_crowd_comes_back",
@@ -41,7 +41,7 @@ impl Story {
         }
     }
 
-    /// One or two of them.
+    /// Chooses one or two sequences.
     pub(super) fn any(rng: &mut ChaCha8Rng) -> Vec<Story> {
         let mut stories = Story::ALL.to_vec();
         stories.shuffle(rng);
@@ -49,7 +49,7 @@ impl Story {
         stories
     }
 
-    /// What goes wrong in it, each with the milliseconds from the start of the world.
+    /// Generates the sequence's faults, each with its time in milliseconds from the start of the run.
     pub(super) fn faults(self, rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
         let until = swarm.chaos.as_millis() as u64;
         let begin = rng.random_range(until / 5..until / 2);
@@ -83,7 +83,7 @@ impl Story {
             }
         }
         if rng.random_bool(0.5) {
-            // Those that they come back to are few, or have just begun.
+            // One seed is down or has just restarted when the peers return.
             let seed = Host::Seed(rng.random_range(0..swarm.seeds));
             faults.push((away.saturating_sub(100), Fault::Kill(seed)));
             faults.push((away + rng.random_range(0..2_000), Fault::Start(seed)));
@@ -98,7 +98,7 @@ impl Story {
             let joined = 3_000 + rng.random_range(0..200);
             faults.push((joined, Fault::Start(Host::Peer(peer))));
             if rng.random_bool(0.5) {
-                // In the midst of its registration, or just after it.
+                // Kill the peer during its registration or just after it.
                 let ended = joined + rng.random_range(0..600);
                 faults.push((ended, Fault::Kill(Host::Peer(peer))));
                 faults.push((ended + rng.random_range(0..500), Fault::Start(Host::Peer(peer))));

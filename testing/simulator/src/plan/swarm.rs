@@ -1,7 +1,7 @@
-//! The options of one world, drawn from its number.
+//! The randomly generated options of a run.
 //!
-//! Swarm testing: a world that has every kind of fault at once hides what only a few of them bring about, for the
-//! others stop it short. So each world lacks most kinds and has much of the rest.
+//! This is swarm testing. In a run with every kind of fault, some faults mask the effects of others. So each run omits
+//! most kinds and has many faults of the remaining ones.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use rand::{Rng, RngExt};
 use crate::model::latency::Latency;
 use crate::model::machine::Prices;
 
-/// Kinds of faults. Each world has some of them.
+/// A kind of fault that a run can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "each is told by its fault: see Fault")]
+#[allow(missing_docs, reason = "`Fault` documents the corresponding variants")]
 pub enum FaultKind {
     KillPeer,
     DarkenPeer,
@@ -50,7 +50,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// All of them.
+    /// All kinds of faults.
     pub const ALL: [FaultKind; 29] = [
         FaultKind::KillPeer,
         FaultKind::DarkenPeer,
@@ -84,65 +84,65 @@ impl FaultKind {
     ];
 }
 
-/// Where nothing is the matter.
+/// The default period within which all seeds start.
 const SEEDS_WITHIN: Duration = Duration::from_millis(300);
 
-/// In how many worlds members have leases.
+/// The share of runs with leases.
 const HAS_LEASES: f64 = 0.3;
 
-/// Kinds that were thought of later than the others.
+/// The kinds that are sampled after all other options, so that the plans that tests name by RNG seed do not change.
 const DRAWN_LATER: [FaultKind; 3] = [FaultKind::CopySeed, FaultKind::MistakeDirectory, FaultKind::Carry];
 
-/// What a world is like.
+/// The options of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Swarm {
-    /// Seeds at the beginning.
+    /// The initial number of seeds.
     pub seeds: usize,
-    /// Peers.
+    /// The number of peers.
     pub peers: usize,
-    /// How long faults go on.
+    /// The duration of fault injection.
     pub chaos: Duration,
-    /// Within how long all peers are started.
+    /// The period within which all peers start.
     pub start_within: Duration,
-    /// Within how long all seeds are started: the cluster begins when the last of them is there.
+    /// The period within which all seeds start. The cluster bootstraps when the last one is up.
     pub seeds_within: Duration,
-    /// How long packets take.
+    /// The one-way network latency.
     pub latency: Latency,
-    /// For which network the nodes' times are.
+    /// The network profile that sets the nodes' timeouts.
     pub network: NetworkKind,
-    /// How long a seed's disk takes to write.
+    /// The latency of a seed's disk writes.
     pub disk: Latency,
-    /// Clocks are off by so many millionths at most.
+    /// The maximum clock drift, in parts per million.
     pub drift_ppm: i64,
     /// How peers choose neighbours.
     pub overlay: OverlayKind,
-    /// Most links of a peer.
+    /// The maximum number of links per peer.
     pub max_neighbours: usize,
-    /// How far a seed may lag behind before it is sent a snapshot, in entries.
+    /// The number of entries by which a seed may lag before it receives a snapshot.
     pub snapshot_lag: usize,
-    /// One in so many proposals is not taken, as by a leader that is too new; 0 for none.
+    /// One in this many proposals fails, as it would at a new leader. 0 means that none fails.
     pub refuses_one_in: u32,
-    /// The kinds of faults there are, and how likely each is beside the others.
+    /// The enabled kinds of faults, with their weights.
     pub kinds: Vec<(FaultKind, u32)>,
-    /// How many faults.
+    /// The number of faults to generate, not counting follow-up faults.
     pub faults: usize,
-    /// Whether timers and limits are drawn, each by itself.
+    /// Whether each knob gets a random value.
     pub draws_knobs: bool,
     /// Whether seeds behave as if each had thousands of sessions.
     pub is_crowded: bool,
-    /// What work costs; nothing, if it takes no time.
+    /// The parameters of CPU contention. With `None`, steps take no time.
     pub prices: Option<Prices>,
-    /// Whether the seeds have keys. Then one of them lies whenever it leads.
+    /// Whether the cluster is secure. If so, one seed and one peer are Byzantine.
     pub is_closed: bool,
-    /// How long the leases are that seeds promise; zero: none.
+    /// The lease duration. Zero disables leases.
     pub lease: Duration,
 }
 
-/// The knobs by which thirty sessions are as many as ten thousand, and some changes as many as a seed keeps.
+/// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
 pub const CROWDED: &[(&str, f64)] = &[("PINGS_PER_SECOND", 0.0045), ("CHANGES_KEPT", 0.0004)];
 
 impl Swarm {
-    /// Any world of 3 to 5 seeds and 5 to 30 peers.
+    /// Generates random options, with 3 to 5 seeds and 5 to 30 peers.
     pub fn any(rng: &mut impl Rng) -> Self {
         let drawn_first = FaultKind::ALL.into_iter().filter(|kind| !DRAWN_LATER.contains(kind));
         let kinds = drawn_first.filter(|_| rng.random_bool(0.4)).collect::<Vec<_>>();
@@ -176,7 +176,7 @@ impl Swarm {
             is_closed: false,
             lease: Duration::ZERO,
         };
-        // After everything else, so that the worlds that tests name are as they were.
+        // Sampled last, so that the plans that tests name by RNG seed do not change.
         let [copy, mistake, carry] = DRAWN_LATER;
         swarm.draw_later(rng, copy);
         swarm.draw_later(rng, mistake);
@@ -187,7 +187,7 @@ impl Swarm {
         swarm
     }
 
-    /// Whether its members have leases, and how long ones.
+    /// Decides whether the run has leases, and their duration.
     pub(super) fn draw_lease(&mut self, rng: &mut impl Rng) {
         if rng.random_bool(HAS_LEASES) {
             self.lease = Duration::from_millis(rng.random_range(200..6_000));
@@ -200,7 +200,7 @@ impl Swarm {
         }
     }
 
-    /// A quiet world of so many nodes: for scenarios and large runs, which bring their own faults.
+    /// Returns fixed options without random faults, for callers that supply their own.
     pub fn calm(seeds: usize, peers: usize) -> Self {
         Swarm {
             seeds,

@@ -1,8 +1,7 @@
-//! What throws a cluster out of its rest, and ends.
+//! Triggers: temporary disturbances that test for metastable failures.
 //!
-//! A system is metastable where it stays out of its rest after the cause is gone, because the work that the cause made
-//! makes more work of its own (Bronson, Aghayev, Charapko, Zhu: Metastable failures in distributed systems, 2021). So
-//! each trigger ends, and within ten seconds of that nobody may be in doubt any more.
+//! In a metastable failure, overload outlasts its cause because the extra work creates more work (Bronson et al.,
+//! *Metastable Failures in Distributed Systems*, 2021). So every trigger ends, and 10 s later no suspicion may remain.
 
 use std::time::Duration;
 
@@ -12,30 +11,30 @@ use rand::rngs::ChaCha8Rng;
 use super::swarm::Swarm;
 use crate::model::machine::Prices;
 
-/// Something that happens to many at once, and is over after a time.
+/// A temporary disturbance that affects many nodes at once.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trigger {
-    /// Other programs take the cores: every step takes so many times as long.
+    /// Other programs take the CPU, so every step is slower by this factor.
     Steal(u32, Duration),
-    /// Everybody stands still, as when a virtual machine is moved.
+    /// All nodes pause, as during the migration of a virtual machine.
     StopAll(Duration),
-    /// Every peer says so many messages, one each millisecond.
+    /// Every peer sends this number of broadcasts, one per millisecond.
     Flood(u32),
-    /// These peers ask all their neighbours about everybody in one moment: nobody who keeps to a budget does that, but
-    /// another program may.
+    /// These peers send each neighbour a vote request about every member at once. Our peers keep to a budget, but
+    /// another implementation may not.
     Questions(Vec<usize>),
-    /// These peers are killed in one moment.
+    /// These peers are killed at once.
     MassDeath(Vec<usize>),
-    /// All peers that do not run are started in one moment.
+    /// All stopped peers start at once.
     MassJoin,
-    /// Every disk takes so many times as long.
+    /// Every disk is slower by this factor.
     SlowDisks(u32, Duration),
-    /// The seeds lose their uplink: they reach each other, and nobody else.
+    /// The seeds can reach each other but no peer.
     UplinkGone(Duration),
 }
 
 impl Trigger {
-    /// Any of them.
+    /// Generates a random trigger.
     pub(super) fn any(rng: &mut ChaCha8Rng, swarm: &Swarm, prices: &Prices) -> Self {
         let lasts = Duration::from_millis(rng.random_range(1_000..10_000));
         match rng.random_range(0..8) {
@@ -50,7 +49,7 @@ impl Trigger {
         }
     }
 
-    /// Its name, as a mark.
+    /// Returns the name of the trigger's coverage mark.
     pub fn name(&self) -> &'static str {
         match self {
             Trigger::Steal(..) => "trigger_steal",
@@ -64,7 +63,7 @@ impl Trigger {
         }
     }
 
-    /// How long it lasts.
+    /// Returns the duration of the trigger.
     pub fn lasts(&self) -> Duration {
         match self {
             Trigger::Steal(_, time)

@@ -1,4 +1,4 @@
-//! Seeds whose logs have not begun: each asks the others whether it may.
+//! Bootstrap: a seed with an empty log decides from the other seeds' handshakes whether it may start.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::model::host::Host;
 use crate::plan::planted_bug::PlantedBug;
 
 impl World {
-    /// What a seed says of itself.
+    /// Returns the handshake message of a seed.
     pub(super) fn hello(&self, index: usize) -> SeedHello {
         let seed = &self.seeds[index];
         SeedHello {
@@ -26,7 +26,7 @@ impl World {
         }
     }
 
-    /// A seed without a history asks the others whether it may begin.
+    /// Runs the bootstrap decision for a seed that does not participate in Raft yet.
     pub(super) fn begin_if_decided(&mut self, index: usize) {
         let seed = &self.seeds[index];
         if seed.takes_part || !seed.process.runs() {

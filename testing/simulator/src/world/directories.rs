@@ -1,4 +1,4 @@
-//! Seeds' directories: what is told of them, and what an operator does with copies.
+//! Seeds' data directories: the exchange of their states, and operators who wipe, copy or swap them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::model::replicated_log::ReplicatedLog;
 use crate::plan::fault::Fault;
 use crate::plan::planted_bug::PlantedBug;
 
-/// How long a seed is down whose directory an operator takes away, or puts another in the place of.
+/// The downtime of a seed while an operator wipes or replaces its data directory.
 const AWAY_FOR: Duration = Duration::from_millis(500);
 
-/// What a copy of a directory has.
+/// A copy of a seed's data directory.
 #[derive(Clone, Debug)]
 pub(super) struct DirectoryCopy {
     id: SeedId,
@@ -31,7 +31,7 @@ pub(super) struct DirectoryCopy {
 }
 
 impl SeedHost {
-    /// What is on its disk.
+    /// Returns the state of the seed's data directory.
     pub(super) fn directory(&self) -> DirectoryState {
         DirectoryState { run: self.run, process: self.process.start, ..self.replica.on_disk() }
     }
@@ -46,21 +46,21 @@ impl SeedHost {
         }
     }
 
-    /// Whether the directory of another cluster is in the place of its own.
+    /// Returns whether the seed has a foreign cluster's data directory in place of its own.
     pub(super) fn is_mistaken(&self) -> bool {
         self.put_away.is_some()
     }
 
-    /// Whether an operator may count on it.
+    /// Returns whether the seed has its own up-to-date data directory, so that an operator can rely on it.
     pub(super) fn is_whole(&self) -> bool {
         !self.is_lost && !self.is_restored && !self.is_mistaken() && self.replica.history().is_some()
     }
 }
 
 impl World {
-    // ---- what is told ----
+    // ---- exchanging states ----
 
-    /// Each seed tells the others what it has on disk, when that has changed, and once a second.
+    /// Makes each seed send its directory state to the others, after a change and periodically.
     pub(super) fn tell_directories(&mut self) {
         for index in 0..self.seeds.len() {
             let seed = &mut self.seeds[index];
@@ -85,10 +85,10 @@ impl World {
         }
     }
 
-    /// A seed hears what another has on disk, and remembers it. What an ended process has said before says nothing.
+    /// Records at seed `by` the directory state of seed `of`. Ignores a state from a process that has ended.
     pub(super) fn hear_directory(&mut self, by: usize, of: usize, state: DirectoryState) {
         let process = &self.seeds[of].process;
-        // Its directory may be another by now, before the next process has begun.
+        // The directory can be replaced before the next process starts.
         if process.start != state.process || process.core.is_none() {
             return;
         }
@@ -102,12 +102,16 @@ impl World {
         self.seeds[by].known.note(directory_id, state, committed_here);
     }
 
-    /// Two seeds are about to be connected: whether either runs on a copy, by what the other remembers. It ends.
+    /// Exchanges directory states between two seeds that are connecting. If either finds that the other runs on an old
+    /// copy, that seed exits and this returns true.
     pub(super) fn a_copy_ends(&mut self, from: usize, to: usize) -> bool {
         for (judge, judged) in [(from, to), (to, from)] {
             if let Err(doubt) = self.judge_directory(judge, judged) {
                 let address = Host::Seed(judged).address();
-                assert!(self.seeds[judged].is_restored, "{address} runs on no copy, and is refused: {doubt}");
+                assert!(
+                    self.seeds[judged].is_restored,
+                    "{address} is not on a copy, but is rejected: {doubt}"
+                );
                 self.sink.tell(format_args!(
                     "{:>12} -- {address} exits, because its data directory is a copy: {doubt}",
                     ""
@@ -144,7 +148,7 @@ impl World {
         let state = self.seeds[judged].directory();
         let id = self.seeds[judged].id;
         let leader = &self.seeds[judge];
-        // As the shell: what a seat has acknowledged is nothing that its next directory forgot.
+        // As in the shell, a seed ID's acknowledgements do not count against a new directory.
         let is_seated = leader.replica.history().is_some_and(|own| own.is_seated(id, directory_id));
         let leads = leader.replica.leads(leader.id) && is_seated;
         let acknowledged = leads.then(|| leader.replica.acknowledged_by(id));
@@ -153,13 +157,13 @@ impl World {
 
     // ---- the operator ----
 
-    /// A seed's directory is one that was just made.
+    /// Gives a seed a new, empty data directory.
     pub(super) fn empty_directory(&mut self, index: usize) {
         self.put_new_directory(index, ReplicatedLog::default());
         self.seeds[index].is_restored = false;
     }
 
-    /// A directory on which no seed has run here, with this log.
+    /// Gives a seed a data directory with a new ID and this log.
     fn put_new_directory(&mut self, index: usize, replica: ReplicatedLog) {
         self.operator.directory_ids += 1;
         let id = self.seeds[index].id;
@@ -168,7 +172,7 @@ impl World {
         self.put_directory(index, DirectoryCopy { id, directory_id, replica, known, run: 0 });
     }
 
-    /// Another directory takes the place of a seed's. What was remembered is in the former one.
+    /// Replaces a seed's data directory, including what the seed knew about other directories.
     pub(super) fn put_directory(&mut self, index: usize, directory: DirectoryCopy) {
         self.checker.observe(self.now, &Observed::DirectoryReplaced { host: Host::Seed(index) });
         let seed = &mut self.seeds[index];
@@ -179,7 +183,7 @@ impl World {
         seed.run = directory.run;
     }
 
-    /// An operator copies a seed's directory, and puts the copy in its place some time later.
+    /// Copies a seed's data directory and schedules the restore of that copy.
     pub(super) fn copy_directory(&mut self, index: usize, restored_after: Duration) {
         let seed = &mut self.seeds[index];
         if !seed.is_listed || seed.is_mistaken() {
@@ -193,9 +197,10 @@ impl World {
         }
     }
 
-    /// The copy takes the place of the directory. Only where the others have everything: who counts on more than one
-    /// copy at a time has lost what no seed can know. And only once there is a cluster, which can give the seat of a
-    /// seed that ran on a copy to another directory.
+    /// Restarts a seed on the copy of its data directory.
+    ///
+    /// This requires that a majority of other seeds has all committed entries, because no seed can detect what several
+    /// copies lose together. It also requires a bootstrapped cluster, which can then replace the seed.
     pub(super) fn restore_directory(&mut self, index: usize) {
         let committed = self.log.committed;
         if self.nothing_has_begun() || !self.can_do_without(index, |seed| seed.replica.written() >= committed)
@@ -212,7 +217,7 @@ impl World {
         self.after(AWAY_FOR, Happening::Fault(Fault::Start(Host::Seed(index))));
     }
 
-    /// A seed's directory is gone, and the seed is started again.
+    /// Restarts a seed with an empty data directory, if the cluster can do without it.
     pub(super) fn wipe(&mut self, index: usize) {
         if !self.can_do_without(index, |_| true) {
             return;
@@ -226,9 +231,10 @@ impl World {
         self.after(AWAY_FOR, Happening::Fault(Fault::Start(Host::Seed(index))));
     }
 
-    /// A seed is started on a directory of another cluster: one that ran on the same machines, with the same seats and
-    /// members, of which the others are gone. At one host alone: where more than half of the seeds have named another
-    /// cluster lately, and none its own, a peer goes with them, as it should.
+    /// Restarts a seed on the data directory of a foreign cluster that had the same hosts and members.
+    ///
+    /// Only one host per run gets this fault. If most seeds named the foreign cluster, peers would rightly switch to
+    /// it.
     pub(super) fn mistake_directory(&mut self, index: usize, back_after: Duration) {
         let seed = &self.seeds[index];
         let is_other = self.operator.mistaken_at.is_some_and(|host| host != index);
@@ -246,7 +252,7 @@ impl World {
         }
     }
 
-    /// Its own directory is back in its place.
+    /// Restarts a seed on its own data directory, if it has a foreign one.
     pub(super) fn undo_mistake(&mut self, index: usize) {
         let Some(own) = self.seeds[index].put_away.take() else { return };
         self.end_process(Host::Seed(index));
@@ -254,12 +260,13 @@ impl World {
         self.after(AWAY_FOR, Happening::Fault(Fault::Start(Host::Seed(index))));
     }
 
-    /// Whether no seed has a log yet.
+    /// Returns whether no seed has a log yet.
     fn nothing_has_begun(&self) -> bool {
         self.seeds.iter().all(|seed| seed.replica.len() == 0)
     }
 
-    /// Whether any majority that the log of any seed counts on is there without this one, of seeds that have enough.
+    /// Returns whether every voter set in any seed's log keeps a majority without this seed. Only seeds that satisfy
+    /// `has_enough` count.
     fn can_do_without(&self, index: usize, has_enough: impl Fn(&SeedHost) -> bool) -> bool {
         let gone = self.seeds[index].id;
         if self.seeds[index].is_mistaken() {
@@ -279,7 +286,7 @@ impl World {
         if self.is_removing() {
             return false;
         }
-        // Peers that were away know no others than those of their lists.
+        // A peer that was cut off knows only the seeds in its initial list.
         let known = self
             .seeds
             .iter()

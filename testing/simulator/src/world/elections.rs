@@ -1,4 +1,4 @@
-//! Who leads the seeds: a model of elections, in which nobody wins whose log lacks what a majority has on disk.
+//! A model of Raft elections. A candidate wins only if its log is at least as up to date as a majority's.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use super::{Happening, SeedHost, World};
 use crate::model::host::Host;
 use crate::plan::planted_bug::PlantedBug;
 
-/// How often the world looks after the seeds' logs: elections, repeats, who may begin.
+/// The interval of the Raft tick, which drives bootstrap, elections and retransmissions.
 const LOG_TICK: Duration = Duration::from_millis(50);
 
-/// How long a cluster is without a leader after it has lost one: the election time-out and a draw.
+/// The range of the randomised election timeout, in milliseconds.
 const ELECTION_MS: std::ops::Range<u64> = 200..600;
 
 impl World {
-    /// Looks after the logs: who may begin, whether the leader still leads, who needs to be sent something again.
+    /// Runs one Raft tick: bootstraps seeds, checks the leader, and resends entries to lagging followers.
     pub(super) fn log_tick(&mut self) {
         self.after(LOG_TICK, Happening::LogTick);
         self.tell_directories();
@@ -35,7 +35,7 @@ impl World {
                 let follower = &self.seeds[to];
                 let replica = &self.seeds[leader].replica;
                 let behind = replica.lags(follower.id) || follower.replica.committed < replica.committed;
-                // Heartbeats that say nothing new are left out.
+                // Skip heartbeats that carry nothing new.
                 let knows_leader =
                     follower.replica.leader == replica.leader && follower.replica.term == replica.term;
                 if behind || !knows_leader {
@@ -51,9 +51,8 @@ impl World {
         }
     }
 
-    /// Where work has a price, the log's heartbeats wait with everything else on a seed's machine: whoever gets no turn
-    /// for longer than the others bear is voted out. Who has just been elected was heard then: where all seeds share a
-    /// machine, the next is as busy, and has as long.
+    /// Returns whether CPU contention delays the leader's heartbeats beyond the election timeout. The delay counts from
+    /// the election at the earliest, so each new leader on an overloaded machine gets a full timeout.
     fn is_too_busy_to_lead(&mut self, leader: usize) -> bool {
         let log_waits = self.plan.swarm.prices.as_ref().is_some_and(|prices| prices.log_waits);
         let Some(machines) = self.load.machines.as_ref().filter(|_| log_waits) else { return false };
@@ -65,7 +64,7 @@ impl World {
         waits.min(self.now.since(self.log.elected)) >= patience
     }
 
-    /// The seed that leads in the highest term, as far as it knows itself.
+    /// Returns the running seed with the highest term among those that consider themselves leader.
     pub(super) fn leader(&self) -> Option<usize> {
         let leading = (0..self.seeds.len()).filter(|i| {
             let seed = &self.seeds[*i];
@@ -74,7 +73,7 @@ impl World {
         leading.max_by_key(|i| self.seeds[*i].replica.term)
     }
 
-    /// The seeds that a seed reaches both ways, itself among them, if they are a majority of the voters.
+    /// Returns the seeds that are connected to this seed, including itself, if they are a majority of the voters.
     pub(super) fn followers(&self, index: usize) -> Option<BTreeSet<SeedId>> {
         let reached: BTreeSet<SeedId> = (0..self.seeds.len())
             .filter(|other| {
@@ -85,7 +84,7 @@ impl World {
                             .traffic
                             .network
                             .connects(Host::Seed(index).address(), Host::Seed(*other).address());
-                // Connected with one that was empty, it is refused once that one says of which cluster it is.
+                // A connection made while one seed was empty is rejected once that seed names a foreign cluster.
                 let is_own = self.seeds[index].is_mistaken() == seed.is_mistaken();
                 seed.process.runs() && seed.takes_part && connects && is_own
             })
@@ -96,7 +95,7 @@ impl World {
         (!voters.is_empty() && voters.iter().all(enough)).then_some(reached)
     }
 
-    /// Holds an election, which `but` does not win.
+    /// Holds an election in which `excluded` is not a candidate.
     pub(super) fn elect(&mut self, but: Option<usize>) {
         let mut candidates: Vec<usize> = (0..self.seeds.len()).filter(|index| Some(*index) != but).collect();
         candidates.shuffle(&mut self.rng);
@@ -123,8 +122,7 @@ impl World {
         }
     }
 
-    /// That seed stands for election, though the others have heard a leader a moment ago. Whoever knows that it is gone
-    /// may vote all the same.
+    /// Starts an election before the timeout. Only seeds that know that the leader is dead vote for the candidate.
     pub(super) fn stand(&mut self, candidate: usize) {
         let term = self.seeds[candidate].replica.term;
         let fresh = self.seeds[candidate].replica.freshness();
@@ -142,8 +140,8 @@ impl World {
         }
     }
 
-    /// These seeds vote in a new term, and nobody wins in it: the votes were split, or the candidate ended. Who leads
-    /// in an older term leads no more once it hears of this one.
+    /// Moves these seeds to a new term without a leader, as after a split vote or a candidate's crash. A leader of an
+    /// older term steps down when it learns of this term.
     pub(super) fn elect_nobody(&mut self, voters: &[usize]) {
         let highest = self.seeds.iter().map(|seed| seed.replica.term).max().unwrap_or(0);
         for index in voters.iter().copied() {
@@ -165,7 +163,7 @@ impl World {
         let highest = self.seeds.iter().map(|seed| seed.replica.term).max().unwrap_or(0);
         let term = highest + 1;
         for seed in self.seeds.iter_mut().filter(|seed| group.contains(&seed.id)) {
-            // Who has voted in a term takes nothing from a leader of an older one.
+            // A seed that has voted in a term rejects leaders of older terms.
             seed.replica.term = term;
             seed.replica.leader = None;
         }

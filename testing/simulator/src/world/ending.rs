@@ -1,4 +1,4 @@
-//! The beginning of a run, its healing, and the wait until the cluster is one again.
+//! The phases of a run: start, fault injection, healing and convergence.
 
 use std::time::Duration;
 
@@ -13,23 +13,24 @@ use crate::plan::fault::Fault;
 use crate::plan::planted_bug::PlantedBug;
 use crate::plan::swarm::CROWDED;
 
-/// Within how long everything must be well again: the longest back-off, 60 s, and what follows it.
+/// The time limit for convergence. It covers the longest backoff, 60 s, and the work after it.
 const CONVERGES_WITHIN: Duration = Duration::from_secs(150);
 
-/// The same where knobs are drawn: none is more than four times as long.
+/// The time limit for convergence with random knobs, which are at most four times their defaults.
 const CONVERGES_WITHIN_DRAWN: Duration = Duration::from_secs(600);
 
-/// How often it is looked at whether it is.
+/// The length of a time slice, and the interval between convergence checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How far a run has come.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RunPhase {
-    /// Faults happen.
+    /// Faults are being injected.
     Chaos,
-    /// Everything was healed, and has to be well again by then; twice, for in between some members speak.
+    /// All faults are healed, and the cluster must converge by `until`. This phase runs twice: before and after the
+    /// final broadcasts.
     Settling { until: Instant, spoke: bool },
-    /// Everything is as it must be.
+    /// The cluster has converged.
     Over,
 }
 
@@ -48,7 +49,7 @@ impl World {
         }
     }
 
-    /// Whatever was wrong is wrong no longer; who is dead stays dead, but for the seeds.
+    /// Heals the network, resumes paused processes and restarts seeds. Dead peers stay dead.
     pub(super) fn heal_everything(&mut self) {
         self.heal_network();
         (0..self.seeds.len()).for_each(|index| self.undo_mistake(index));
@@ -59,14 +60,14 @@ impl World {
         self.update_calm();
     }
 
-    /// While this is there, nodes have the knobs of this world.
+    /// Applies this run's knob values until the returned guard is dropped.
     pub(super) fn turn_knobs(&self) -> KnobsTurned {
         let usual = if self.plan.swarm.is_crowded { CROWDED } else { &[] };
         let forced = self.plan.planted_bug.map_or(usual, PlantedBug::forced_knobs);
         turn_knobs(self.plan.swarm.draws_knobs.then_some(self.plan.number), forced)
     }
 
-    /// Lets the next slice of time pass, a quarter of a second at most.
+    /// Advances the simulation by at most 250 ms.
     pub fn run_slice(&mut self) -> Result<(), Violation> {
         let _turned = self.turn_knobs();
         match self.phase {
@@ -81,12 +82,11 @@ impl World {
             }
             RunPhase::Settling { until, spoke } => {
                 if self.has_settled(until)? {
-                    self.phase = match spoke {
-                        true => RunPhase::Over,
-                        false => {
-                            self.say_last_words();
-                            RunPhase::Settling { until: self.now + self.converges_within(), spoke: true }
-                        }
+                    self.phase = if spoke {
+                        RunPhase::Over
+                    } else {
+                        self.say_last_words();
+                        RunPhase::Settling { until: self.now + self.converges_within(), spoke: true }
                     };
                 }
             }
@@ -95,18 +95,18 @@ impl World {
         Ok(())
     }
 
-    /// The time that the cluster gets to converge. With leases, a removal first waits for the member's lease to end.
+    /// Returns the time limit for convergence. With leases, a removal first waits for the member's lease to end.
     fn converges_within(&self) -> Duration {
         let swarm = &self.plan.swarm;
         swarm.lease + if swarm.draws_knobs { CONVERGES_WITHIN_DRAWN } else { CONVERGES_WITHIN }
     }
 
-    /// Whether it has come to its end.
+    /// Returns whether the run has finished.
     pub fn is_over(&self) -> bool {
         matches!(self.phase, RunPhase::Over)
     }
 
-    /// Some members speak, for everybody to hear.
+    /// Makes some members send a broadcast that every peer must receive.
     fn say_last_words(&mut self) {
         let is_member =
             |index: &usize| self.peers[*index].core.as_ref().is_some_and(|c| c.incarnation().is_some());
@@ -117,14 +117,14 @@ impl World {
         }
     }
 
-    /// Waits until no invariant has anything to say any more.
+    /// Runs until the cluster has converged according to every invariant.
     pub(super) fn settle(&mut self) -> Result<(), Violation> {
         let until = self.now + self.converges_within();
         while !self.has_settled(until)? {}
         Ok(())
     }
 
-    /// Lets a moment pass, and asks whether everything is as it must be; by `until` it has to be.
+    /// Runs one slice and returns whether the cluster has converged. Fails if it has not converged by `until`.
     fn has_settled(&mut self, until: Instant) -> Result<bool, Violation> {
         self.run_until(self.now + LOOK_EVERY)?;
         match self.unsettled() {

@@ -1,4 +1,4 @@
-//! What goes wrong, done.
+//! Applies faults, and keeps the ground truth about reachability up to date.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -94,7 +94,7 @@ impl World {
         self.update_calm();
     }
 
-    /// None of the ones hears any of the others, nor the other way round.
+    /// Cuts all paths between the two groups, in both directions.
     fn part(&mut self, some: &[Host], others: &[Host]) {
         for (a, b) in some.iter().flat_map(|a| others.iter().map(move |b| (a.address(), b.address()))) {
             self.traffic.network.cut(a, b);
@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    /// What there is to doubt from now on.
+    /// Reports the extent of a fault to the invariants.
     fn note_hit(&mut self, fault: &Fault) {
         match fault {
             Fault::Partition(some, others) => {
@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    /// How many hosts have something done to them.
+    /// Returns the number of hosts that a fault affects.
     fn hit_by(&self, fault: &Fault) -> usize {
         match fault {
             Fault::KillAllSeeds | Fault::Depose => self.seeds.len(),
@@ -131,7 +131,7 @@ impl World {
         }
     }
 
-    /// A process ends: its kernel closes what it had open.
+    /// Ends a process. Its kernel closes its connections.
     pub(super) fn end_process(&mut self, host: Host) {
         if !self.process_runs(host) {
             return;
@@ -149,7 +149,7 @@ impl World {
         self.forget_process(host);
     }
 
-    /// A host loses its power: nobody is told.
+    /// Powers a host off. Its connections end without notice.
     fn darken(&mut self, host: Host) {
         if !self.process_runs(host) {
             return;
@@ -212,7 +212,7 @@ impl World {
                 let start = process.start;
                 self.take_up_waiting(host);
                 self.step_seed(index, start, SeedInput::Wake);
-                // Its disk went on meanwhile: what that had committed is applied now.
+                // The disk kept writing during the pause, so apply what was committed meanwhile.
                 self.hand_over(index);
                 (0..self.peers.len()).for_each(|peer| self.update_reached(peer));
             }
@@ -226,7 +226,7 @@ impl World {
         self.release_stalled();
     }
 
-    /// A peer says something, if it is a member; returns its words.
+    /// Makes a peer send a broadcast if it is a member, and returns the content.
     pub(super) fn say(&mut self, index: usize) -> Option<Bytes> {
         self.peers[index].core.as_ref()?.incarnation()?;
         self.words.said += 1;
@@ -236,9 +236,9 @@ impl World {
         Some(words)
     }
 
-    // ---- what really is ----
+    // ---- ground truth ----
 
-    /// Which seeds reach a peer without any hindrance.
+    /// Records which seeds can reliably reach a peer.
     pub(super) fn update_reached(&mut self, index: usize) {
         let process = &self.peers[index];
         let life = process.core.as_ref().filter(|_| process.runs() && !self.load.starves());

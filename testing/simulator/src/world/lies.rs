@@ -1,6 +1,7 @@
-//! Closed worlds: the seeds have keys, and one of them lies whenever it leads. It wants members dead that live, by
-//! votes that nobody has cast. And one of the peers lies: it has others say what they have not said, and as a juror
-//! finds everybody dead. Of that nothing may follow.
+//! Byzantine nodes in secure clusters. None of their messages may have any effect.
+//!
+//! While it leads, one seed proposes the removal of live members with forged votes or requests. One peer forges
+//! broadcasts of other members, and always votes dead as a juror.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +18,16 @@ use crate::check::observed::FORGED;
 use crate::model::host::Host;
 use crate::plan::planted_bug::PlantedBug;
 
-/// The seed that lies, and the peer.
+/// The index of the Byzantine seed, and of the Byzantine peer.
 const LIAR: usize = 0;
 
 impl World {
-    /// The key of a seed's host; none in an open world.
+    /// Returns the secret key of a seed's host, or `None` in an insecure cluster.
     pub(super) fn key_of(&self, seed: usize) -> Option<SecretKey> {
         self.plan.swarm.is_closed.then(|| SecretKey::from_bytes([seed as u8 + 1; 32]))
     }
 
-    /// What a seed is told of keys.
+    /// Returns the key configuration of a seed.
     pub(super) fn keys_for(&self, seed: usize) -> Keys {
         let listed = (0..self.plan.swarm.seeds).chain([seed]).filter_map(|index| {
             Some((
@@ -37,7 +38,7 @@ impl World {
         Keys { own: self.key_of(seed).map(SeedKey::from), listed: listed.collect(), wants_tokens: false }
     }
 
-    /// Everybody's seed list.
+    /// Returns the seed list that all nodes start with.
     pub(super) fn listed_keys(&self) -> BTreeMap<String, Option<PublicKey>> {
         let key = |index| self.key_of(index).map(|key| key.public());
         (0..self.plan.swarm.seeds)
@@ -45,8 +46,8 @@ impl World {
             .collect()
     }
 
-    /// What a leader that lies appends before an entry that admits somebody: that the first of all members is dead, by
-    /// the votes of all seeds, or that it has left. It has no key but its own.
+    /// Returns the entry that a Byzantine leader appends before a join: the death or departure of the first member. The
+    /// leader signs everything with its own key.
     pub(super) fn lie(&self, leader: usize, entry: &Entry) -> Option<Entry> {
         let registry = self.checker.truth().registry();
         let own = self.key_of(leader).filter(|_| leader == LIAR)?;
@@ -58,7 +59,7 @@ impl World {
         let ballot = BallotId { term: self.seeds[leader].replica.term, number: 0 };
         let vote = |seed| {
             let vote = Vote::new(seed, ballot, Subject::Death(dead), Finding::Refused);
-            // As if nobody looked at signatures.
+            // Using the real keys simulates nodes that do not verify signatures.
             let stolen = self.plan.planted_bug == Some(PlantedBug::AnybodySigns);
             let theirs = self.seeds.iter().position(|it| it.id == seed).filter(|_| stolen);
             vote.signed(cluster, &theirs.and_then(|index| self.key_of(index)).unwrap_or_else(|| own.clone()))
@@ -79,8 +80,8 @@ impl World {
         self.plan.swarm.is_closed && peer == LIAR
     }
 
-    /// What a peer that lies sends before it passes on the words of another: others in the name of that one, with the
-    /// number of the next. It has no key but its own.
+    /// Returns the broadcast that a Byzantine peer forges before it forwards `message`. The forgery has the same origin
+    /// and the next sequence number, but the Byzantine peer's signature.
     pub(super) fn forged(&self, peer: usize, message: &Message) -> Option<Message> {
         let Message::Link(LinkMessage::Gossip(rumor)) = message else { return None };
         let own = self.peers[peer].core.as_ref().filter(|_| self.lies(peer))?.key();
@@ -94,7 +95,7 @@ impl World {
         Some(Message::Link(LinkMessage::Gossip(forged)))
     }
 
-    /// As a juror it finds everybody dead.
+    /// Turns a Byzantine peer's jury vote into a vote for death. Returns other messages unchanged.
     pub(super) fn as_told_by(&self, peer: usize, message: Message) -> Message {
         match message {
             Message::Link(LinkMessage::SuspectResponse { suspect, responder, .. }) if self.lies(peer) => {

@@ -1,4 +1,4 @@
-//! The seeds' logs: what is proposed, written, sent to the others and committed.
+//! Raft replication: proposing, writing, sending, committing and applying entries.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::model::host::Host;
 use crate::model::replicated_log::LogSlot;
 use crate::plan::planted_bug::PlantedBug;
 
-/// A snapshot is kept on disk after so many entries.
+/// The number of entries between two snapshots.
 const SNAPSHOT_EVERY: usize = 20;
 
 impl World {
@@ -37,8 +37,8 @@ impl World {
         self.replicate(index);
     }
 
-    /// The disk is given what is not on it yet, once a core has made bytes of it: at the leader and at who follows.
-    /// Where work has a price that is done once, however often the leader sends it again meanwhile.
+    /// Starts to write a seed's unwritten entries, after the CPU time to encode them. With CPU contention, a resent
+    /// append does not repeat a write that is in progress.
     pub(super) fn write(&mut self, index: usize) {
         let Some((term, len)) = self.seeds[index].replica.to_write() else { return };
         let start = self.seeds[index].process.start;
@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    /// The leader sends each other seed what that one lacks.
+    /// Sends each other seed the entries that it lacks.
     pub(super) fn replicate(&mut self, index: usize) {
         for to in (0..self.seeds.len()).filter(|to| *to != index).collect::<Vec<_>>() {
             self.send_append(index, to);
@@ -79,7 +79,7 @@ impl World {
         let follower = &self.seeds[to];
         let here = Host::Seed(from).address();
         let there = Host::Seed(to).address();
-        // A seed is sent the log only while nobody has a history, or when its directory id is in it.
+        // After bootstrap, the leader replicates only to data directories that its log records.
         let takes_log = leader
             .replica
             .history()
@@ -128,7 +128,7 @@ impl World {
         self.hand_over(to);
     }
 
-    /// A follower tells a leader how much it has on disk, and of which term it has heard.
+    /// Sends a follower's term and written length to a leader.
     fn acknowledge(&mut self, index: usize, to: usize) {
         let seed = &self.seeds[index];
         let here = Host::Seed(index).address();
@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// The leader commits what a majority has on disk.
+    /// Commits at the leader the entries that a majority has written.
     fn advance(&mut self, index: usize) {
         let seed = &mut self.seeds[index];
         let has = seed.replica.majority_has(seed.id);
@@ -204,7 +204,7 @@ impl World {
         }
     }
 
-    /// What is committed goes to the core, or a snapshot of it to one that is far behind; and so does who leads.
+    /// Delivers committed entries and the current leader to a seed's core. A seed that lags far gets a snapshot first.
     pub(super) fn hand_over(&mut self, index: usize) {
         let start = self.seeds[index].process.start;
         if !self.seeds[index].process.runs() {
@@ -240,7 +240,7 @@ impl World {
             return;
         }
         let most = replica.committed as u64;
-        // One that has applied nothing says 0, as one that has applied the first entry does.
+        // `applied()` is 0 both before and after the first entry, so 0 is ambiguous.
         let is_newer = |registry: &&Registry| {
             let last = registry.applied();
             last > 0 && last < most && last as usize >= replica.applied
@@ -260,7 +260,8 @@ impl World {
         self.restore(index, registry);
     }
 
-    /// A leader counts once it has spoken; this seed itself once it has applied an entry of its own term.
+    /// Notifies a seed's core of a change of leader or term. A seed counts itself as leader only after it has applied
+    /// an entry of its own term.
     pub(super) fn tell_leader(&mut self, index: usize) {
         let seed = &self.seeds[index];
         let own_term = seed.replica.applied.checked_sub(1).and_then(|last| seed.replica.entries().get(last));

@@ -1,4 +1,4 @@
-//! A scenario: a cluster is formed, a fault is brought about, and what comes of it is counted.
+//! Runs a scenario: starts a cluster, injects a fault and measures the result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::invariants::overlay_pieces;
 use crate::model::host::Host;
 use crate::plan::script::{Script, choose};
 
-/// How old a cluster is before anything goes wrong: in its first ten seconds no absence counts.
+/// The cluster's age when the fault is injected. Seeds ignore absent members for the first 10 s.
 const RIPENS_FOR: Duration = Duration::from_secs(12);
 
-/// How often it is looked at whether the overlay is one.
+/// The interval between checks of the overlay's connectivity.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl World {
-    /// What a script comes to.
+    /// Runs a script and returns its measurements.
     pub(crate) fn measured(mut self, script: &Script) -> Result<Measured, Violation> {
         self.run_until(Instant::START + self.plan.swarm.start_within)?;
         self.settle()?;
@@ -45,7 +45,7 @@ impl World {
         Ok(measure.map(|measure| measure.finish(&said, survivors.len(), one_again)).unwrap_or_default())
     }
 
-    /// Survivors say so much within the first second.
+    /// Sends `count` broadcasts from random survivors, about one per millisecond.
     fn say_much(&mut self, count: usize, survivors: &[usize]) -> Result<Vec<(Address, Bytes)>, Violation> {
         let mut said = Vec::new();
         for _ in 0..count {
@@ -58,7 +58,7 @@ impl World {
         Ok(said)
     }
 
-    /// Goes on until `end`; returns since when the overlay of the living is one, if it is at the end.
+    /// Runs until `end`. If the overlay is connected then, returns the time since which it has been connected.
     fn watch_overlay(&mut self, end: Instant) -> Result<Option<Instant>, Violation> {
         let mut since = None;
         while self.now < end {

@@ -1,4 +1,4 @@
-//! The loop of simulated time, and what effects do in it.
+//! The simulation: its state and its event loop. The submodules perform the cores' effects and apply faults.
 
 mod backups;
 mod beginnings;
@@ -58,8 +58,8 @@ use crate::plan::fault::SPARE_SEEDS;
 use crate::plan::planted_bug::PlantedBug;
 use crate::sink::Sink;
 
-/// The whole state is looked at after so many happenings, or as many as there are peers: a look at all of them costs as
-/// much as that.
+/// The minimum number of events between two checks of all processes. With more peers than this, the interval is the
+/// number of peers, because a check visits each peer.
 const LOOK_EVERY: u64 = 100;
 
 /// A seed's host: its process and its disk.
@@ -67,36 +67,37 @@ const LOOK_EVERY: u64 = 100;
 struct SeedHost {
     process: Process<Seed, SeedInput>,
     id: SeedId,
-    /// The number of the directory that is on its disk.
+    /// The ID of the data directory on its disk.
     directory_id: u64,
     replica: ReplicatedLog,
-    /// Whether its log has begun: it votes, and is sent entries.
+    /// Whether the seed participates in Raft: it votes and receives entries.
     takes_part: bool,
-    /// Whether it is a seed at all: added, or there from the beginning.
+    /// Whether this host is an initial seed or was added as one.
     is_listed: bool,
-    /// Whether it found that its directory is not the one that its cluster knows, or that it was removed: it never
-    /// starts again by itself.
+    /// Whether the seed exited because it was removed or its data directory was rejected. It does not restart by
+    /// itself.
     is_lost: bool,
     told_leader: Option<(Option<SeedId>, u64)>,
-    /// What its disk was given last and has not written yet: by which of its starts, of which term, and up to where.
+    /// The disk write in progress: the process's start number, the last term and the log length.
     given_to_disk: Option<(u64, u64, usize)>,
-    /// What it remembers of the other seeds' directories. On its disk.
+    /// What this seed knows about the other seeds' data directories. It is stored on disk.
     known: KnownDirectories,
-    /// How often a seed was started on this directory. On its disk.
+    /// The number of starts on this data directory. It is stored on disk.
     run: u64,
-    /// What it told the others last of its directory, and when.
+    /// The time and content of the last directory state that this seed sent.
     told_directory: Option<(Instant, DirectoryState)>,
-    /// A copy of its directory, which an operator keeps.
+    /// An operator's copy of the data directory.
     copy: Option<DirectoryCopy>,
-    /// Its own directory, while one of another cluster is in its place.
+    /// The seed's own data directory, while a foreign cluster's is in its place.
     put_away: Option<DirectoryCopy>,
-    /// Whether it runs on a copy, and will end when it meets somebody who knows. The operator does not count on it.
+    /// Whether the seed runs on an old copy. It exits when it meets a seed that saw a newer state, so the operator does
+    /// not rely on it.
     is_restored: bool,
     /// The number of its last start before the latest restore of all seeds; 0 without a restore.
     last_start_before_restore: u64,
 }
 
-/// Everything there is.
+/// One run in progress: all nodes, their environment, the event queue and the checker.
 pub struct World {
     plan: Plan,
     now: Instant,
@@ -115,35 +116,35 @@ pub struct World {
     sink: Sink,
 }
 
-/// What stands between the hosts.
+/// The network and its connections.
 #[derive(Debug)]
 struct Traffic {
     network: Network,
     connections: TcpConnections,
-    /// The connection of each session, by the peer and the seed's place in its list.
+    /// The connection of each session, by peer index and seed slot.
     sessions: BTreeMap<(usize, SeedSlot), u64>,
-    /// The connection from one seed to another.
+    /// The mesh connections, by the indices of the dialling and the accepting seed.
     mesh: BTreeMap<(usize, usize), u64>,
 }
 
-/// The log as a reader sees it who is never late.
+/// The global state of Raft, which no single seed knows.
 #[derive(Debug, Default)]
 struct TrueLog {
-    /// How many entries were ever committed.
+    /// The number of committed entries.
     committed: usize,
     leaderless_since: Option<Instant>,
-    /// When somebody was elected last.
+    /// The time of the last successful election.
     elected: Instant,
 }
 
-/// Whoever starts seeds with new directories, and changes who the seeds are.
+/// The state of the simulated operator, who manages data directories and changes the set of seeds.
 #[derive(Debug)]
 struct Operator {
-    /// The number of the last directory that was made.
+    /// The ID of the most recently created data directory.
     directory_ids: u64,
-    /// When a seed was last removed.
+    /// The time of the last request to remove a seed.
     removed_at: Option<Instant>,
-    /// The seed that was once started on another cluster's directory.
+    /// The seed that was started on a foreign cluster's data directory in this run.
     mistaken_at: Option<usize>,
     /// The latest backup of all seeds.
     backup: Option<Backup>,
@@ -151,15 +152,15 @@ struct Operator {
     impersonated: BTreeSet<usize>,
 }
 
-/// What peers were made to say.
+/// The broadcasts that the simulation has made peers send.
 #[derive(Debug, Default)]
 struct Words {
     said: u64,
-    /// What everybody must have heard in the end.
+    /// The final broadcasts, which every peer must receive.
     last: Vec<(Address, Bytes)>,
 }
 
-/// What a run comes to.
+/// The statistics of the run so far.
 #[derive(Debug, Default)]
 struct RunTally {
     events: u64,
@@ -169,10 +170,10 @@ struct RunTally {
 }
 
 impl World {
-    /// A world in which nothing has happened yet: everybody is about to be started, and the plan's faults are to come.
+    /// Creates a simulation, and schedules the starts of all nodes and the plan's faults.
     pub fn new(plan: Plan, checker: Checker, sink: Sink) -> Self {
         let swarm = &plan.swarm;
-        // The plan has a stream of its own: a plan of which something is left out draws the same otherwise.
+        // Use a different RNG stream than the plan, so that shrinking the plan does not shift these random choices.
         let rng = ChaCha8Rng::seed_from_u64(plan.number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 1);
         let mut world = World {
             now: Instant::START,
@@ -212,7 +213,7 @@ impl World {
         world
     }
 
-    /// Lets it happen, to the end: chaos, healing, convergence.
+    /// Runs the simulation through fault injection, healing and convergence.
     pub fn run(mut self) -> Result<RunReport, Violation> {
         while !self.is_over() {
             self.run_slice()?;
@@ -306,13 +307,13 @@ impl World {
         }
     }
 
-    // ---- what is seen of it ----
+    // ---- observation ----
 
     fn observe(&mut self, observed: &Observed<'_>) {
         self.checker.observe(self.now, observed);
     }
 
-    /// A node has written a line.
+    /// Reports a node's warning to the invariants.
     fn warned(&mut self, host: Host, text: &str) {
         if self.plan.planted_bug != Some(PlantedBug::NobodyComplains) {
             self.observe(&Observed::Warned { by: host, text });
@@ -336,7 +337,7 @@ impl World {
         self.checker.unsettled(&processes(&self.peers, &self.seeds, &self.words.last, &self.plan))
     }
 
-    /// What it has come to so far.
+    /// Returns the report of the run so far.
     pub fn report(mut self) -> RunReport {
         for core in self.peers.iter().filter_map(|process| process.core.as_ref()) {
             self.tally.marks.add_counters(core.counters());
@@ -368,7 +369,7 @@ impl World {
         }
     }
 
-    /// Also where there is no such host: a garbled message may name any.
+    /// Returns whether a host is powered off or does not exist. A corrupt message can name any host.
     fn is_dark(&self, host: Host) -> bool {
         match host {
             Host::Peer(index) => self.peers.get(index).is_none_or(|peer| peer.is_dark),

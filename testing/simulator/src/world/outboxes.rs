@@ -1,7 +1,7 @@
-//! What a busy node does not read waits on the connection, at whoever has sent it; and that has an end.
+//! A model of backpressure: frames that a busy node does not read queue up in the sender's bounded outbox.
 //!
-//! As in the shells: a link on which much waits is sent no gossip, which it catches up with later, and a connection on
-//! which too much waits is cut. The proportions are those of `common/limits`, the numbers those of a small world.
+//! As in the shells, a congested link skips gossip and catches up later, and a connection with a full outbox is closed.
+//! The ratios match `common/src/limits.rs`, but the sizes are scaled down.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,23 +15,23 @@ use super::{Happening, World};
 use crate::model::host::Host;
 use crate::model::tcp::{Packet, Use};
 
-/// A node for which so much waits reads no more.
+/// The number of queued inputs at which a node stops reading.
 const INBOX: usize = 64;
 
-/// Gossip is left out where so large a part of an outbox waits, and caught up with where less than the second does.
+/// Divisors of the outbox size. A link skips gossip when its outbox is 1/4 full, and catches up below 1/16.
 const GOSSIP: (usize, usize) = (4, 16);
 
-/// How long a frame takes from a program into its kernel.
+/// The time that a process takes to write a frame to its kernel.
 const WRITTEN_AFTER: Duration = Duration::from_micros(20);
 
 impl World {
-    // ---- at whoever reads ----
+    // ---- receiving ----
 
-    /// A packet has come. It is read, but where the node has enough to do already.
+    /// Delivers an arriving packet, or leaves it unread if the node is busy.
     pub(super) fn arrive(&mut self, id: u64, side: usize, packet: Packet) {
         let Some(connection) = self.traffic.connections.get(id) else { return };
         let host = connection.ends[side].host;
-        // What seeds say to each other has a queue of its own.
+        // Mesh messages have their own queue.
         let may_wait = self.load.machines.is_some() && !matches!(connection.purpose, Use::Mesh(..));
         let is_behind = connection.has_unread(side) || self.has_enough_to_do(host);
         if !may_wait {
@@ -42,7 +42,7 @@ impl World {
             return self.tell_of_room(id, 1 - side);
         }
         let connection = self.traffic.connections.get_mut(id);
-        let Some(connection) = connection else { unreachable!("it was there just now") };
+        let Some(connection) = connection else { unreachable!("the connection was found above") };
         if !connection.has_unread(side) {
             self.load.unread.entry(host).or_default().push_back(id);
         }
@@ -57,7 +57,7 @@ impl World {
         waiting >= INBOX
     }
 
-    /// A node has taken something up, and reads on: of each connection in turn.
+    /// Reads from a node's connections in round-robin order until its inbox is full.
     pub(super) fn read_on(&mut self, host: Host) {
         while !self.has_enough_to_do(host) {
             let next = self.load.unread.get_mut(&host).and_then(VecDeque::pop_front);
@@ -73,10 +73,10 @@ impl World {
         }
     }
 
-    // ---- at whoever sends ----
+    // ---- sending ----
 
-    /// Whether so much waits on a connection that this is not sent. Gossip is left out; anything else is the end of the
-    /// connection, for who does not read is not waited for.
+    /// Applies the outbox limits, and returns whether `message` must be dropped. Skips gossip on a congested link.
+    /// Closes a connection whose outbox is full, because a node never waits for a slow reader.
     pub(super) fn is_too_much(&mut self, id: u64, from: Host, message: &Message) -> bool {
         let Some(most) = self.plan.swarm.prices.as_ref().map(|prices| prices.outbox) else { return false };
         let Some(connection) = self.traffic.connections.get_mut(id) else { return false };
@@ -106,7 +106,7 @@ impl World {
         true
     }
 
-    /// A seed is told when what it has pushed is written.
+    /// Arranges to notify a seed when its push has been written.
     pub(super) fn await_drained(&mut self, session: SessionId, (index, start): (usize, u64)) {
         if self.load.machines.is_some()
             && let Some(connection) = self.traffic.connections.get_mut(session.0)
@@ -121,7 +121,7 @@ impl World {
         self.after(WRITTEN_AFTER, Happening::Seed(index, start, drained));
     }
 
-    /// Some of what this end has sent was read.
+    /// Sends the notifications that `side` is waiting for, if its outbox has drained enough.
     fn tell_of_room(&mut self, id: u64, side: usize) {
         let most = self.plan.swarm.prices.as_ref().map_or(0, |prices| prices.outbox);
         let Some(connection) = self.traffic.connections.get_mut(id) else { return };

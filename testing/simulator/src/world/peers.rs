@@ -1,4 +1,4 @@
-//! Peers: their starts, their steps, and what they want done.
+//! Starts and steps peers, and performs their effects.
 
 use std::time::Duration;
 
@@ -50,14 +50,14 @@ impl World {
         self.step_peer(index, start, Input::Start);
     }
 
-    /// A generator's seed for a new process.
+    /// Returns an RNG seed for a new process.
     pub(super) fn entropy(&mut self) -> [u8; 32] {
         let mut seed = [0; 32];
         self.rng.fill_bytes(&mut seed);
         seed
     }
 
-    /// How far the clock of a new process is off.
+    /// Samples the clock drift of a new process, in parts per million.
     pub(super) fn drift(&mut self) -> i64 {
         let most = self.plan.swarm.drift_ppm;
         self.rng.random_range(-most..=most)
@@ -78,7 +78,7 @@ impl World {
         self.take_peer_step(index, input);
     }
 
-    /// Takes a step; returns what it made the peer do.
+    /// Runs one step of a peer, performs its effects, and returns the work that they cost.
     pub(super) fn take_peer_step(&mut self, index: usize, input: Input) -> Work {
         let process = &mut self.peers[index];
         let start = process.start;
@@ -130,7 +130,7 @@ impl World {
         work
     }
 
-    /// What cannot be read from its log: for the film.
+    /// Writes the parts of a peer's state that its log does not show to the detailed trace.
     fn show_state(&mut self, index: usize) {
         let host = Host::Peer(index);
         let connections = &self.traffic.connections;
@@ -203,7 +203,7 @@ impl World {
                 self.observe(&Observed::Delivered { peer, life, origin, content: &content });
             }
             Effect::Exit(result) => {
-                // Whoever joins believes a seed that it cannot.
+                // Corrupt messages from a seed can convince a peer that it cannot join.
                 let is_misled = self.plan.garbled.is_some();
                 let in_use = Why::AddressInUse.as_str();
                 let is_displaced = self.operator.impersonated.contains(&index)
@@ -230,7 +230,7 @@ impl World {
         self.observe(&Observed::Active { member, until });
     }
 
-    /// A peer, if it was a member, has ended as it was asked to.
+    /// Reports a graceful departure to the invariants, if the peer was a member.
     pub(super) fn left(&mut self, index: usize, member: Option<Incarnation>) {
         if let Some(incarnation) = member {
             let member = MemberId { address: self.peers[index].address, incarnation };
@@ -238,7 +238,7 @@ impl World {
         }
     }
 
-    /// One question to a juror, on a connection of its own.
+    /// Sends one vote request to a juror on a new connection.
     fn ask(&mut self, from: usize, juror: Address, message: LinkMessage) {
         let Some(Host::Peer(target)) = Host::at(juror) else { return };
         let reachable = self.traffic.network.connects(self.peers[from].address, juror)
@@ -260,7 +260,7 @@ impl World {
     }
 }
 
-/// The cluster of the seed at the other end of a peer's session, if that process is still there.
+/// Returns the cluster of the seed at the other end of a peer's session, if that process still runs.
 fn cluster_told_on(traffic: &Traffic, seeds: &[SeedHost], session: (usize, SeedSlot)) -> Option<ClusterId> {
     let end = traffic.connections.get(*traffic.sessions.get(&session)?)?.ends[1];
     let Host::Seed(index) = end.host else { return None };

@@ -1,4 +1,4 @@
-//! Probes, carried out as shells carry them out: several connections, and the first answer of that life counts.
+//! A model of the shells' probes. A probe opens several connections, and the first answer decides.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::model::host::{Host, Start};
 use crate::model::middlebox::{Interception, Proxy};
 use crate::plan::planted_bug::PlantedBug;
 
-/// How often it is looked whether a process that stands still goes on.
+/// The interval at which a probe checks whether a paused process has resumed.
 const ASKED_AGAIN_EVERY: Duration = Duration::from_millis(10);
 
-/// A wait that is not told from none.
+/// The longest delay of an answer that is treated as zero.
 const ANSWERED_AT_ONCE: Duration = Duration::from_micros(500);
 
 impl World {
@@ -29,21 +29,24 @@ impl World {
         self.observe(&Observed::Probing { by: from.0, connections });
         self.tally.marks.add("connections_of_probes", connections as u64);
         let accepts = self.accepts(from.0, order);
-        let patience = match () {
-            () if gives_up => order.patience / 100,
-            () if accepts && opens < order.open_within => order.patience,
-            () => order.open_within,
+        let patience = if gives_up {
+            order.patience / 100
+        } else if accepts && opens < order.open_within {
+            order.patience
+        } else {
+            order.open_within
         };
         let until = self.now + patience;
-        let happening = match answers < patience {
-            true => Happening::ProbeArrives { from, target, order, until },
-            false => Happening::ProbeEnds { from, target, order, finding: Finding::Silent },
+        let happening = if answers < patience {
+            Happening::ProbeArrives { from, target, order, until }
+        } else {
+            Happening::ProbeEnds { from, target, order, finding: Finding::Silent }
         };
         self.schedule((self.now + answers).min(until), happening);
     }
 
-    /// How many connections a probe opens of whom nothing is heard: all, where no connection opens either; and where
-    /// the kernel of a process that stands still opens them, as many as may be open at once.
+    /// Returns the number of connections that a probe of a silent target attempts, or 0 if the target responds. If no
+    /// connection opens, the probe tries all. If a paused process's kernel accepts them, it stops at its limit.
     fn connections_in_vain(&self, from: Host, order: &ProbeOrder) -> usize {
         let is_dark = Host::at(order.address).is_some_and(|host| self.is_dark(host));
         let opens_at = order.opens_at().len();
@@ -53,14 +56,16 @@ impl World {
             Some(Interception::Refused | Interception::Impostor(_)) => return 0,
             None => {}
         }
-        match () {
-            () if is_dark || !self.traffic.network.connects(from.address(), order.address) => opens_at,
-            () if self.stands_still(*order) => opens_at.min(order.open_at_once()),
-            () => 0,
+        if is_dark || !self.traffic.network.connects(from.address(), order.address) {
+            opens_at
+        } else if self.stands_still(*order) {
+            opens_at.min(order.open_at_once())
+        } else {
+            0
         }
     }
 
-    /// Whether the kernel over there opens a connection now, whoever listens.
+    /// Returns whether the target's kernel or a middlebox would accept a connection now.
     fn accepts(&self, from: Host, order: ProbeOrder) -> bool {
         if let Some(interception) = self.interception(from, order.address) {
             return interception != Interception::Refused;
@@ -79,12 +84,12 @@ impl World {
         until: Instant,
     ) {
         let finding = self.finding(from.0, order);
-        // What was asked of a process that stands still waits in its socket, and is answered when it goes on.
+        // A ping to a paused process waits in its socket, and the process answers when it resumes.
         let again = self.now + ASKED_AGAIN_EVERY;
         if finding == Finding::Silent && self.stands_still(order) && again < until {
             return self.schedule(again, Happening::ProbeArrives { from, target, order, until });
         }
-        // A process answers when it comes to it, if it is still there then.
+        // A busy process answers after its backlog, if it still runs then.
         let waits = if finding.is_dead() == Some(false) { self.answers_after(order) } else { Duration::ZERO };
         if waits > ANSWERED_AT_ONCE && self.now + waits < until {
             let at = self.now + waits;
@@ -100,7 +105,7 @@ impl World {
         self.end_probe(from, target, order, until);
     }
 
-    /// What it finds there now is what it has found.
+    /// Schedules the end of a probe with the target's current state as its finding.
     pub(super) fn end_probe(
         &mut self,
         from: Start,
@@ -113,8 +118,7 @@ impl World {
         self.schedule(at, Happening::ProbeEnds { from, target, order, finding });
     }
 
-    /// A peer that would answer a seed after all of the time to do so has not been reached by it, whatever the network
-    /// is like.
+    /// Records that a seed could not reach a peer, because the peer's backlog exceeds the whole probe timeout.
     fn is_too_busy(&mut self, from: Host, order: ProbeOrder) {
         let (Host::Seed(seed), Some(Host::Peer(index))) = (from, Host::at(order.address)) else { return };
         self.tally.marks.hit("probes_of_the_busy");
@@ -137,12 +141,12 @@ impl World {
         }
     }
 
-    /// What a packet of a probe meets.
+    /// Returns the finding of a probe that arrives now.
     fn finding(&self, from: Host, order: ProbeOrder) -> Finding {
         let Some(host) = Host::at(order.address) else { return Finding::Refused };
         match self.interception(from, order.address) {
             Some(Interception::Refused) => return Finding::Refused,
-            // A probe takes a connection that is closed without an answer for silence.
+            // A probe treats a connection that closes without an answer as silence.
             Some(Interception::Proxied(_)) => return Finding::Silent,
             Some(Interception::Impostor(life)) if life == order.life => return Finding::Alive,
             Some(Interception::Impostor(life)) => return Finding::OtherLife(life),

@@ -1,4 +1,4 @@
-//! What is going to happen, and when.
+//! The queue of scheduled simulation events.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -15,20 +15,20 @@ use crate::model::tcp::Packet;
 use crate::plan::fault::Fault;
 use crate::plan::trigger::Trigger;
 
-/// What is going to happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Happening {
     Wake(Host),
-    /// The next node that waits at that machine gets a core, in a world in which work has a price.
+    /// The next process in this machine's run queue gets a CPU core.
     Turn(usize),
-    /// A node has taken a step.
+    /// A process finishes a step.
     StepEnds(Host, u64),
     TriggerEnds(Trigger),
-    /// What it has left waiting may be done by now; if not by then, that is long enough.
+    /// Checks whether a trigger's backlog has drained. At `deadline` it counts as drained in any case.
     TriggerSpent {
         at_last: Instant,
     },
-    /// By now everybody must be at rest.
+    /// The cluster must have recovered from the last trigger by now.
     CalmDue,
     Peer(usize, u64, PeerInput),
     Seed(usize, u64, Box<SeedInput>),
@@ -116,11 +116,11 @@ pub(super) enum Happening {
     Fault(Fault),
 }
 
-/// Everything that is going to happen, soonest first.
+/// A priority queue of events, earliest first.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiting: BinaryHeap<Reverse<Queued>>,
-    /// So many were ever put there.
+    /// The number of events that were ever pushed.
     count: u64,
 }
 
@@ -130,7 +130,7 @@ impl Queue {
         self.waiting.push(Reverse(Queued { at, number: self.count, happening: Box::new(happening) }));
     }
 
-    /// The next happening, if it is no later than `end`.
+    /// Removes and returns the next event, if it is due by `end`.
     pub(super) fn pop_until(&mut self, end: Instant) -> Option<(Instant, Happening)> {
         self.waiting.peek().filter(|Reverse(queued)| queued.at <= end)?;
         let Reverse(Queued { at, happening, .. }) = self.waiting.pop()?;
@@ -138,12 +138,12 @@ impl Queue {
     }
 }
 
-/// A happening in the queue: ordered by time, then by the order in which it was put there.
+/// A queued event, ordered by time and then by insertion order.
 #[derive(Debug)]
 struct Queued {
     at: Instant,
     number: u64,
-    /// Boxed: the queue moves each of them often.
+    /// Boxed, because the heap moves its elements often.
     happening: Box<Happening>,
 }
 

@@ -1,4 +1,4 @@
-//! An operator who revokes members of a secure cluster.
+//! Simulates an operator who revokes members of a secure cluster.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ impl World {
         let Some(member) = registry.at(Host::Peer(peer).address()).filter(|_| registry.is_closed()) else {
             return;
         };
-        let (member, life) = (member.id, member.life);
+        let life = member.life;
+        let member = member.id;
         self.observe(&Observed::Revoking { member, life });
         self.request_revocation(member, life);
     }

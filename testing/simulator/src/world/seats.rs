@@ -1,4 +1,4 @@
-//! Seeds that are added, removed and replaced.
+//! Adds, removes and replaces seeds, and models Raft's joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,25 +14,25 @@ use crate::model::tcp::{Packet, Use};
 use crate::plan::fault::Fault;
 use crate::plan::planted_bug::PlantedBug;
 
-/// A session that no connection has: that of the operator, who does not wait for the answer.
+/// The operator's session ID. It has no connection, because the operator ignores the answers.
 pub(super) const OPERATOR: SessionId = SessionId(u64::MAX);
 
-/// How soon after an operator has asked for it a new seed is started.
+/// The delay between an operator's request and the start of the new seed.
 const STARTED_AFTER: Duration = Duration::from_millis(300);
 
-/// With fewer seeds nothing could go wrong any more without everything standing still.
+/// The minimum number of intact seeds. With fewer, any further failure would cost the quorum.
 const SEEDS_LEFT: usize = 3;
 
-/// Seeds of the peers' lists that stay, with their directories.
+/// The minimum number of intact seeds among those in the peers' initial lists.
 const LISTED_LEFT: usize = 2;
 
-/// Longer than the seeds go on trying what an operator has asked of them.
+/// The minimum time between two removals. It exceeds the time for which seeds retry an operator's request.
 const REMOVED_EVERY: Duration = Duration::from_secs(12);
 
 impl World {
     // ---- the operator ----
 
-    /// An operator asks some seed that runs for a change.
+    /// Sends an operator's request to the first seed that can handle it.
     fn ask_for(&mut self, change: SeedChange) {
         let is_asked = |seed: &SeedHost| seed.process.runs() && seed.takes_part && !seed.is_mistaken();
         let Some(index) = self.seeds.iter().position(is_asked) else { return };
@@ -53,9 +53,8 @@ impl World {
         self.after(STARTED_AFTER, Happening::Fault(Fault::Start(Host::Seed(index))));
     }
 
-    /// The operator takes one seed away at a time, and none while another change is under way; and leaves two of those
-    /// that peers have in their lists and that still have their directories, for who was cut off meanwhile knows no
-    /// others.
+    /// Requests the removal of a seed, unless another change is in progress or too few seeds would remain. Two intact
+    /// seeds from the initial list must remain, because a peer that was cut off knows no others.
     pub(super) fn remove_seed(&mut self, index: usize) {
         let registry = &self.checker.truth().registry();
         let is_seed = |seed: &&SeedHost| registry.seeds().contains_key(&seed.id);
@@ -68,7 +67,7 @@ impl World {
         }
     }
 
-    /// Whether a removal is under way: asked for lately, or in some seed's log and not committed.
+    /// Returns whether a removal was requested recently or is uncommitted, or the voters are still changing.
     pub(super) fn is_removing(&self) -> bool {
         let registry = &self.checker.truth().registry();
         let is_open = |seed: &SeedHost| {
@@ -80,7 +79,7 @@ impl World {
         asked_lately || self.seeds.iter().any(is_open) || registry.seed_sets() != [registry.voters_wanted()]
     }
 
-    /// A seed that lost its directory gets another one, and a seat of its own.
+    /// Replaces a seed whose data directory was lost or rejected. The new seed gets an empty directory and a new ID.
     pub(super) fn replace_seed(&mut self, index: usize) {
         let address = Host::Seed(index).address().to_string();
         let is_seed = self.checker.truth().registry().seeds().values().any(|seed| seed.address == address);
@@ -95,8 +94,8 @@ impl World {
 
     // ---- the mesh ----
 
-    /// Two seeds say who they are; returns the id by which the first knows the other. None, if either does not let the
-    /// other in: one that was removed is told so, and ends.
+    /// Runs the handshake between two seeds, and returns the ID by which `from` knows `to`. Returns `None` if either
+    /// rejects the other. A seed that is rejected as removed or replaced exits.
     pub(super) fn introduce(&mut self, from: usize, to: usize) -> Option<SeedId> {
         self.welcome(to, from)?;
         self.welcome(from, to)
@@ -123,7 +122,7 @@ impl World {
         }
     }
 
-    /// A cluster keeps a seat for this seed: it dials everybody again as the one that it is now.
+    /// Gives a seed the ID that the cluster has reserved for it, and reconnects it under that ID.
     pub(super) fn take_seat(&mut self, index: usize, seat: SeedId) {
         self.tally.marks.hit("seats_taken");
         let told = |seed: &SeedHost| seed.replica.history().is_some_and(|h| h.seats.contains_key(&seat));
@@ -132,7 +131,7 @@ impl World {
             return;
         };
         let seeds: BTreeMap<SeedId, String> =
-            history.seats.iter().map(|(id, seat)| (*id, seat.address.clone())).collect();
+            history.seats.iter().map(|(id, record)| (*id, record.address.clone())).collect();
         self.seeds[index].id = seat;
         let start = self.seeds[index].process.start;
         self.step_seed(index, start, Input::IdAssigned { id: seat, seeds });
@@ -153,7 +152,7 @@ impl World {
         }
     }
 
-    /// A seed leaves those alone that were removed and have no vote any more; its own end it learns in the same way.
+    /// Disconnects a seed from the removed seeds in `gone`. If it is among them, it exits.
     pub(super) fn follow_seeds(&mut self, index: usize, gone: &BTreeSet<SeedId>) {
         if gone.contains(&self.seeds[index].id) {
             self.tally.marks.hit("seeds_removed");
@@ -161,7 +160,7 @@ impl World {
             return self.end_process(Host::Seed(index));
         }
         for ((from, to), id) in self.traffic.mesh.clone() {
-            // By the id under which this seed has let it in: it may have taken another seat since.
+            // Use the ID from the handshake, because the other seed may have a new ID by now.
             let known = self.traffic.connections.get(id).map(|connection| connection.purpose);
             let Some(Use::Mesh(_, other)) = known else { continue };
             if from == index && gone.contains(&other) {
@@ -176,8 +175,8 @@ impl World {
 
     // ---- the voters ----
 
-    /// The log's own entries: first both sets, and when that is committed, the new one alone. Who gets a vote is there,
-    /// and was sent the log.
+    /// Starts a change of voters by appending a joint configuration. Every new voter must already be connected and
+    /// receiving the log.
     pub(super) fn change_voters(&mut self, index: usize, voters: BTreeSet<SeedId>) {
         let learns = |id: &SeedId| {
             let slot = self.slot_of(index, *id).filter(|slot| self.seeds[*slot].takes_part);
@@ -188,7 +187,7 @@ impl World {
         let have_all_learnt = voters.iter().filter(|id| !is_voter(id)).all(learns);
         let seed = &mut self.seeds[index];
         let start = seed.process.start;
-        // Nor while the last change is not committed: the new set alone would decide about it, without the old one.
+        // The previous change must be committed first. Otherwise the new set could commit it without the old set.
         if !seed.replica.leads(seed.id) || !have_all_learnt || !seed.replica.voters_committed() {
             let unchanged = Box::new(Input::VotersUnchanged);
             return self.after(STARTED_AFTER, Happening::Seed(index, start, unchanged));
@@ -204,7 +203,7 @@ impl World {
         self.replicate(index);
     }
 
-    /// A joint configuration is committed: its leader goes on to the new one.
+    /// Appends the final configuration at the leader once a joint configuration is committed.
     pub(super) fn finish_joint(&mut self, index: usize) {
         let seed = &mut self.seeds[index];
         if let [_, next] = &seed.replica.voters()[..]

@@ -1,4 +1,4 @@
-//! Seeds: their starts, their steps, and what they want done.
+//! Starts and steps seeds, and performs their effects.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::plan::planted_bug::PlantedBug;
 /// How long a seed waits before it dials another again.
 pub(super) const REDIAL: Duration = Duration::from_millis(250);
 
-/// How many members of a seed are looked at after each step of it, on the average.
+/// The average number of members that `Seed::verify` may visit per step.
 const MEMBERS_LOOKED_AT: u64 = 64;
 
 impl World {
@@ -92,7 +92,7 @@ impl World {
         self.take_seed_step(index, input);
     }
 
-    /// Takes a step; returns what it made the seed do.
+    /// Runs one step of a seed, performs its effects, and returns the work that they cost.
     pub(super) fn take_seed_step(&mut self, index: usize, input: Input) -> Work {
         let SeedHost { process, id, .. } = &mut self.seeds[index];
         let start = process.start;
@@ -103,7 +103,7 @@ impl World {
         let effects = core.step(local, input);
         let deadline = core.next_deadline();
         let members = core.registry().members().len();
-        // It looks at every member. In a large world it would cost many times what the step does.
+        // `verify` visits every member. In a large cluster it would cost far more than the step, so it runs less often.
         let is_news = core.registry().applied() != applied;
         if is_news || self.tally.steps.is_multiple_of(1 + members as u64 / MEMBERS_LOOKED_AT) {
             core.verify();
@@ -167,8 +167,8 @@ impl World {
         }
     }
 
-    /// Where a seed finds another. Two may go by one id, if the entry that added the first was never committed: then it
-    /// is the one whose address has the seat.
+    /// Returns the host index of `seed`, as seed `index` knows it. Two hosts can have one ID if the entry that added
+    /// the first was never committed. The address in the registry then decides.
     pub(super) fn slot_of(&self, index: usize, seed: SeedId) -> Option<usize> {
         let core = self.seeds[index].process.core.as_ref()?;
         let address = core.registry().seeds().get(&seed).map(|record| record.address.as_str());
@@ -190,7 +190,7 @@ impl World {
         }
     }
 
-    /// Says something on a session, and has a look at what it is.
+    /// Sends a message on a session, and reports registrations and overlay repairs to the invariants.
     fn send_to_session(&mut self, to: SessionId, host: Host, message: Message) {
         let peer = self.traffic.connections.get(to.0).map(|connection| connection.ends[0].host.address());
         if let (Message::Session(message), Some(address)) = (&message, peer) {
@@ -208,7 +208,7 @@ impl World {
         self.send_message(to.0, host, message);
     }
 
-    /// A snapshot takes the place of a seed's registry.
+    /// Replaces a seed's registry with a snapshot.
     pub(super) fn restore(&mut self, index: usize, registry: Registry) {
         self.tally.marks.hit("snapshots_installed");
         let start = self.seeds[index].process.start;

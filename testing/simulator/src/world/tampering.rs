@@ -1,4 +1,4 @@
-//! Where planted bugs take hold of what is on its way: see [`crate::plan::planted_bug`].
+//! Applies injected bugs to messages, entries and effects. See [`crate::plan::injected_bug`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use super::World;
 use crate::model::host::Host;
 use crate::plan::planted_bug::PlantedBug;
 
-/// How long an answer takes to a peer that counts a lease from then.
+/// The assumed delay of a grant, for the bug that counts a lease from the grant's arrival.
 const SLOW_ANSWER: Duration = Duration::from_millis(300);
 
 impl World {
-    /// What becomes of a message on its way; nothing, if a planted bug loses it.
+    /// Applies the injected bug to a message. Returns `None` if the bug drops it.
     pub(super) fn tampered(&self, id: u64, from: Host, message: Message) -> Option<Message> {
         let Some(planted_bug) = self.plan.planted_bug else { return Some(message) };
         match message {
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Whether a planted bug lets a seed say "dead" of that one whatever it finds.
+    /// Returns whether the injected bug makes seeds vote for the death of `dead` regardless of their probes.
     fn votes_without_probe(&self, planted_bug: PlantedBug, dead: MemberId) -> bool {
         match planted_bug {
             PlantedBug::VoteWithoutProbe | PlantedBug::SleepersAreBelieved => true,
@@ -138,7 +138,7 @@ impl World {
             (PlantedBug::LeasesCountFromTheAnswer, SessionMessage::Lease(lease)) => {
                 let peer = self.traffic.connections.get(id).map(|connection| connection.ends[0].host);
                 if let Some(Host::Peer(peer)) = peer {
-                    // When it arrives at a peer that is slow.
+                    // The nonce is the time from which the peer counts the lease.
                     lease.nonce = self.peers[peer].local(self.now + SLOW_ANSWER).as_nanos();
                 }
             }
@@ -154,18 +154,18 @@ impl World {
         Some(message)
     }
 
-    /// Who is at the other end of a session, as it sees itself.
+    /// Returns the member ID that the peer of a session believes it has.
     fn member_on(&self, id: u64) -> Option<MemberId> {
         self.peer_on(id)?.member()
     }
 
-    /// The peer that opened a session.
+    /// Returns the peer that opened a session.
     fn peer_on(&self, id: u64) -> Option<&Peer> {
         let Host::Peer(peer) = self.traffic.connections.get(id)?.ends[0].host else { return None };
         self.peers[peer].core.as_ref()
     }
 
-    /// What a leader appends; nothing, if a planted bug loses it.
+    /// Applies the injected bug to a proposed entry. Returns `None` if the bug drops it.
     pub(super) fn tampered_entry(&self, mut entry: Entry) -> Option<Entry> {
         match (self.plan.planted_bug, &mut entry.body) {
             (Some(PlantedBug::StagesReversed), Body::Deaths(verdicts)) => {
@@ -185,7 +185,7 @@ impl World {
     }
 }
 
-/// Whether the planted bug lets a seed cast `vote` although it has granted the member a lease.
+/// Returns whether the injected bug lets a seed cast `vote` although it has granted the member a lease.
 fn ignores_grant(planted_bug: PlantedBug, vote: &Vote) -> bool {
     match (planted_bug, &vote.subject) {
         (PlantedBug::PromisesAreBroken, _) | (PlantedBug::JoinsIgnoreLeases, Subject::Admission { .. }) => {
@@ -196,7 +196,7 @@ fn ignores_grant(planted_bug: PlantedBug, vote: &Vote) -> bool {
     }
 }
 
-/// Removes from a peer's effects what the planted bug hides from the application.
+/// Removes from a peer's effects what the injected bug hides from the application.
 pub(super) fn tamper_with_reports(planted_bug: Option<PlantedBug>, effects: &mut Vec<Effect>) {
     effects.retain_mut(|effect| match (planted_bug, effect) {
         (Some(PlantedBug::ResetsAreNotReported), Effect::EpochsReset) => false,
@@ -208,7 +208,7 @@ pub(super) fn tamper_with_reports(planted_bug: Option<PlantedBug>, effects: &mut
     });
 }
 
-/// A removal takes whoever has come to that address since, in the same push.
+/// Redirects each death in a push to a member that joins at the same address later in that push.
 fn removals_name_addresses(changes: &mut [Change]) {
     let joined_after = |changes: &[Change], address| {
         changes.iter().find_map(|change| match &change.event {

@@ -1,4 +1,4 @@
-//! Triggers: what throws the cluster out of its rest, its end, and the rest that must follow.
+//! Starts and ends triggers, and checks that the cluster recovers from them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,27 +17,28 @@ use crate::model::tcp::Use;
 use crate::plan::fault::Fault;
 use crate::plan::trigger::Trigger;
 
-/// Within so long of a trigger's end nobody is in doubt any more.
+/// The time limit for recovery after a trigger's backlog has drained.
 const CALM_WITHIN: Duration = Duration::from_secs(10);
 
-/// Within so long after it the work that a trigger itself has left is done.
+/// The maximum time that a trigger's backlog gets to drain.
 const SPENT_WITHIN: Duration = Duration::from_secs(20);
 
-/// So many questions that nobody asks for a doubt of its own are worth one: each is a frame, and so is its answer.
+/// The number of unsolicited vote requests that add one unit to the budget of the `proportion` invariant. Each request
+/// costs two frames.
 const QUESTIONS_OF_A_REASON: usize = 20;
 
-/// A node that is behind by no more than this is at rest.
+/// The largest backlog at which a node counts as idle.
 const AT_REST: Duration = Duration::from_millis(50);
 
-/// What nodes run on, and what takes it away from them.
+/// The state of CPU contention and of the active trigger.
 #[derive(Debug)]
 pub(super) struct Load {
-    /// Where work has a price.
+    /// The CPU schedulers, if the run models CPU contention.
     pub(super) machines: Option<Machines>,
     on: Option<Trigger>,
-    /// On which connections something waits for each node to read it, in the order in which it reads on.
+    /// Each node's connections with unread packets, in reading order.
     pub(super) unread: BTreeMap<Host, VecDeque<u64>>,
-    /// Disks take so many times as long, if that is more than once.
+    /// The factor by which disks are slowed down, if they are.
     pub(super) disks_slowed: Option<u32>,
 }
 
@@ -50,7 +51,7 @@ impl Load {
         self.on.is_some()
     }
 
-    /// Whether a node may be too busy to answer.
+    /// Returns whether the active trigger can make a node too busy to answer.
     pub(super) fn starves(&self) -> bool {
         matches!(self.on, Some(Trigger::Steal(..) | Trigger::Flood(_) | Trigger::MassJoin))
     }
@@ -98,7 +99,7 @@ impl World {
         self.after(trigger.lasts(), Happening::TriggerEnds(trigger.clone()));
     }
 
-    /// A peer asks each of its neighbours about all members, whether it doubts them or not.
+    /// Makes a peer send each neighbour a vote request about every other member.
     fn ask_about_everybody(&mut self, index: usize) {
         let host = Host::Peer(index);
         let Some(view) = self.peers[index].core.as_ref().map(|core| core.view().clone()) else { return };
@@ -134,12 +135,12 @@ impl World {
             | Trigger::MassDeath(_)
             | Trigger::MassJoin => {}
         }
-        // What it has just sent is still on its way.
+        // Wait first, because the trigger's last messages are still in flight.
         self.after(AT_REST, Happening::TriggerSpent { at_last: self.now + SPENT_WITHIN });
     }
 
-    /// What it has made wait has to be done before there can be rest. If that is not done in time, it is no consequence
-    /// of the trigger any more but of the work that doubts make.
+    /// Waits until the trigger's backlog has drained, and then starts the recovery period. Any backlog that remains at
+    /// `deadline` is attributed to suspicions, not to the trigger.
     pub(super) fn spend_trigger(&mut self, at_last: Instant) {
         let nodes = (0..self.peers.len()).map(Host::Peer).chain((0..self.seeds.len()).map(Host::Seed));
         let waits = nodes.map(|host| self.backlog(host)).max().unwrap_or_default();
@@ -153,9 +154,9 @@ impl World {
         self.after(CALM_WITHIN, Happening::CalmDue);
     }
 
-    /// Whatever began this is over for long enough.
+    /// Records a violation if the cluster has not recovered from the last trigger.
     pub(super) fn demand_calm(&mut self) {
-        // Afterwards everything is demanded anyway, and new words are on their way.
+        // After fault injection the convergence check takes over, and the final broadcasts may be in flight.
         if self.load.is_on() || !matches!(self.phase, RunPhase::Chaos) {
             return;
         }

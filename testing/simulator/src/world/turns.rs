@@ -1,4 +1,4 @@
-//! Whose turn it is, where work has a price: what a node is given waits until a core of its machine is free.
+//! Schedules steps under CPU contention. A node's input waits until a CPU core of its machine is free.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::model::host::Host;
 use crate::model::machine::Work;
 
 impl World {
-    /// Something waits for that node: it gets a core when its turn comes.
+    /// Adds a node with pending input to its machine's run queue.
     pub(super) fn queue_turn(&mut self, host: Host) {
         let start = match host {
             Host::Peer(index) => self.peers[index].queue_turn(),
@@ -24,7 +24,7 @@ impl World {
         }
     }
 
-    /// The next node that waits there takes a step.
+    /// Runs one step of the next node in a machine's run queue.
     pub(super) fn take_turn(&mut self, machine: usize) {
         let now = self.now;
         if let Some(at) = self.load.machines.as_ref().and_then(|machines| machines.taken_until(machine, now))
@@ -55,15 +55,15 @@ impl World {
         }
     }
 
-    /// Its log has something to do, on a thread of its own: it waits for no turn, and takes the time from the others.
-    /// Returns until when.
+    /// Charges CPU time for a seed's Raft work, and returns when that work ends. Raft has its own thread, so it
+    /// bypasses the run queue but delays other nodes.
     pub(super) fn work_on_log(&mut self, index: usize) -> Instant {
         let host = Host::Seed(index);
         let now = self.now;
         self.load.machines.as_mut().map_or(now, |machines| machines.occupy(host, now, Work::default()))
     }
 
-    /// Its step is over: it takes up what came meanwhile.
+    /// Ends a node's step, and queues the node again if it has more input.
     pub(super) fn end_step(&mut self, host: Host, start: u64) {
         let is_it = match host {
             Host::Peer(index) => self.peers[index].end_step(start),
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// A node goes on with what came meanwhile: at once, where work has no price.
+    /// Processes a node's pending input, immediately if the run has no CPU contention.
     pub(super) fn take_up_waiting(&mut self, host: Host) {
         if self.load.machines.is_some() {
             return self.queue_turn(host);
@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// How long what is given to a node now waits until it is taken up: each of what it has before takes a turn.
+    /// Estimates how long a new input would wait at a node. Each queued input needs one turn.
     pub(super) fn backlog(&self, host: Host) -> Duration {
         let Some(machines) = &self.load.machines else { return Duration::ZERO };
         let before = match host {
@@ -106,7 +106,7 @@ impl World {
     }
 }
 
-/// What a peer's step costs beside itself.
+/// Returns the work that a peer's effects cost.
 pub(super) fn work_of_peer(effects: &[PeerEffect]) -> Work {
     let mut work = Work::default();
     for effect in effects {
@@ -123,7 +123,7 @@ pub(super) fn work_of_peer(effects: &[PeerEffect]) -> Work {
     work
 }
 
-/// Whether a frame names all members.
+/// Returns whether a message contains the whole member list.
 fn has_everybody(message: &Message) -> bool {
     let Message::Session(message) = message else { return false };
     matches!(
@@ -134,7 +134,7 @@ fn has_everybody(message: &Message) -> bool {
     )
 }
 
-/// What a seed's step costs beside itself, of a cluster of so many members.
+/// Returns the work that a seed's effects cost in a cluster with `members` members.
 pub(super) fn work_of_seed(effects: &[SeedEffect], members: usize) -> Work {
     let mut work = Work::default();
     for effect in effects {

@@ -1,4 +1,4 @@
-//! Connections: opened, written to, read from, lost.
+//! Opens, writes, reads and closes simulated connections.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::model::tcp::{Packet, TcpEnd, UNACKNOWLEDGED_MAX, Use};
 /// How long a shell waits for a connection to be opened.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long it takes a seed to find that a port refuses it.
+/// The time that a seed takes to find that a port refuses connections.
 const REFUSES_AFTER: Duration = Duration::from_micros(200);
 
-/// The name of a message.
+/// Displays the variant name of a message.
 struct MessageName<'a>(&'a Message);
 
 impl fmt::Display for MessageName<'_> {
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// A packet goes out, or is held back by a cut; and a packet of which nobody hears is given up some time.
+    /// Schedules the arrival of a packet, or holds it back if the path is cut or earlier packets are held back.
     fn put_on_the_wire(
         &mut self,
         id: u64,
@@ -99,7 +99,7 @@ impl World {
         self.schedule(at, Happening::Packet { connection: id, side: 1 - side, packet });
     }
 
-    /// Cuts are healed: what they held back goes on.
+    /// Resends the packets that were held back, after a partition heals.
     pub(super) fn release_stalled(&mut self) {
         for (id, side, packet) in self.traffic.connections.unstall() {
             let Some(connection) = self.traffic.connections.get(id) else { continue };
@@ -110,14 +110,14 @@ impl World {
         }
     }
 
-    /// An end has heard nothing of the other for as long as its kernel allows: neither an acknowledgement nor, where it
-    /// sends nothing itself, an answer to keepalive. What it wanted to send is gone; the other end is told nothing.
+    /// Handles the TCP timeout of one end. If the other end has been unreachable since `since`, this end discards its
+    /// unsent packets and closes without notifying the other.
     pub(super) fn give_up(&mut self, id: u64, side: usize, since: Instant) {
         let Some(connection) = self.traffic.connections.get(id) else { return };
         let here = connection.ends[side];
         let there = connection.ends[1 - side];
         let reaches = self.traffic.network.connects(here.host.address(), there.host.address());
-        // A host that is on again is another one: it would have answered that it knows of no such connection.
+        // A restarted host does not keep the connection alive, because it does not know it.
         let is_heard = reaches && !self.is_dark(there.host) && there.start == self.start_of(there.host);
         if is_heard || self.traffic.network.healed_at() > since || !connection.is_open(side) {
             return;
@@ -131,7 +131,7 @@ impl World {
         }
     }
 
-    /// Whoever is cut off now gives up some time, unless that is healed before.
+    /// Starts the TCP timeout of every connection that is cut off now.
     pub(super) fn arm_keepalive(&mut self) {
         let since = self.now;
         for (id, [a, b]) in self.traffic.connections.ends() {
@@ -144,8 +144,8 @@ impl World {
         }
     }
 
-    /// The host is on again, and knows nothing of what was open before: whoever still writes to it is told so. That is
-    /// modelled as a reset that each other end hears soon.
+    /// Resets the connections that a host had before it lost power. A real kernel would do so on the next packet. The
+    /// model sends the resets right after the restart.
     pub(super) fn reset_former(&mut self, host: Host) {
         let start = self.start_of(host);
         for id in self.traffic.connections.of(host) {
@@ -174,7 +174,7 @@ impl World {
             return;
         }
         if !connection.is_open(side) || start != self.start_of(host) || !self.process_runs(host) {
-            // Nobody reads it: the other end is told, after all that was sent to it before.
+            // No process reads this end, so reset the other end, after the packets that are in flight to it.
             let other = connection.ends[1 - side].host;
             let is_rejected = self.traffic.network.resets(host.address(), other.address());
             if matches!(packet, Packet::Message(_)) && connection.is_open(1 - side) && !is_rejected {
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    /// One end has found that the connection is over.
+    /// Notifies the process at one end that the connection has ended.
     pub(super) fn ended_at(
         &mut self,
         id: u64,
@@ -246,7 +246,7 @@ impl World {
         }
     }
 
-    /// The seed that has dialled.
+    /// Returns the index of the seed that dialled a connection.
     fn mesh_host(&self, id: u64) -> Option<usize> {
         match self.traffic.connections.get(id)?.ends[0].host {
             Host::Seed(index) => Some(index),
@@ -352,7 +352,7 @@ impl World {
         self.step_peer(from, start, input);
     }
 
-    /// A seed has dialled another; until that succeeds, it dials again.
+    /// Opens a mesh connection, or schedules a retry.
     pub(super) fn open_mesh(&mut self, from: usize, start: u64, to: usize) {
         let host = Host::Seed(from);
         let target = Host::Seed(to);

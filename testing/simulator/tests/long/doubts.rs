@@ -1,5 +1,5 @@
-//! Each mechanism that keeps doubts in proportion has a world in which it matters: switched off, doubts cost more
-//! there, mostly many times as much, or the living are suspected.
+//! Each mechanism that limits the cost of suspicions has a scenario here. Disabling the mechanism raises the cost,
+//! usually several times over, or gets live members suspected.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::plan::trigger::Trigger;
 use coterie_simulator::run::run;
 
-/// Worlds of each kind.
+/// The number of runs per scenario.
 const WORLDS: u64 = 3;
 
 const MS: Duration = Duration::from_millis(1);
 
-/// When everybody is at rest.
+/// The time of the faults in milliseconds. By then the cluster is idle.
 const AT: u64 = 15_000;
 
 fn swarm(peers: usize) -> Swarm {
     Swarm { chaos: Duration::from_secs(50), ..Swarm::calm(3, peers) }
 }
 
-/// Suspicions, and connections that probes opened, over as many worlds as is usual. Held against no invariant but the
-/// one that every death is well founded: what is switched off may violate others.
+/// Returns the number of suspicions and of probe connections in `RUNS` runs. Checks only `no_unilateral_death`, because
+/// a disabled mechanism may violate other invariants.
 fn cost(swarm: &Swarm, faults: &[(u64, Fault)], bug: Option<PlantedBug>) -> (u64, u64) {
     cost_in(WORLDS, swarm, faults, bug)
 }
@@ -43,7 +43,8 @@ fn cost_in(worlds: u64, swarm: &Swarm, faults: &[(u64, Fault)], bug: Option<Plan
     (suspicions, marks.get("connections_of_probes"))
 }
 
-/// Two machines of one core for everybody, whose cores are taken away for eight seconds; meanwhile somebody dies.
+/// Returns a scenario in which all nodes share two single-core machines. The CPUs are slowed down for 8 s, and one host
+/// loses power meanwhile.
 fn starved() -> (Swarm, Vec<(u64, Fault)>) {
     let prices =
         Prices { step: Duration::from_micros(100), machines: 2, cores: 1, log_waits: false, outbox: 16_384 };
@@ -64,7 +65,7 @@ fn who_reads_late_what_came_in_time_suspects_nobody_for_that() {
 #[test]
 fn who_finds_itself_unwell_suspects_fewer() {
     let (swarm, faults) = starved();
-    // Half as many: of three worlds' dozen suspicions that cannot be told.
+    // The effect is about 1.5 times, which the dozen suspicions of three runs cannot show reliably.
     let (suspicions, _) = cost_in(4 * WORLDS, &swarm, &faults, None);
     let (without, _) = cost_in(4 * WORLDS, &swarm, &faults, Some(PlantedBug::NobodyDoubtsItself));
     assert!(2 * without > 3 * suspicions, "{without} suspicions against {suspicions}");
@@ -79,7 +80,7 @@ fn time_outs_that_learn_bear_losses() {
     assert!(connections_without > 2 * connections, "{connections_without} against {connections}");
 }
 
-/// Every third pair of peers is cut, one way, and stays so; the seeds reach everybody.
+/// A third of the pairs of peers are cut off from each other for good. The seeds reach all peers.
 #[test]
 fn who_was_found_alive_is_left_alone_for_a_while() {
     let peers = 40;
@@ -93,7 +94,7 @@ fn who_was_found_alive_is_left_alone_for_a_while() {
     assert!(2 * connections_without > 3 * connections, "{connections_without} against {connections}");
 }
 
-/// A dozen peers hear nothing for longer than they bear it, and then everything again.
+/// Twelve peers at a time receive nothing for longer than the failure timeout, and then recover.
 #[test]
 fn who_hears_nobody_doubts_itself_before_the_others() {
     let peers = 40;
@@ -111,7 +112,7 @@ fn who_hears_nobody_doubts_itself_before_the_others() {
     assert!(connections_without > 2 * connections, "{connections_without} against {connections}");
 }
 
-/// One peer asks all others about everybody, once a second, while everybody has just heard from everybody.
+/// Once a second, one peer sends vote requests about all members, while broadcasts keep all links busy.
 #[test]
 fn who_was_heard_just_now_is_not_probed() {
     let peers = 14;
@@ -124,7 +125,7 @@ fn who_was_heard_just_now_is_not_probed() {
     assert!(5 * without > 6 * connections, "{without} connections against {connections}");
 }
 
-/// Two thirds of the peers lose their power, and ten of the others ask their neighbours about each of them.
+/// Two thirds of the peers lose power, and ten others send their neighbours vote requests about every member.
 #[test]
 fn no_crowd_of_questions_makes_a_peer_open_more_than_it_may() {
     let peers = 180;
@@ -139,7 +140,7 @@ fn no_crowd_of_questions_makes_a_peer_open_more_than_it_may() {
     assert_eq!(found(Some(PlantedBug::BudgetsAreEndless)), Some("limits"));
 }
 
-/// That all who lost their power are removed is demanded of the end of each world.
+/// The `completeness` invariant checks that all powered-off peers are removed.
 #[test]
 fn a_crowd_that_goes_dark_is_removed_and_nobody_else() {
     let peers = 90;
@@ -148,8 +149,8 @@ fn a_crowd_that_goes_dark_is_removed_and_nobody_else() {
     assert_eq!(ran.marks.get("rejoins"), 0);
 }
 
-/// A quarter of the peers ask all their neighbours about everybody, and these have no time to read that. Of 1,200 peers
-/// in 30 such worlds five had so little that they were removed, and came back.
+/// A quarter of the peers flood their neighbours with vote requests, faster than those can read. In 30 such runs, 5 of
+/// 1,200 peers were so starved that they were removed and rejoined.
 #[test]
 fn who_does_not_read_is_cut_off_and_hardly_ever_removed() {
     let prices =
@@ -164,8 +165,8 @@ fn who_does_not_read_is_cut_off_and_hardly_ever_removed() {
     assert!(marks.get("rejoins") <= 2, "{} of 240 were removed", marks.get("rejoins"));
 }
 
-/// A third of the peers get no turn for longer than silence is borne, again and again: whoever is removed comes back.
-/// Meanwhile three lose their power; they are removed all the same, for that is demanded of the end of each world.
+/// A third of the peers repeatedly pause for longer than the failure timeout, and rejoin if they are removed. Three
+/// peers lose power meanwhile, and `completeness` checks that they are still removed.
 #[test]
 fn while_the_removed_come_back_fewer_are_removed() {
     let peers = 90;
@@ -183,11 +184,11 @@ fn while_the_removed_come_back_fewer_are_removed() {
     };
     let with = come_back(None, None);
     let without = come_back(Some(PlantedBug::ReturnsTeachNothing), Some("no_unilateral_death"));
-    assert!(2 * without > 3 * with, "{without} came back against {with}");
+    assert!(2 * without > 3 * with, "{without} rejoins against {with}");
 }
 
-/// The seeds reach each other, and nobody else for seven seconds. Those whom they do not hear may live: of sixty at
-/// most three a patience are removed, once they have been missed for long enough.
+/// For 7 s the seeds reach only each other. Absent members may be alive, so the seeds remove at most three of the 60
+/// per failure timeout.
 #[test]
 fn seeds_without_an_uplink_remove_few_of_those_that_they_do_not_hear() {
     let gone = [(AT, Fault::Trigger(Trigger::UplinkGone(7_000 * MS)))];

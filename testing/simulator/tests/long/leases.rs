@@ -1,5 +1,5 @@
-//! A member is not removed before its lease has ended. Each test leaves one rule out and shows that a member is then
-//! removed too early. `testing/simulator/tests/leases` has the scenarios with firewalls, replacing joins and revocations.
+//! A member is not removed before its lease has ended. Each test omits one rule and shows that a member is then removed
+//! too early. `testing/simulator/tests/leases.rs` covers firewalls, replacing joins and revocations.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use coterie_simulator::run::run;
 
 const MS: Duration = Duration::from_millis(1);
 
-/// When everybody has joined, in milliseconds.
+/// The time of the faults in milliseconds. By then all peers have joined.
 const AT: u64 = 6_000;
 
-/// A calm world of 3 seeds and 6 peers, whose clocks are 4 % apart.
+/// Returns options for 3 seeds and 6 peers whose clock rates differ by up to 4%.
 fn swarm(lease: Duration) -> Swarm {
     Swarm { chaos: Duration::from_secs(20), drift_ppm: 20_000, lease, ..Swarm::calm(3, 6) }
 }
 
-/// The same, between continents: whatever takes a question and an answer takes long.
+/// Returns the options of `swarm` with a round-trip time of about 200 ms.
 fn far_apart(lease: Duration) -> Swarm {
     Swarm { latency: Latency::Uniform(90 * MS, 110 * MS), ..swarm(lease) }
 }
 
-/// In which of these worlds a member was removed that had a lease.
+/// Returns the RNG seeds of the runs in which a member was removed during its lease.
 fn removed(worlds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, bug: Option<PlantedBug>) -> Vec<u64> {
     let is_removed = |number: &u64| {
         let ran = run(&Plan { planted_bug: bug, ..plan(*number) }, Some("leases"));
@@ -37,13 +37,13 @@ fn removed(worlds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, bug: Option
 
 fn assert_matters(worlds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, clause: PlantedBug) {
     let without = removed(worlds.clone(), &plan, Some(clause));
-    println!("{clause}: in worlds {without:?} of {worlds:?}");
+    println!("{clause}: in runs {without:?} of {worlds:?}");
     let with = removed(worlds.clone(), &plan, None);
     assert!(with.is_empty(), "a member that had a lease was removed in {with:?}");
     assert!(!without.is_empty(), "{clause} is found in none of {worlds:?}");
 }
 
-/// A host loses its power, and nobody is told.
+/// Returns a plan in which one host loses power.
 fn dark(number: u64, lease: Duration) -> Plan {
     Plan::of(number, swarm(lease), vec![(AT, Fault::Darken(Host::Peer(0)))])
 }
@@ -53,7 +53,7 @@ fn who_has_promised_does_not_call_silence_death() {
     assert_matters(0..10, |number| dark(number, 6_000 * MS), PlantedBug::PromisesAreBroken);
 }
 
-/// It stands still until it is about to be removed.
+/// A peer pauses until it is about to be removed.
 #[test]
 fn who_has_voted_does_not_promise() {
     let paused = |number| {
@@ -63,7 +63,7 @@ fn who_has_voted_does_not_promise() {
     assert_matters(0..60, paused, PlantedBug::VotersPromise);
 }
 
-/// A lease counts from when the ping was sent: an answer may take long.
+/// A lease counts from the sending of the ping, because the answer can be delayed.
 #[test]
 fn a_lease_counts_from_the_question() {
     let slow = |number| {
@@ -74,7 +74,7 @@ fn a_lease_counts_from_the_question() {
     assert_matters(0..100, slow, PlantedBug::LeasesCountFromTheAnswer);
 }
 
-/// A peer is cut off, and the seeds that have promised it a long lease start anew.
+/// A host loses power, and the seeds that granted it a long lease restart.
 #[test]
 fn who_may_have_forgotten_a_promise_waits() {
     let restarted = |number| {
@@ -88,8 +88,8 @@ fn who_may_have_forgotten_a_promise_waits() {
     assert_matters(0..5, restarted, PlantedBug::StartersForget);
 }
 
-/// Of three seeds two are cut off with a peer, in the very moment in which two others get votes. One of the two has the
-/// new voters in its log, and not the word that this is decided. The three others are a majority of five.
+/// Two of three seeds are cut off with a peer just as two new seeds become voters. One of the two has the new voters in
+/// its log but does not know that they are committed. The other three seeds are a majority of five.
 #[test]
 fn who_knows_of_new_voters_does_not_let_a_member_count_by_the_former() {
     let parted = |number: u64| {

@@ -1,4 +1,4 @@
-//! Simulations of fixed seeds that need an optimized build:
+//! Simulations with fixed RNG seeds that need an optimized build:
 //! `cargo test --profile optimized -p coterie-simulator --features long-tests --test long`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]

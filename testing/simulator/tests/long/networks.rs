@@ -1,4 +1,4 @@
-//! Ten minutes on networks as `--network` names them, on which nobody dies: nobody is removed either.
+//! Ten minutes on each `--network` profile. No peer dies, so none may be removed.
 
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ use coterie_simulator::run::run;
 
 const MS: Duration = Duration::from_millis(1);
 
-/// When everybody has joined.
+/// The time in milliseconds at which packet loss starts. By then all peers have joined.
 const AT: u64 = 10_000;
 
-/// What was seen in ten minutes of 30 peers, while so many of a hundred packets are lost.
+/// Runs 30 peers for ten minutes with `lost` percent packet loss, and returns the marks.
 fn ten_minutes(network: NetworkKind, latency: Latency, lost: u32) -> Marks {
     let swarm = Swarm { chaos: Duration::from_secs(610), latency, network, ..Swarm::calm(3, 30) };
     run(&Plan::of(0, swarm, vec![(AT, Fault::Lose(lost))]), None).unwrap().marks
 }
 
-/// One way takes half of 150 ms, give or take 20.
+/// The round-trip time is 130 to 170 ms.
 #[test]
 fn on_another_continent_nobody_is_removed_though_one_packet_in_a_hundred_is_lost() {
     let marks = ten_minutes(NetworkKind::Wan, Latency::Uniform(65 * MS, 85 * MS), 1);
@@ -34,8 +34,8 @@ fn in_one_building_nobody_is_suspected_though_packets_take_up_to_twenty_millisec
     assert_eq!((marks.get("rejoins"), marks.suspicions()), (0, 0));
 }
 
-/// TCP repeats a lost packet after 200 ms, which is longer than silence is borne there. So peers doubt each other, each
-/// once in a quarter of a minute at most, and find out.
+/// TCP retransmits after 200 ms, which exceeds the LAN timeout. So each peer raises up to one suspicion per 15 s, and
+/// finds the suspect alive.
 #[test]
 fn in_one_building_nobody_is_removed_though_one_packet_in_fifty_is_lost() {
     let marks = ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, MS), 2);

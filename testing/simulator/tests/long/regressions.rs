@@ -7,22 +7,21 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::run::run;
 
-/// Runs a plan of which only these faults are left, and which an earlier version of the nodes or of the world failed.
+/// Asserts that the plan for an RNG seed passes when it is reduced to these peers and faults.
 fn keeps_every_promise(number: u64, peers: usize, chaos_ms: u64, faults: Vec<(u64, Fault)>) {
     let mut plan = Plan::draw(number);
     plan.swarm.peers = peers;
     plan.swarm.chaos = Duration::from_millis(chaos_ms);
     plan.swarm.seeds_within = Duration::from_millis(300);
-    // They were found before worlds drew any.
+    // These runs failed with the default knobs.
     plan.swarm.draws_knobs = false;
     plan.faults = faults;
     let result = run(&plan, None);
     assert!(result.is_ok(), "{}", result.unwrap_err());
 }
 
-/// An operator who removes a seed leaves some that a peer, cut off since before others were added, has in its list;
-/// those that lost their directories and stopped are none. Found as run 71680: the peer was left with three addresses
-/// at which nobody would ever answer again, which no program can mend.
+/// The simulated operator must keep intact seeds that a long-isolated peer has in its list. In run 71680 the peer was
+/// left with three addresses that would never answer again, from which no peer can recover.
 #[test]
 fn an_operator_leaves_seeds_that_a_peer_cut_off_since_the_beginning_can_find() {
     let faults = vec![
@@ -37,9 +36,8 @@ fn an_operator_leaves_seeds_that_a_peer_cut_off_since_the_beginning_can_find() {
     keeps_every_promise(71_680, 15, 31_705, faults);
 }
 
-/// Five seeds, of which two lost their directories and begin empty; everything else is down. Those two are a majority
-/// of the list that they were given, of three, and began a second cluster beside the first. A fault of the nodes: only
-/// where every seed of the list has answered and is empty may one begin.
+/// Two of five seeds restart empty while the others are down. They were a majority of their initial list of three, and
+/// bootstrapped a second cluster. Bootstrap must wait until every listed seed has answered and is empty.
 #[test]
 fn two_emptied_seeds_begin_no_second_cluster_while_the_others_are_silent() {
     let faults = vec![
@@ -53,9 +51,9 @@ fn two_emptied_seeds_begin_no_second_cluster_while_the_others_are_silent() {
     keeps_every_promise(7_700_206, 2, 26_767, faults);
 }
 
-/// Seven seeds, of which three lost their directories; two of those have ended, one has just come back empty. The
-/// leader counted it among the connected, and let a fourth be removed: three were left of six. A fault of the nodes (an
-/// empty seed is connected and decides nothing) and of the world (its operator does not ask for that any more).
+/// Three of seven seeds lost their data directories. Two have exited, and one has just restarted empty. The leader
+/// counted that one as connected and allowed another removal, which left three of six seeds. An empty seed must not
+/// count towards the quorum, and the simulated operator must not request such a removal.
 #[test]
 fn no_seed_is_removed_while_an_emptied_one_makes_up_the_majority() {
     let faults = vec![
@@ -72,10 +70,9 @@ fn no_seed_is_removed_while_an_emptied_one_makes_up_the_majority() {
     keeps_every_promise(90_002_529, 7, 19_548, faults);
 }
 
-/// Peers are cut off together with a seed that is being replaced. It catches up with the log, and told them of a list
-/// that had been in force on the way, without itself; they left it for two others, which then lost their directories.
-/// A fault of the nodes, at both ends: a seed tells of the last list of a batch alone, and a peer none of whose seeds
-/// answers asks those of older lists.
+/// Peers are cut off together with a seed that is being replaced. While it caught up, the seed sent them an
+/// intermediate seed list without itself. They moved to two other seeds, which then lost their data directories. A seed
+/// must send only the last list of a batch, and a peer whose seeds are all silent must try its older lists.
 #[test]
 fn peers_find_the_way_back_from_a_list_of_seeds_that_was_in_force_for_a_moment() {
     let seeds = |seeds: &[usize]| seeds.iter().map(|index| Host::Seed(*index)).collect::<Vec<_>>();
@@ -96,8 +93,8 @@ fn peers_find_the_way_back_from_a_list_of_seeds_that_was_in_force_for_a_moment()
     keeps_every_promise(90_007_845, 12, 18_878, faults);
 }
 
-/// A new leader stands still before it has applied its first entry, whose writing its disk finishes meanwhile. A fault
-/// of the world: nobody handed the entry over when the leader went on, so it never led, and nothing was decided again.
+/// A new leader pauses before it applies its first entry, and its disk finishes the write meanwhile. The simulator must
+/// deliver that entry on resume. Otherwise the seed never starts leading and the cluster is stuck.
 #[test]
 fn a_leader_that_stood_still_while_its_disk_wrote_goes_on() {
     let faults = vec![

@@ -20,7 +20,7 @@ fn reset_during_rejoin_delivers_no_message_twice() {
     assert_passes(8_507);
 }
 
-/// The new history gives a discarded seed's ID to another host. The checker took the two for one process.
+/// The new history gives a discarded seed's ID to another host. The checker mistook the two for one process.
 #[test]
 fn seed_id_can_be_reused_after_a_restore() {
     assert_passes(3_500_003_673);

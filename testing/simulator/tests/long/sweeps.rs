@@ -1,6 +1,5 @@
-//! Whole clusters in simulated time: they keep every promise, every invariant bites, and what is rare is visited.
-//!
-//! What a run is stands with `coterie_simulator`. Many more of them, from fresh numbers, are run by `cargo sim`.
+//! Batches of random runs. They check that all invariants hold, that every injected bug is detected, and that all
+//! coverage marks are reached. `cargo sim` runs more of them with fresh RNG seeds.
 
 use std::time::Duration;
 
@@ -14,10 +13,10 @@ use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::run;
 use coterie_simulator::shrink::shrink;
 
-/// Runs within which a planted bug must be found.
+/// The number of runs within which an injected bug must be detected.
 const FOUND_WITHIN: u64 = 300;
 
-/// Runs of 5 to 30 peers from `from` on; on failure says how to see the first bad one again.
+/// Executes `count` random runs from RNG seed `from` on. On a violation, panics with the command that reproduces it.
 fn run_all(from: u64, count: u64) -> Marks {
     let mut marks = Marks::default();
     for number in from..from + count {
@@ -29,7 +28,7 @@ fn run_all(from: u64, count: u64) -> Marks {
     marks
 }
 
-// Four hundred runs in four parts, so that two cores share them.
+// The 400 runs are split into four tests so that they run in parallel.
 
 #[test]
 fn runs_0_to_99_keep_every_promise() {
@@ -61,22 +60,23 @@ fn three_hundred_peers_keep_every_promise() {
     assert!(result.is_ok(), "{}", result.unwrap_err());
 }
 
-/// A time-out that is shorter than what it waits for shows at once where nothing is wrong. Among faults it showed in
-/// one of thousands of worlds: leaders doubted each member with a lease between any two of its pings.
+/// A timeout that is shorter than the interval it waits for shows at once in a run without faults, but only in one of
+/// thousands with faults. For example, leaders once suspected every member with a lease between any two of its pings.
 #[test]
 fn where_nothing_is_wrong_nobody_is_doubted_whatever_the_knobs_are() {
     for number in 0..300 {
         let lease = Duration::from_secs(number % 2);
         let swarm = Swarm { chaos: Duration::from_secs(10), draws_knobs: true, lease, ..Swarm::calm(3, 4) };
         let marks = run(&Plan::of(number, swarm, Vec::new()), None).unwrap().marks;
-        assert_eq!((marks.suspicions(), marks.get("ballots_lost")), (0, 0), "in world {number}");
+        assert_eq!((marks.suspicions(), marks.get("ballots_lost")), (0, 0), "in run {number}");
     }
 }
 
-/// The first violation of an invariant that is found when a bug is planted and that invariant looks. A run may end
-/// before by an assert of the world, whose logs differ by what was planted: that is no finding of the invariant.
+/// Returns the first plan in which `invariant` detects the injected bug, and the violation. A panic of the simulator,
+/// which the bug can also cause, does not count.
 ///
-/// In every fourth world nothing happens but that peers come, go and speak: some invariants look where all is well.
+/// In every fourth run peers only join, leave, broadcast and change tags, because some invariants apply only without
+/// faults.
 fn first_violation(planted_bug: PlantedBug, invariant: &str) -> Option<(Plan, Violation)> {
     let is_peaceful = |fault: &Fault| {
         matches!(fault, Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Say(_) | Fault::Carry(_))
@@ -92,7 +92,7 @@ fn first_violation(planted_bug: PlantedBug, invariant: &str) -> Option<(Plan, Vi
     })
 }
 
-/// An invariant that nothing could violate would prove nothing.
+/// An invariant that cannot fail proves nothing.
 #[test]
 fn every_planted_bug_is_found_by_the_invariant_that_looks_for_it() {
     let mut missed = Vec::new();
@@ -101,7 +101,7 @@ fn every_planted_bug_is_found_by_the_invariant_that_looks_for_it() {
             missed.push((planted_bug, invariant));
         }
     }
-    assert_eq!(missed, [], "planted and not found");
+    assert_eq!(missed, [], "these injected bugs were not detected");
 }
 
 #[test]
@@ -111,5 +111,5 @@ fn a_run_that_fails_is_shrunk_to_less_that_fails_in_the_same_way() {
     let shrunk = plan.restricted(&restriction);
     assert_eq!(smaller.invariant, "agreement");
     assert!(shrunk.faults.len() <= plan.faults.len() && shrunk.swarm.peers <= plan.swarm.peers);
-    assert_eq!(run(&shrunk, None).unwrap_err(), smaller, "what is printed is what happens again");
+    assert_eq!(run(&shrunk, None).unwrap_err(), smaller, "the shrunk plan should reproduce the violation");
 }

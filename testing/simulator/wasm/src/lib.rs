@@ -1,12 +1,9 @@
-//! Simulated clusters, for whoever can run WebAssembly: a browser, or node.
+//! The simulator as a WebAssembly module, for a browser or Node.js.
 //!
-//! The same cores and the same world as everywhere else, built without a change. What crosses the border are numbers,
-//! and text in the module's memory, so there is no glue: a world is opened by its number, run a slice at a time, and
-//! asked what it came to; or a film is asked for (`coterie_simulator::film`).
-#![allow(
-    unsafe_code,
-    reason = "the names of functions that a host calls must not be mangled, and no more than that"
-)]
+//! It contains the unchanged cores and simulation. The interface uses only numbers and text in the module's memory, so
+//! it needs no generated bindings. The host can open a run by its RNG seed, advance it slice by slice and read its
+//! digest. It can also request a trace (`coterie_simulator::trace`).
+#![allow(unsafe_code, reason = "exported functions need `no_mangle`; there is no other unsafe code")]
 
 use std::cell::RefCell;
 
@@ -18,32 +15,32 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::sink::Sink;
 use coterie_simulator::world::World;
 
-/// How far the open world has come.
+/// The state of the open simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// There is more to come.
+    /// The run has not finished.
     GoesOn = 0,
-    /// It has kept every promise.
+    /// The run finished without a violation.
     Kept = 1,
-    /// It has violated an invariant, or there is none.
+    /// The run violated an invariant, or no simulation is open.
     Ended = 2,
 }
 
 thread_local! {
     static OPEN: RefCell<Option<World>> = const { RefCell::new(None) };
-    /// What the host writes, and what it reads.
+    /// The buffer through which the host passes scripts and reads traces.
     static TEXT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Opens the world of that number; one that was open is forgotten.
+/// Opens the simulation for an RNG seed, and discards any open one.
 #[unsafe(no_mangle)]
 pub extern "C" fn open(number: u64) {
     let world = World::new(Plan::draw(number), Checker::new(invariants::all()), Sink::nobody());
     OPEN.with_borrow_mut(|open| *open = Some(world));
 }
 
-/// Runs the open world for a quarter of a simulated second at most: 0, it goes on; 1, it is over and has kept every
-/// promise; 2, it has not, or there is none.
+/// Advances the open simulation by at most 250 ms. Returns 0 if it continues, 1 if it finished without a violation, and
+/// 2 after a violation or if none is open.
 #[unsafe(no_mangle)]
 pub extern "C" fn run_slice() -> u32 {
     OPEN.with_borrow_mut(|open| {
@@ -59,13 +56,13 @@ pub extern "C" fn run_slice() -> u32 {
     })
 }
 
-/// A digest of everything that the nodes of the open world logged, which is closed by that; 0 if there is none.
+/// Closes the open simulation and returns its digest, or 0 if none is open.
 #[unsafe(no_mangle)]
 pub extern "C" fn digest() -> u64 {
     OPEN.with_borrow_mut(|open| open.take().map_or(0, |world| world.report().digest))
 }
 
-/// Makes room for a text of so many bytes, and returns where the host may write it.
+/// Resizes the text buffer to `len` bytes, and returns the address at which the host writes.
 #[unsafe(no_mangle)]
 pub extern "C" fn room(len: usize) -> *mut u8 {
     TEXT.with_borrow_mut(|text| {
@@ -74,14 +71,14 @@ pub extern "C" fn room(len: usize) -> *mut u8 {
     })
 }
 
-/// Where the text begins that is to be read.
+/// Returns the address of the text buffer.
 #[unsafe(no_mangle)]
 pub extern "C" fn text() -> *const u8 {
     TEXT.with_borrow(Vec::as_ptr)
 }
 
-/// Makes the film that the text asks for, in the place of the text; returns its length. What cannot be filmed, and a
-/// violation, is a line that begins with `!`.
+/// Runs the script in the text buffer, replaces it with the trace, and returns the trace's length. An invalid script or
+/// a violation produces a line that starts with `!`.
 #[unsafe(no_mangle)]
 pub extern "C" fn film() -> usize {
     let asked = TEXT.take();
