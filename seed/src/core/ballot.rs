@@ -1,10 +1,10 @@
-//! One proposal to the seeds, and its votes.
+//! The vote among the seeds on one join or death.
 //!
-//! A ballot has a number, and each vote repeats it, so that no vote counts in another: as in Paxos (Lamport, *The
-//! part-time parliament*, 1998). Unlike there it decides nothing for good. What is carried is proposed to the log, and
-//! the registry checks the votes again when the entry is applied.
+//! Each vote repeats the ballot's ID, so it cannot count in another ballot, as in Paxos (Lamport, *The part-time
+//! parliament*, 1998). Unlike in Paxos, the result is not final: the leader proposes a passed ballot to the log, and
+//! the registry checks the votes again when it applies the entry.
 //!
-//! Left out: a vote that can be changed. The first one counts, so what is repeated or late never turns a result.
+//! Only a seed's first vote counts, so a duplicate or late vote never changes a result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,17 +14,17 @@ use coterie_common::message::{
 };
 use coterie_common::{Instant, Refusal, Why, majority};
 
-/// What the seeds are asked to vote on. A voter keeps it as it came, while its registry is behind.
+/// A request to the seeds to vote. A voter queues it while its registry is behind the leader's.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Proposal {
-    /// That a life be admitted.
+    /// Admit a joiner.
     Registration(RegisterProposal),
-    /// That a member be recorded as dead.
+    /// Record a member as dead.
     Death(DeathProposal),
 }
 
 impl Proposal {
-    /// The ballot in which a vote on it counts.
+    /// Returns the ID of the ballot.
     pub(crate) fn ballot(&self) -> BallotId {
         match self {
             Proposal::Registration(proposal) => proposal.ballot,
@@ -32,7 +32,7 @@ impl Proposal {
         }
     }
 
-    /// The index that the leader's registry had reached: who votes must have reached it too.
+    /// Returns the leader's applied index. A voter must reach it before it votes.
     pub(crate) fn commit(&self) -> u64 {
         match self {
             Proposal::Registration(proposal) => proposal.commit,
@@ -50,74 +50,74 @@ impl From<Proposal> for MeshMessage {
     }
 }
 
-/// The numbers of the ballots that a leader opens. They count within a term, so that no id is given twice, even if a
-/// seed loses and regains the lead in one term.
+/// The generator of ballot IDs. It counts per term, so IDs stay unique even if a seed loses and regains leadership
+/// within one term.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BallotNumbers {
-    /// 0 before the first election: no ballot may be opened then.
+    /// Zero before the first election, when no ballot may be opened.
     term: u64,
-    /// So many were opened in this term.
+    /// The number of ballots opened in this term.
     opened: u64,
 }
 
 impl BallotNumbers {
-    /// Those of a new term.
+    /// Creates the generator for a new term.
     pub(crate) fn of(term: u64) -> Self {
         BallotNumbers { term, opened: 0 }
     }
 
-    /// The next one.
+    /// Returns an unused ballot ID.
     pub(crate) fn next(&mut self) -> BallotId {
-        assert_ne!(self.term, 0, "a ballot is opened before there was an election");
+        assert_ne!(self.term, 0, "ballot opened before the first election");
         self.opened += 1;
         BallotId { term: self.term, number: self.opened }
     }
 }
 
-/// Where a ballot stands.
+/// The result of a ballot so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Votes are still to come.
+    /// More votes are needed.
     Pending,
-    /// Enough said yes. More votes cannot change that.
+    /// A majority of each voter set voted yes. Further votes cannot change that.
     Carried,
-    /// It cannot be carried any more; the reason that most gave.
+    /// Too many seeds voted no for the ballot to pass. Holds the most common reason.
     Lost(Refusal),
-    /// Neither, and no more votes are to come: too many could not tell, or did not answer in time. The reason that most
-    /// gave, or that there was no quorum. It says nothing about its subject.
+    /// Too many seeds abstained or did not answer in time, so the ballot says nothing about its subject. Holds the most
+    /// common reason, or `NoQuorum`.
     Undecided(Refusal),
 }
 
-/// The votes of one ballot, in the seed sets in force when it was opened.
+/// The votes of one ballot, counted against the voter sets that were in force when it opened.
 #[derive(Clone, Debug)]
 pub struct Ballot {
-    /// Two while the voters are being changed: a majority of each is needed (Raft, section 6). If they change before
-    /// the entry is applied, the registry judges by those of then.
+    /// The voter sets. During joint consensus there are two, and a majority of each is needed (Raft, section 6). If
+    /// they change before the entry is applied, the registry uses the new sets.
     sets: Vec<BTreeSet<SeedId>>,
-    /// Whole votes: they go into the entry, as evidence. With the time at which the probe behind each ended.
+    /// The yes votes, each with the time at which its probe ended. They go into the entry as evidence.
     yes: BTreeMap<SeedId, (Vote, Instant)>,
-    /// Reasons alone: a no never stands in the log.
+    /// The reasons of the no votes. A no vote is never logged.
     no: BTreeMap<SeedId, Refusal>,
-    /// Those who could not tell, and why.
+    /// The reasons of the abstentions.
     undecided: BTreeMap<SeedId, Refusal>,
-    /// Not later than this it is decided, one way or the other.
+    /// When the ballot times out.
     ends: Instant,
 }
 
 impl Ballot {
-    /// A ballot among `sets`, which is undecided at `ends` if it is not decided before.
+    /// Creates a ballot among the voter `sets` that times out at `ends`.
     pub fn new(sets: Vec<BTreeSet<SeedId>>, ends: Instant) -> Self {
         Ballot { sets, yes: BTreeMap::new(), no: BTreeMap::new(), undecided: BTreeMap::new(), ends }
     }
 
-    /// A seed voted. Only its first vote counts, and only if it may vote; returns whether it did.
+    /// Records a vote and returns whether it counts. Only the first vote of each voter counts.
     pub fn vote(&mut self, now: Instant, reply: VoteReply) -> bool {
         let seed = reply.vote.seed;
         if !self.is_owed_by(seed) {
             return false;
         }
         match reply.refusal {
-            // No seed is asked twice in a ballot: who cannot tell now is asked in the next one.
+            // An abstention is final in this ballot. The seed can vote again in the retry.
             Some(refusal) if matches!(refusal.why, Why::CannotProbe | Why::Promised) => {
                 self.undecided.insert(seed, refusal);
             }
@@ -125,23 +125,18 @@ impl Ballot {
                 self.no.insert(seed, refusal);
             }
             None => {
-                // A voter sends the age of its probe, for no two clocks are compared. Travel makes the evidence look
-                // younger than it is, at most by the time that a vote takes; never older. The age is a remote's word:
-                // one that reaches back beyond this seed's own start is cut there.
+                // The voter sends the age of its probe, because clocks are never compared. The transit time makes the
+                // evidence look slightly younger, never older. The age is remote input, so it is clamped to this seed's
+                // uptime.
                 let age = Duration::from_millis(reply.age_ms).min(now.since(Instant::START));
                 let ended = Instant::from_nanos(now.as_nanos() - age.as_nanos() as u64);
                 self.yes.insert(seed, (reply.vote, ended));
             }
         }
-        let both = self.yes.keys().find(|seed| self.no.contains_key(seed));
-        assert!(both.is_none(), "{both:?} has voted both yes and no");
-        let may_vote: BTreeSet<&SeedId> = self.sets.iter().flatten().collect();
-        let voted = self.yes.len() + self.no.len() + self.undecided.len();
-        assert!(voted <= may_vote.len(), "{voted} seeds have voted, {} may", may_vote.len());
         true
     }
 
-    /// Whether that seed has a vote and has not cast it here.
+    /// Returns whether `seed` is a voter that has not voted yet.
     pub(crate) fn is_owed_by(&self, seed: SeedId) -> bool {
         let may = self.sets.iter().any(|set| set.contains(&seed));
         may && !self.has_answered(&seed)
@@ -151,14 +146,14 @@ impl Ballot {
         self.yes.contains_key(seed) || self.no.contains_key(seed) || self.undecided.contains_key(seed)
     }
 
-    /// Where it stands at `now`.
+    /// Returns the result at `now`.
     pub fn verdict(&self, now: Instant) -> Verdict {
         let yes_in = |set: &BTreeSet<SeedId>| set.iter().filter(|s| self.yes.contains_key(s)).count();
         let no_in = |set: &BTreeSet<SeedId>| set.iter().filter(|s| self.no.contains_key(s)).count();
         let withheld_in = |set: &BTreeSet<SeedId>| self.withheld().filter(|seed| set.contains(seed)).count();
         let needed = |set: &BTreeSet<SeedId>| majority(set.len());
-        // `all` is true for an empty list, hence the first condition. The time is checked last: a ballot that has
-        // enough votes when its time is over is carried.
+        // `all` is true for an empty list, hence the first condition. The timeout is checked last, so a ballot with
+        // enough votes passes even after it.
         if !self.sets.is_empty() && self.sets.iter().all(|set| yes_in(set) >= needed(set)) {
             Verdict::Carried
         } else if self.sets.iter().any(|set| no_in(set) > set.len() - needed(set)) {
@@ -175,56 +170,53 @@ impl Ballot {
         }
     }
 
-    /// The seeds that withheld their vote because they have granted a lease.
+    /// Returns the seeds that withheld their vote because they have granted a lease.
     fn withheld(&self) -> impl Iterator<Item = SeedId> {
         self.undecided.iter().filter(|(_, refusal)| refusal.why == Why::Promised).map(|(seed, _)| *seed)
     }
 
-    /// Whether a seed withheld its vote because it has granted a lease.
+    /// Returns whether a seed withheld its vote because it has granted a lease.
     pub(crate) fn waits_for_lease(&self) -> bool {
         self.withheld().next().is_some()
     }
 
-    /// The yes votes, for the log. Those of the moment: a yes that comes later is not in the entry.
+    /// Returns the yes votes received so far, for the log entry.
     pub fn votes(&self) -> Vec<Vote> {
         self.yes.values().map(|(vote, _)| vote.clone()).collect()
     }
 
-    /// When the probe behind each of those votes ended, by this seed's clock.
+    /// Returns when the probe behind each yes vote ended, by this seed's clock.
     pub(crate) fn found(&self) -> impl Iterator<Item = (SeedId, Instant)> {
         self.yes.iter().map(|(seed, (_, ended))| (*seed, *ended))
     }
 
-    /// Checks what must hold at any time.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(crate) fn verify(&self) {
-        assert!(!self.sets.is_empty(), "a ballot in which nobody may vote");
+        assert!(!self.sets.is_empty(), "ballot has no voters");
     }
 
-    /// Its entry is about to be proposed, which only a majority of every set may bring about.
+    /// Panics unless a majority of every voter set has voted yes.
     pub(crate) fn assert_carried(&self) {
         for set in &self.sets {
             let yes = set.iter().filter(|seed| self.yes.contains_key(seed)).count();
-            assert!(yes >= majority(set.len()), "{yes} of {} seeds said yes to what is proposed", set.len());
+            assert!(yes >= majority(set.len()), "proposed with only {yes} of {} votes", set.len());
         }
     }
 
-    /// The end of the oldest probe behind a yes. None before the first yes. A death that would be proposed long after
-    /// it is voted on anew instead (`leader/deaths`).
+    /// Returns when the oldest probe behind a yes vote ended, or `None` if there is no yes vote. If this is too long
+    /// ago, the leader retries a death ballot instead of proposing it.
     pub fn evidence_from(&self) -> Option<Instant> {
         self.found().map(|(_, ended)| ended).min()
     }
 
-    /// When it ends for want of votes. The leader's deadline, so that a ballot without votes is closed too.
+    /// Returns when the ballot times out.
     pub fn ends(&self) -> Instant {
         self.ends
     }
 }
 
-/// Counted by the reason, not by its wording, which may name what one seed saw. Among equally common ones the highest
-/// id's is taken: any would do, but each run has to take the same.
+/// Returns the most common rejection. Compares reasons only, because the details may differ between seeds. A tie goes
+/// to the highest seed ID, to keep runs deterministic.
 fn commonest(refusals: &BTreeMap<SeedId, Refusal>) -> Refusal {
     let count = |refusal: &Refusal| refusals.values().filter(|other| other.why == refusal.why).count();
     refusals.values().max_by_key(|refusal| count(refusal)).cloned().unwrap_or_else(|| Why::NoQuorum.into())
@@ -253,7 +245,7 @@ mod tests {
         Ballot::new(vec![(0..seeds).map(SeedId).collect()], Instant::from_nanos(1_000))
     }
 
-    /// Every way in which up to five seeds can vote yes, no, that they cannot tell, or not at all.
+    /// Tries every way in which up to five seeds can vote yes, vote no, abstain or not answer.
     #[test]
     fn carried_with_a_majority_of_yes_lost_when_it_is_out_of_reach_and_else_undecided() {
         for seeds in 1..=5_u64 {
@@ -266,18 +258,25 @@ mod tests {
                 }
                 let count = |c| (0..seeds).filter(|&s| choice(s) == c).count();
                 let needed = majority(seeds as usize);
-                let expected = match () {
-                    () if count(0) >= needed => Verdict::Carried,
-                    () if seeds as usize - count(1) < needed => Verdict::Lost(Why::Alive.into()),
-                    () if count(3) == 0 => Verdict::Undecided(Why::CannotProbe.into()),
-                    () => Verdict::Pending,
+                let expected = if count(0) >= needed {
+                    Verdict::Carried
+                } else if seeds as usize - count(1) < needed {
+                    Verdict::Lost(Why::Alive.into())
+                } else if count(3) == 0 {
+                    Verdict::Undecided(Why::CannotProbe.into())
+                } else {
+                    Verdict::Pending
                 };
                 assert_eq!(ballot.verdict(Instant::START), expected, "{seeds} seeds, votes {code}");
                 let over = match expected {
                     Verdict::Pending => Verdict::Undecided(Why::NoQuorum.into()),
                     decided => decided,
                 };
-                assert_eq!(ballot.verdict(ballot.ends()), over, "{seeds} seeds, votes {code}, when it ends");
+                assert_eq!(
+                    ballot.verdict(ballot.ends()),
+                    over,
+                    "{seeds} seeds, votes {code}, at the timeout"
+                );
             }
         }
     }

@@ -1,8 +1,8 @@
-//! What a seed is told before it starts.
+//! The configuration of a seed's core.
 //!
-//! Never written afterwards. A seed that takes another id or another list keeps them in `leadership`. Limits are no
-//! options: they are constants of `coterie_common::limits`. Nothing here is known to the registry, for every seed has
-//! its own.
+//! It never changes after startup. If the cluster assigns another ID or seed list, `leadership` stores them. The
+//! registry never reads the configuration, because it differs between seeds. Limits are constants in
+//! `coterie_common::limits`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,43 +10,43 @@ use std::time::Duration;
 use coterie_common::message::{ClusterId, SeedId};
 use coterie_common::{Address, Patience, PublicKey, SeedKey, Timestamp};
 
-/// The options of a seed, parsed.
+/// The parsed options of a seed.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its id. At the start: a cluster may keep another for it, which it then takes.
+    /// The seed's ID at startup. An existing cluster may assign another.
     pub id: SeedId,
-    /// Where it listens. Named in its answers to pings, and refused as the address of a joiner.
+    /// The listen address. The seed includes it in pongs and rejects a joiner that claims it.
     pub address: Address,
-    /// All seeds of the list, itself included, as the list names them. The founding records these, if this seed leads
-    /// first.
+    /// All seeds of the seed list, including this one. If this seed is the first leader, the bootstrap entry records
+    /// them.
     pub seeds: BTreeMap<SeedId, String>,
-    /// The number of its data directory. Drawn when the directory was made and never changed: by it the log tells a
-    /// seed from one that came to its address with an empty disk (as Kafka's KIP-853 does).
+    /// The random, permanent ID of the data directory. It distinguishes a seed from one that returns to the same
+    /// address with an empty disk, as in Kafka's KIP-853.
     pub directory_id: u64,
-    /// The cluster that its log on disk names, applied or not; none of an empty directory.
+    /// The cluster that the log on disk names, even if that entry is not applied yet. `None` for an empty directory.
     pub cluster: Option<ClusterId>,
-    /// Requests to the leader are numbered from here on: drawn at random for each start, so that an answer to a former
-    /// life of this seed is not taken for one to this.
+    /// The starting point for request numbers. It is random for each run, so that an answer to an earlier run is not
+    /// mistaken for an answer to this one.
     pub requests_from: u64,
-    /// How long silence is borne. All times are scaled by it that wait for silence to end, and no others.
+    /// The failure-detection timeouts. They scale only the waits for a silent node.
     pub patience: Patience,
-    /// The last index that was known to be committed at the start. Lines for entries up to it are not logged again.
+    /// The last index known to be committed at startup. Entries up to it are not written to the event log again.
     pub printed: u64,
-    /// The time of day at [`coterie_common::Instant::START`]. For lines and records that people read.
+    /// The wall-clock time at [`coterie_common::Instant::START`], for log lines and records.
     pub started: Timestamp,
-    /// The keys of a closed cluster.
+    /// The keys of a secure cluster.
     pub keys: Keys,
-    /// How long a lease it promises members; zero: none.
+    /// The lease that this seed grants to members. Zero disables leases.
     pub lease: Duration,
 }
 
-/// By which keys seeds know each other's votes, and whether they know who may join. Nothing in an open cluster.
+/// The keys that sign and verify votes, and the admission policy. Empty in an insecure cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
-    /// That of this seed.
+    /// This seed's key.
     pub own: Option<SeedKey>,
-    /// Those that the list has. The founding records them, as it does the addresses; or a cluster that was open is
-    /// closed by them.
+    /// The public keys in the seed list. The leader records them at bootstrap, or when it makes an insecure cluster
+    /// secure.
     pub listed: BTreeMap<SeedId, PublicKey>,
     /// Whether a peer needs a token to join.
     pub wants_tokens: bool,

@@ -1,11 +1,9 @@
-//! What goes into a seed's core, and what it wants done.
+//! The inputs and effects of the seed's core.
 //!
-//! These two types are the core's whole boundary: what is no input cannot influence it, what is no effect it cannot
-//! bring about. So the simulator, which makes the ones and performs the others, stands for network, disk and clock at
-//! once.
+//! These two types are the core's whole interface to the outside. The simulator replaces the network, the disk and the
+//! clock by producing inputs and performing effects.
 //!
-//! Left out: inputs that are answered in the same call. Whoever wants to know something asks the core, which changes
-//! nothing.
+//! Queries are not inputs. They are methods of `Seed` that change nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,22 +17,25 @@ use super::formation::Founding;
 use super::registry::Registry;
 use coterie_common::ProbeTarget;
 
-/// One session, numbered by the shell. A number is not given twice in one run of the seed.
+/// The ID of a session. The shell assigns it and never reuses it within one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// An entry of the log, committed.
+/// A committed log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Commit {
-    /// Its index. A life that it admits has it as incarnation, a view that it makes as epoch.
+    /// The log index. It becomes the incarnation of a member that the entry admits, and the epoch of the resulting
+    /// view.
     pub index: u64,
-    /// What it is.
+    /// The content of the entry.
     pub payload: Payload,
 }
 
 impl Commit {
-    /// What the log has at `index`, appended in that term. Votes count in the term in which they were cast: of deaths
-    /// that a leader proposed, and that came to the log when it had been elected anew, nobody remembers who has voted.
+    /// Creates the commit for the entry at `index`, which was appended in `term`.
+    ///
+    /// Drops deaths whose ballot is from another term. A leader may append them after it was re-elected, when it no
+    /// longer tracks their votes.
     pub fn appended_in(term: u64, index: u64, mut payload: Payload) -> Self {
         if let Payload::Entry(Entry { body: Body::Deaths(records), .. }) = &mut payload {
             records.retain(|record| record.ballot.term == term);
@@ -43,205 +44,202 @@ impl Commit {
     }
 }
 
-/// What a committed entry is.
+/// The content of a committed entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Payload {
-    /// One of ours.
+    /// An application entry.
     Entry(Entry),
-    /// Raft's membership entry: the sets of voters in force from here on. Two while they are being changed: a majority
-    /// of each must agree (Raft, section 6).
+    /// Raft's membership entry, with the voter sets in force from here on. During joint consensus there are two, and a
+    /// majority of each must agree (Raft, section 6).
     Seeds(Vec<BTreeSet<SeedId>>),
-    /// Raft's empty entry, by which a new leader commits what came before it. It tells the registry nothing but that
-    /// its index is applied.
+    /// Raft's no-op entry, by which a new leader commits earlier entries. It only advances the applied index.
     Blank,
 }
 
-/// What happened to the seed.
+/// An event that the shell passes to the core.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// The deadline that the core named has come. Nothing more is in it: what is due is looked at in every step.
+    /// The core's deadline has arrived.
     Wake,
-    /// A frame came on a session, the first one of which is its first mention.
+    /// A message arrived on a session. The first message also announces the session to the core.
     Session {
         /// The session.
         session: SessionId,
-        /// How it was said.
+        /// The encoding of the message.
         wire: Wire,
-        /// What was said.
+        /// The message.
         message: Message,
     },
-    /// What was sent on a session is written. Told once for each push of it, never for what was merely sent.
+    /// A session has written its queued messages. Sent once per `Effect::Push`, and never for `Effect::Send`.
     SessionDrained(SessionId),
-    /// A session has ended. It may be one that the core has closed and forgotten.
+    /// A session has ended. The core may already have closed and forgotten it.
     SessionClosed(SessionId),
-    /// Another seed is connected. This seed dialled it and was greeted, so it can be spoken to. It may have been heard
-    /// before, on the connection by which it dialled this one.
+    /// The outbound connection to another seed completed its handshake, so this seed can send to it. Messages may
+    /// already have arrived on the inbound connection.
     SeedUp {
-        /// Which.
+        /// The other seed.
         seed: SeedId,
-        /// The number of its data directory.
+        /// The ID of its data directory.
         directory_id: u64,
-        /// Where it listens, as it says.
+        /// The listen address that it claims.
         address: String,
-        /// How it came by its key.
+        /// The chain of key rotations that leads to its current key.
         key_changes: Vec<KeyChange>,
     },
-    /// What was decided up to this index is no news here: another seed that was met knows it to be committed, or it was
-    /// on this seed's own disk at the start. Told before anything of that log comes.
+    /// Entries up to this index were committed earlier, according to another seed or to this seed's disk at startup.
+    /// Sent before any entry of that log.
     DecidedBefore {
-        /// The cluster whose log that is. A seed that is of none yet may meet seeds of several.
+        /// The cluster of that log. A seed without a cluster may meet seeds of several.
         cluster: ClusterId,
-        /// The index.
+        /// The highest index known to be committed.
         index: u64,
     },
-    /// This seed's connection to another seed has ended. The shell dials again, unless it was removed; until then
-    /// nothing can be said to it, though it may still be heard.
+    /// The outbound connection to a seed has ended. The shell redials unless that seed was removed. Messages may still
+    /// arrive on the inbound connection.
     SeedDown(SeedId),
-    /// Another seed's connection to this one has ended: nothing more is heard from it. Whom it holds sessions of is not
-    /// known any more; that it can be spoken to may still be true.
+    /// The inbound connection from a seed has ended, so its sessions are no longer known. The outbound connection may
+    /// still work.
     SeedSilent(SeedId),
-    /// No connection with another seed is left, and its port refuses a new one: no process is there. Told of a leader.
+    /// Both connections with the leader have ended and its port refuses new ones, so its process is gone.
     SeedRefuses {
-        /// Which.
+        /// The seed whose port refuses.
         seed: SeedId,
         /// The end of this seed's log.
         last: LogPosition,
     },
-    /// Another seed said something.
+    /// A message arrived from another seed.
     Mesh {
-        /// Which.
+        /// The sender.
         from: SeedId,
-        /// What.
+        /// The message.
         message: MeshMessage,
     },
-    /// The leader, as the log knows it. This seed itself is named only when it has applied an entry of its own term: by
-    /// then its registry is as new as all that was ever committed, and it may judge.
+    /// Raft reports the leader. This seed is named only after it has applied an entry of its own term, because only
+    /// then does its registry contain every committed entry.
     Leader {
-        /// Who, if anybody.
+        /// The leader, if one is known.
         leader: Option<SeedId>,
-        /// In which term.
+        /// The current term.
         term: u64,
     },
-    /// Entries are committed, in the order of the log. Never one with a lower index after one with a higher.
+    /// Entries were committed. They always arrive in log order.
     Committed(Vec<Commit>),
-    /// A snapshot took the registry's place. This seed was too far behind to be sent the entries themselves.
+    /// A snapshot replaces the registry, because this seed was too far behind to receive the entries.
     Restored(Box<Registry>),
-    /// An entry was not taken, and will not be in the log: this seed does not lead yet.
+    /// A proposed entry will never be in the log, because this seed does not lead yet.
     ProposalFailed(Entry),
-    /// An entry was not taken, as this seed leads no longer, or its answer was lost: it may still be committed, so
-    /// whatever is proposed in its stead must bear that both are.
+    /// A proposed entry has an unknown outcome, because this seed lost leadership or the response was lost. It may
+    /// still be committed, so a retry must be idempotent.
     ProposalLost(Entry),
-    /// The voters were not changed as [`Effect::ChangeVoters`] asked. A change that succeeds is told by the log alone.
+    /// An [`Effect::ChangeVoters`] failed. A successful change appears only in the log.
     VotersUnchanged,
-    /// It is decided that this seed begins a cluster, with others that are as empty, or takes part in one:
-    /// the founding may still be lost with the only seed that has it, and be made again. Said before its log begins.
+    /// This seed will bootstrap a cluster with other empty seeds, or join their bootstrap. Sent before its log starts.
+    /// The bootstrap entry may still be lost with the only seed that has it, and is then proposed again.
     Forms(Founding),
-    /// This seed, whose log is empty, takes the seat that a cluster keeps for it, among these. Before its log begins,
-    /// and so before it can lead or vote.
+    /// This seed, whose log is empty, takes the ID that an existing cluster has recorded for it. Sent before its log
+    /// starts, and therefore before it can lead or vote.
     IdAssigned {
-        /// Its id from now on.
+        /// The new ID.
         id: SeedId,
         /// The seeds of the cluster.
         seeds: BTreeMap<SeedId, String>,
     },
-    /// A probe has ended. Each probe that was ordered ends in one of these, whatever it found.
+    /// A probe has ended. Every `Effect::Probe` results in exactly one of these.
     Probed {
-        /// Of whom.
+        /// The probed process.
         target: ProbeTarget,
-        /// What was found.
+        /// The result of the probe.
         finding: Finding,
-        /// What ICMP said meanwhile.
+        /// The ICMP evidence received during the probe.
         host: HostEvidence,
     },
-    /// A linearizable read may be answered once this index is applied; none: nobody could be sure. Each read that was
-    /// asked for ends in one of these.
+    /// The response to an `Effect::ReadIndex`. Every such effect results in exactly one of these.
     ReadReady {
-        /// Which read.
+        /// The ID of the read.
         read: u64,
-        /// The index.
+        /// The index that must be applied before the read is answered, or `None` if no leader could confirm one.
         index: Option<u64>,
     },
-    /// A registration without a session, from within the process.
+    /// A registration from within this process, without a session.
     Register {
-        /// Repeated by the answer.
+        /// The ID that `Effect::Reply` repeats.
         request: u64,
-        /// Who.
+        /// The joiner.
         candidate: Candidate,
     },
-    /// Stop in order. The log is stopped by the shell, afterwards: entries may still be applied.
+    /// Shut down gracefully. The shell stops Raft afterwards, so entries may still be applied.
     Stop,
 }
 
-/// What the core wants done. The shell does it in this order, but for [`Effect::Propose`]: what is to be appended is
-/// gathered, and appended together at the end of the shell's round.
+/// An action for the shell. The shell performs effects in order, except that it batches each [`Effect::Propose`] and
+/// appends the batch at the end of its loop iteration.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Say this on a session.
+    /// Send a message on a session.
     Send {
         /// The session.
         to: SessionId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Say on a session that its member has a lease. Where the log has voters that are not applied yet, the promise is
-    /// left out: the member would count by those of before.
+    /// Send a lease message on a session. If the log has a voter change that is not applied yet, the shell omits the
+    /// grant, because the member would count it against the old voters.
     Promise {
         /// The session.
         to: SessionId,
         /// The lease.
         lease: Lease,
     },
-    /// Say the same on many sessions, and tell when each has written it. It is encoded once for all that speak alike.
+    /// Send one message on many sessions, and report `Input::SessionDrained` for each. The shell encodes it once per
+    /// wire format.
     Push {
         /// The sessions.
         to: Vec<SessionId>,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Close a session when what was sent on it is written. The core will not mention it again.
+    /// Close a session after its queued messages are written. The core does not refer to it again.
     Close {
         /// The session.
         session: SessionId,
-        /// The reason, said first.
+        /// The reason, which is sent before the session closes.
         reason: CloseReason,
     },
-    /// Say this to another seed, if it is connected. If it is not, nobody is told that it was lost.
+    /// Send a message to another seed. The message is silently dropped if that seed is not connected.
     ToSeed {
-        /// Which.
+        /// The recipient.
         to: SeedId,
-        /// What.
+        /// The message.
         message: MeshMessage,
     },
-    /// Append this to the log. Only a seed that leads wants this, and `Context::take_effects` sees to it.
+    /// Append an entry to the log. Only the leader emits this, which `Context::take_effects` asserts.
     Propose(Entry),
-    /// Probe somebody. The result comes as an input; nothing waits for it meanwhile.
+    /// Start a probe. The result arrives as `Input::Probed`.
     Probe(ProbeOrder),
-    /// Find out which index a linearizable read must wait for. The leader asks a majority whether it still leads
-    /// (Ongaro's thesis, 6.4).
+    /// Get the index that a linearizable read must wait for. The leader confirms its leadership with a majority
+    /// (Ongaro's thesis, section 6.4).
     ReadIndex(u64),
     /// The answer to [`Input::Register`].
     Reply {
-        /// Which request.
+        /// The ID of the request.
         request: u64,
         /// The answer.
         answer: Answer,
     },
-    /// Be connected with these seeds, and with no others. Wanted whenever either may have changed, also if both are as
-    /// before.
+    /// Keep connections to exactly these seeds. Emitted whenever either set may have changed, even if it has not.
     Seeds {
-        /// Those that there are.
+        /// The current seeds and their addresses.
         seeds: BTreeMap<SeedId, String>,
-        /// Those that were removed, and have no vote any more.
+        /// The removed seeds that no longer vote.
         gone: BTreeSet<SeedId>,
     },
-    /// Change the log's voters to these. By joint consensus, and a new one has the log, but for the last entries,
-    /// before it has a vote.
+    /// Change Raft's voters to this set by joint consensus. A new voter first catches up on all but the latest entries.
     ChangeVoters(BTreeSet<SeedId>),
-    /// Vote for another leader, should one stand, though that of this term was heard a moment ago: it is gone.
+    /// Accept vote requests although the leader of this term was heard recently, because that leader is gone.
     PassOver(u64),
-    /// Stand for election now, if that term is still the latest.
+    /// Start an election now, if this term is still the latest.
     Stand(u64),
-    /// Write a line to the log.
+    /// Write a line to the event log.
     Log(Line),
     /// Warn the operator, on stderr.
     Warn(String),

@@ -1,9 +1,7 @@
-//! What stands in the log.
+//! The entries of the Raft log, and the outcomes of applying them.
 //!
-//! An entry brings with it whatever is needed to check it again: the ballot and the votes. Times in it are for people;
-//! no seed judges by them, for that would need clocks that agree.
-//!
-//! The version of the rules allows other entries to be added while seeds are upgraded one by one.
+//! An entry contains everything needed to validate it again, such as the ballot and its votes. Its timestamps are
+//! informational: no seed decides by them, because that would need synchronised clocks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,158 +14,158 @@ use coterie_common::message::{
 use coterie_common::{Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Refusal, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The version of the rules by which entries are applied. A later version of this program applies old entries by old
-/// rules, so that all seeds agree while they are upgraded one by one. There is one version yet, so nothing reads it.
+/// The version of the rules for applying entries. A later release must apply old entries by the old rules, so that
+/// seeds agree during a rolling upgrade. Nothing reads it yet, because there is only one version.
 pub const RULES: u8 = 1;
 
-/// One entry: the rules it was written under, when that was, and what it says.
+/// An application entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The rules.
+    /// The rules version under which the entry was written.
     pub rules: u8,
-    /// When it was proposed, by the leader's clock.
+    /// When the entry was proposed, by the leader's clock.
     pub at: Timestamp,
-    /// What it says.
+    /// The command.
     pub body: Body,
 }
 
-/// What an entry says.
+/// The command in a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Body {
-    /// The cluster begins. The first leader's first entry; nothing is answered before it.
+    /// Bootstraps the cluster. This is the first leader's first entry, and no request is answered before it.
     Found {
-        /// The cluster's name.
+        /// The cluster ID.
         cluster: ClusterId,
-        /// Its seeds, with the directory ids that the first leader knew when it started its log.
+        /// The initial seeds, with the directory IDs that the first leader knew when it started its log.
         seeds: BTreeMap<SeedId, Seat>,
     },
-    /// A seed that was late at the founding has a data directory of this directory id. The leader proposes it when it
-    /// is connected with that seed; the first one is kept.
+    /// Records the directory ID of a seed that has none yet. The leader proposes it when that seed connects. The first
+    /// recorded ID is final.
     SeedDirectory {
-        /// Who.
+        /// The seed that owns the directory.
         seed: SeedId,
-        /// The number drawn when its directory was made.
+        /// The random ID generated when the directory was created.
         directory_id: u64,
     },
-    /// Another seed. Its id is 1000 and the index of this entry; it votes once its directory id is known. The number
-    /// comes from the index so that none is used twice.
+    /// Adds a seed, which votes once its directory ID is recorded. Its ID is 1000 plus the index of this entry, so IDs
+    /// are never reused.
     SeedAdd {
-        /// Where it listens, as it is to be named.
+        /// The seed's listen address, in canonical form.
         address: String,
-        /// The key by which its votes are known, in a closed cluster.
+        /// The key that verifies the seed's votes, in a secure cluster.
         key: Option<PublicKey>,
-        /// The seed whose place it takes, which is removed.
+        /// The seed that it replaces, which is removed.
         replaces: Option<SeedId>,
     },
-    /// A seed no longer. It votes until the log's own entry about the voters follows.
+    /// Removes a seed. The seed votes until a Raft membership entry removes it from the voters.
     SeedRemove(SeedId),
-    /// A life is admitted.
+    /// Admits a member.
     Join {
-        /// The ballot that carried it.
+        /// The ballot that passed.
         ballot: BallotId,
-        /// Who.
+        /// The joiner.
         candidate: Candidate,
-        /// The incarnation that ends with it, 0 for none. Named, so that a ballot about one life does not end another
-        /// that came meanwhile.
+        /// The incarnation that the joiner replaces, or 0 for none. Naming it keeps the join from removing a member
+        /// that was admitted during the ballot.
         replaces: Incarnation,
         /// The yes votes.
         votes: Vec<Vote>,
     },
-    /// A member left of its own will, or carries other tags. Without a ballot: nobody but the life itself may ask for
-    /// it.
+    /// Removes a member or changes its tags at its own request. It needs no ballot, because only the member can issue
+    /// the request.
     Own(OwnRequest),
-    /// Members died. Each is judged by itself. One that does not hold leaves the others standing.
+    /// Records deaths. Each is validated separately, so an invalid one does not affect the others.
     Deaths(Vec<DeathRecord>),
-    /// A seed goes by another key, which its former one has signed. The leader proposes it when it is connected with
-    /// that seed.
+    /// Rotates a seed's key. The previous key signs the new one. The leader proposes it when that seed connects.
     SeedKey {
-        /// Who.
+        /// The seed whose key changes.
         seed: SeedId,
-        /// The former key, and the new one.
+        /// The previous key and the new one.
         change: KeyChange,
     },
-    /// An open cluster is a closed one from now on: these are the keys of all its seeds. The leader proposes it whose
-    /// seed list has them.
+    /// Makes an insecure cluster secure by recording the keys of all seeds. A leader proposes it if its seed list has
+    /// the keys.
     Close(BTreeMap<SeedId, PublicKey>),
-    /// A seed was told by an operator to be rid of somebody. Once a majority was, it is done.
+    /// Records that an operator asked one seed to revoke a member or token. The revocation takes effect once a majority
+    /// of the seeds has recorded it.
     Revoke(Revocation),
-    /// Members have leases of so long at most. The leader proposes it whose option is longer than what stands here.
-    /// Never taken back: a seed that starts has to wait for what it may have promised before.
+    /// Records the longest lease. A leader proposes it if its configured lease is longer than the recorded one. The
+    /// value never decreases, because a restarted seed must wait out any grant that it has forgotten.
     Lease(Duration),
 }
 
-/// A death, as the seeds found it.
+/// A death and its evidence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DeathRecord {
-    /// Who.
+    /// The dead member.
     pub dead: MemberId,
-    /// The ballot that carried it.
+    /// The ballot that passed.
     pub ballot: BallotId,
-    /// The yes votes of seeds. These alone count when the entry is applied.
+    /// The seeds' yes votes. They are the only evidence that the registry validates.
     pub votes: Vec<Vote>,
     /// When the probe behind each of these votes ended, by the leader's clock.
     pub found: BTreeMap<SeedId, Timestamp>,
-    /// What made somebody doubt it. A report that joins later changes it only if a connection broke.
+    /// The cause of the suspicion. A later report changes it only if a connection broke.
     pub cause: Cause,
-    /// The peer that reported it first; none for an absence.
+    /// The first reporter, or `None` if the leader opened the ballot itself.
     pub reporter: Option<Address>,
-    /// The votes of its jury, for the record. They decided that the seeds were asked, and nothing else.
+    /// The jury's votes. They are informational, because they only triggered the report.
     pub jurors: Vec<JurorVote>,
-    /// When what happened. By the clocks of the reporter and of the leader.
+    /// The time of each stage, by the reporter's and the leader's clocks.
     pub stages: Stages,
 }
 
-/// What came of applying an entry. The same at every seed, for it follows from the registry and the entry.
+/// The result of applying an entry. It is the same on every seed, because it depends only on the registry and the
+/// entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// What it did.
+    /// What the entry did.
     pub applied: Applied,
-    /// How the view changed by it. Nothing, if it was refused; several only for deaths.
+    /// The changes to the view. Empty if the entry was rejected. Only deaths produce several.
     pub changes: Vec<Change>,
 }
 
-/// What an entry did.
+/// The effect of an entry on the registry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Applied {
-    /// The cluster began.
+    /// The cluster was bootstrapped.
     Founded,
-    /// A seed's directory id is recorded. Also if it was before, as this very number.
+    /// A seed's directory ID is recorded, now or by an earlier entry.
     DirectoryRecorded,
-    /// The seeds are known by these keys.
+    /// One seed's key, or the keys of all seeds, were recorded.
     KeysRecorded,
-    /// There is another seed, by this id.
+    /// A seed was added with this ID.
     SeedAdded(SeedId),
-    /// A seed is none any more.
+    /// A seed was removed.
     SeedRemoved,
-    /// One more seed was told to revoke that; or it is revoked.
+    /// One seed's revocation was recorded, and took effect if it completed a majority.
     RevocationHeard,
-    /// Leases may be so long. Also if they might before.
+    /// The longest lease is recorded, now or by an earlier entry.
     LeaseRecorded,
-    /// A life was admitted as this incarnation.
+    /// The joiner was admitted with this incarnation.
     Joined(Incarnation),
-    /// That life was a member already, as this incarnation. No change, and no refusal: an entry that is proposed twice
-    /// admits once.
+    /// The joiner was already a member with this incarnation. This makes a duplicate join idempotent.
     Known(Incarnation),
     /// The member left.
     Left,
-    /// The member carries the tags that it asked for. Also if it did before.
+    /// The member has the tags that it requested, now or from an earlier entry.
     Updated,
-    /// Those whose deaths hold died: the changes tell who. These were left out, each for its reason.
+    /// The valid deaths were recorded. The outcome's changes list them.
     Died {
-        /// The others.
+        /// The invalid deaths, each with its reason.
         left_out: Vec<(MemberId, Refusal)>,
     },
-    /// Nothing: it was refused.
+    /// The entry was rejected and changed nothing.
     Refused(Refusal),
 }
 
 impl Entry {
-    /// An entry under today's rules, of no known time.
+    /// Creates an entry with the current rules version and no timestamp.
     pub fn new(body: Body) -> Self {
         Entry { rules: RULES, at: Timestamp::default(), body }
     }
 
-    /// The same, proposed then.
+    /// Sets the time at which the entry was proposed.
     #[must_use]
     pub fn made_at(self, at: Timestamp) -> Self {
         Entry { at, ..self }

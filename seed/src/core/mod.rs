@@ -1,35 +1,31 @@
-//! The seed as a value: what happened goes in with the time, what is to be done comes out.
+//! The seed's core: a deterministic state machine that takes an input with the current time and returns effects.
 //!
 //! ```text
 //! Input --> Seed::step(now) --> [Effect]        Seed::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! A seed has seven rooms, each of which alone owns one part of the state:
+//! Seven modules each own one part of the state:
 //!
 //! ```text
-//! registry     the replicated state: what the log amounts to       names nothing else
-//! leadership   who leads, who is connected, which seed this is
-//! leader       what a leader has under way; thrown away at each election
-//! voter        every seed's part: checks, probes, votes
-//! forwarding   requests that wait for the leader, or for their entry
-//! presence     who holds whom, links: true for a moment, never logged
-//! sessions     peers and observers, and what each was told        may ask presence
+//! registry     the replicated state machine                        reads no other module
+//! leadership   the current leader, connected seeds, this seed's ID
+//! leader       ballots and requests in progress; reset at each election
+//! voter        this seed's checks, probes, votes and lease grants
+//! forwarding   requests that wait for the leader or for their entry
+//! presence     soft state (sessions and links), never logged
+//! sessions     peers and observers, and what each has been sent    may read presence
 //! ```
 //!
-//! All of them may read the registry; only routes change it, by what the log has decided. Down by call, up by return
-//! value: `routes` alone says what follows from what. What all of them need is one value, `context`.
+//! Every module may read the registry. Only `routes` changes it, by applying committed entries. The modules return
+//! their results, and `routes` passes them on. There is no event queue between modules, because it would hide the order
+//! of events, which tests compare. `context` holds the state that all modules share.
 //!
-//! A reader who knows Raft finds the leader and the voter by name. What is Raft's own (elections, replication) is not
-//! here but in `seed/raft`: here is what the log is *about*.
+//! The core is a replicated state machine (Schneider, *Implementing fault-tolerant services*, 1990) with one addition:
+//! the seeds vote on each join and death before the leader proposes it, and the entry contains the votes. Raft's
+//! elections and replication are in `seed/src/raft`.
 //!
-//! No clock, no entropy, no sockets, no `async`: time comes with the input, chance from a seeded generator, and
-//! deadlines live inside.
-//!
-//! A replicated state machine (Schneider, *Implementing fault-tolerant services*, 1990) with something around it:
-//! whoever is admitted or found dead is voted on before it is proposed, and the votes go into the entry.
-//!
-//! Weighed and left out: a queue of events between the rooms. It would hide who hears what and in which order, and that
-//! order is what tests compare.
+//! The core has no clock, entropy source, sockets or `async`. Time arrives with each input, randomness comes from a
+//! seeded RNG, and the core tracks its own deadlines.
 
 pub mod ballot;
 pub mod config;
@@ -74,40 +70,42 @@ use presence::Presence;
 use sessions::Sessions;
 use voter::Voter;
 
-/// The core of a seed. A value like any other: who looks on may keep a copy of it.
+/// The state machine of a seed.
+///
+/// The caller passes each input to `step`, performs the returned effects in order, and calls `step` again no later than
+/// `next_deadline`.
 #[derive(Clone, Debug)]
 pub struct Seed {
-    /// What every room is lent for a call, and none of them keeps.
+    /// The state that every module borrows during a call.
     cx: Context,
-    /// Changed by `apply` alone, entry by entry; or replaced whole, by a snapshot.
+    /// Changes only when an entry is applied or a snapshot replaces it.
     registry: Registry,
     leadership: Leadership,
-    /// Every seed has one. At a seed that does not lead it has nothing under way, and `verify` holds it to that for
-    /// ballots and departures.
+    /// Has no open ballots or member requests unless this seed leads.
     leader: Leader,
     voter: Voter,
     forwarding: Forwarding,
     sessions: Sessions,
     presence: Presence,
-    /// The last entry that is on disk, for its status.
+    /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
-    /// Whether its disk does not answer: the others decide without it then.
+    /// Whether a disk write is stalled. The other seeds then commit without this one.
     disk_hangs: bool,
-    /// What was decided without this seed and is learned by now, until all of it is.
+    /// Counts of the changes that this seed has applied while catching up. Logged as one line once it has caught up.
     missed: Tally,
-    /// When what is not urgent is looked at next.
+    /// When the periodic upkeep runs next.
     upkeep_next: Instant,
-    /// When each session and each member is.
+    /// When upkeep next scans all sessions and members.
     everybody_next: Instant,
-    /// When something is due next, as reckoned at the end of the last step.
+    /// The next deadline, computed at the end of the last step.
     deadline: Instant,
 }
 
 impl Seed {
-    /// A seed whose log made `registry`, and that draws everything that is left to chance from `seed`.
+    /// Creates a seed whose RNG is seeded with `seed`.
     ///
-    /// The registry is that of the last snapshot on disk, or empty. What the log has after it comes as committed
-    /// entries, the same way as what is new.
+    /// `registry` comes from the last snapshot on disk, or is empty. Later log entries arrive as committed entries,
+    /// like new ones.
     pub fn new(config: Config, registry: Registry, seed: [u8; 32]) -> Self {
         let cx = Context::new(config, seed);
         Seed {
@@ -128,12 +126,12 @@ impl Seed {
         }
     }
 
-    /// Takes one input at `now` and returns what is to be done, in order.
+    /// Processes one input at `now` and returns the effects to perform, in order.
     ///
     /// # Panics
-    /// If time goes back, or if what must hold of this seed does not: no input of a remote can bring that about.
+    /// If time goes backwards or an invariant is violated. Remote input cannot cause either.
     pub fn step(&mut self, now: Instant, input: Input) -> Vec<Effect> {
-        // What fell due by what the last step did was due then, not late.
+        // A deadline that had already passed when the last step set it counts from that step.
         let wished = self.deadline.max(self.cx.now);
         self.cx.begin(now);
         if let Some(late) = self.voter.woke(&mut self.cx, wished) {
@@ -141,12 +139,11 @@ impl Seed {
             self.leadership.stood_still(now, late);
             self.leader.stood_still(now, late);
         }
-        // The input first; then what has come due. Upkeep comes before the ballots, for it may open some. The deadline
-        // last, when nothing changes any more.
+        // Upkeep runs before the ballots are polled, because it may open some. The deadline is computed last.
         let is_ping = matches!(&input, Input::Session { message: Message::Ping { .. }, .. });
         self.take(input);
         if is_ping && now < self.deadline {
-            // Thousands of sessions say that they live, and thousands of ballots may be open. Nothing is decided by it.
+            // A ping decides nothing. Skip the polling, because there may be thousands of sessions and open ballots.
             return self.cx.take_effects(self.leadership.leads());
         }
         self.leadership.stand_if_due(&mut self.cx);
@@ -160,16 +157,16 @@ impl Seed {
         self.cx.take_effects(self.leadership.leads())
     }
 
-    /// When [`step`](Self::step) wants to be called at the latest. Any input may come sooner, and nothing breaks if the
-    /// call comes later: what was due is then done late.
+    /// Returns the time by which [`step`](Self::step) should be called again. A later call is safe: it only delays the
+    /// work that is due.
     pub fn next_deadline(&self) -> Instant {
         self.deadline
     }
 
-    /// Checks what must hold between steps, of each part. The simulator calls this after every step of every node.
+    /// Checks the invariants of every module. The simulator calls this after every step.
     ///
     /// # Panics
-    /// If it does not.
+    /// If an invariant is violated.
     pub fn verify(&self) {
         self.registry.verify();
         self.leadership.verify();
@@ -180,75 +177,78 @@ impl Seed {
         self.sessions.verify(&self.registry, self.leadership.cluster());
         let logged = self.registry.cluster();
         let known = self.leadership.cluster();
-        assert!(logged.is_none() || logged == known, "the log is of {logged:?}, and this seed of {known:?}");
+        assert!(
+            logged.is_none() || logged == known,
+            "the log's cluster {logged:?} differs from the seed's {known:?}"
+        );
     }
 
-    // ---- questions ----
+    // ---- queries ----
 
-    /// Its id: its rank in the list, or the one that a cluster kept for it.
+    /// Returns this seed's ID: its rank in the seed list, or the ID that the cluster assigned to it.
     pub fn id(&self) -> SeedId {
         self.leadership.me()
     }
 
-    /// The number of its data directory.
+    /// Returns the ID of this seed's data directory.
     pub fn directory_id(&self) -> u64 {
         self.cx.config.directory_id
     }
 
-    /// The replicated state.
+    /// Returns the replicated state.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// The leader it knows of. None while there is none, or none has been heard of; it may have lost the lead since.
+    /// Returns the last known leader, which may have lost leadership since.
     pub fn leader(&self) -> Option<SeedId> {
         self.leadership.leader()
     }
 
-    /// What it has counted, by name. They begin at nothing with each start.
+    /// Returns the counters by name. They restart at zero with each run.
     pub fn counters(&self) -> &BTreeMap<&'static str, u64> {
         &self.cx.counters
     }
 
-    /// What is measured outside, since the start.
+    /// Stores a histogram that was measured outside the core since the start, replacing its previous value.
     pub fn note_measured(&mut self, name: &'static str, times: Histogram) {
         self.cx.measured.insert(name, times);
     }
 
-    /// How long what took, by name, since the start.
+    /// Returns the duration histograms by name, measured since the start.
     pub fn measured(&self) -> &BTreeMap<&'static str, Histogram> {
         &self.cx.measured
     }
 
-    /// How many ballots about deaths are open here, if it leads: those that wait to be held again, too.
+    /// Returns the number of open death ballots, including those that wait for a retry. Zero on a follower.
     pub fn open_deaths(&self) -> usize {
         self.leader.open_deaths()
     }
 
-    /// Whether it can have something decided, as far as it knows, and does its part in that: who cannot probe has no
-    /// vote to cast, and who cannot write acknowledges nothing.
+    /// Returns whether this seed is ready: it knows of a working quorum, can probe (and so vote), and can write to disk
+    /// (and so acknowledge entries).
     pub fn takes_part(&self) -> bool {
         self.leadership.takes_part(self.cx.now, &self.registry)
             && !self.voter.cannot_probe(self.cx.now)
             && !self.disk_hangs
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn address(&self) -> Address {
         self.cx.config.address
     }
 
-    /// The time of its last step.
+    /// Returns the time of the last step.
     pub fn now(&self) -> Instant {
         self.cx.now
     }
 
-    /// This is the last entry on disk now. Nothing is decided by it.
+    /// Records the position of the last entry on disk, for the status.
     pub fn note_log_end(&mut self, last: LogPosition) {
         self.log_end = last;
     }
 
-    /// For how long a write to disk has had no answer, if that is long.
+    /// Records how long a disk write has been stalled, or `None` if none is stalled.
     pub fn note_disk(&mut self, hangs: Option<Duration>) {
         self.disk_hangs = hangs.is_some();
         self.cx.urgent_trouble(
@@ -257,7 +257,7 @@ impl Seed {
         );
     }
 
-    /// For how long no majority has acknowledged that this seed leads; none, where that is not needed.
+    /// Records how long no majority has acknowledged this seed's leadership, or `None` if it needs no acknowledgement.
     pub fn note_unacknowledged(&mut self, time: Option<Duration>) {
         let most = self.cx.config.patience.scale(SEED_SILENCE_MAX.get()).max(SEED_SILENCE_MAX.get());
         self.leadership.note_unacknowledged(time.is_some_and(|time| time >= most));
@@ -268,13 +268,12 @@ impl Seed {
         self.leadership.set_commit_stall(why);
     }
 
-    /// This is wrong below the core, and `why`; or it is not. It stands in one list with what the core finds itself.
+    /// Raises a health warning on behalf of the shell with the given reason, or clears it if the reason is `None`.
     pub fn trouble(&mut self, what: &str, why: Option<String>) {
         self.cx.trouble(what, why);
     }
 
-    /// Counts something that happened below the core. The shell's counts and the core's stand in one list, which the
-    /// seed's status shows.
+    /// Increments a counter on behalf of the shell. The status lists it with the core's counters.
     pub fn count(&mut self, name: &'static str) {
         self.cx.count(name);
     }

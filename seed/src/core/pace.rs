@@ -1,14 +1,16 @@
-//! How many ballots about silence a leader opens at a time.
+//! Limits on the leader's ballots about silent members.
 //!
-//! Each makes every seed probe, and a probe that looks for silence takes connections and time. Were more of them open
-//! than a majority has the means for, each seed would probe others of them, and none would be decided. So those that
-//! have waited longest are asked about first, and the others wait unopened. Where most sessions fell silent together it
-//! is more likely the network of the seeds: then the silent are asked about a few at a time.
+//! Each such ballot makes every seed run a slow probe with several connections. If more ballots were open than a
+//! majority can probe, each seed would probe a different subset and no ballot would be decided. The leader therefore
+//! limits the number of open ballots and queues the rest, oldest first.
 //!
-//! Where many who were removed for silence are back (`leader/returns`), the next would most likely be back, too: then a
-//! few at a time as well.
+//! It also limits the rate of new ballots in two cases:
 //!
-//! A broken or a refused connection knows no pace: the first connection of a probe may prove that death.
+//! - Most sessions went silent at once, so the seeds' network is probably at fault.
+//! - Many members rejoined after being removed for silence (`leader/rejoins`), so the next suspects are probably alive
+//!   too.
+//!
+//! Ballots about a broken or refused connection are exempt, because a probe's first connection may prove the death.
 
 use std::time::Duration;
 
@@ -16,26 +18,27 @@ use coterie_common::knob::Knob;
 use coterie_common::message::Means;
 use coterie_common::{Instant, majority};
 
-/// Where many are back from removals for silence, one in so many members is asked about in each patience, and so many
-/// at least. Two thousand peers on two cores bore six such removals a second, and not thirty-six.
+/// After many rejoins, the leader opens one ballot per timeout for every 400 members, but at least `OPENINGS_MIN`. A
+/// cluster of 2,000 peers on two cores sustained 6 such removals per second, but not 36.
 const MEMBERS_PER_OPENING: Knob<usize> = Knob::new("MEMBERS_PER_OPENING", 400);
 const OPENINGS_MIN: Knob<usize> = Knob::new("OPENINGS_MIN", 4);
 
-/// How many ballots about silence may be open at once, and opened in each patience. The majority of the seeds with
-/// the most capacity decides, so one seed with less delays nobody.
+/// The limits on ballots about silent members. They follow the majority of seeds with the most probe capacity, so one
+/// weak seed delays nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pace {
-    /// Open at once: half of what the seeds can probe.
+    /// The maximum number of open ballots: half of the seeds' probe capacity.
     pub(crate) at_once: usize,
-    /// Opened in each patience; none: as many as may be.
+    /// The maximum number of ballots opened per timeout, or `None` for no rate limit.
     pub(crate) in_each_patience: Option<usize>,
-    /// How long silence is borne.
+    /// The probe timeout, which is the window of the rate limit.
     pub(crate) patience: Duration,
 }
 
 impl Pace {
-    /// The pace for a leader with the means `own`, by what the `others` reported. It is slow if the leader is cut
-    /// off itself, or if a majority of the voters is: then the seeds' network is probably at fault.
+    /// Computes the limits from the leader's `own` probe capacity and the capacities that the `others` reported. If the
+    /// leader or a majority of the voters is cut off from its members, the rate is limited to 5% of the members per
+    /// timeout.
     pub(crate) fn new(
         own: Means,
         others: &[Means],
@@ -43,12 +46,12 @@ impl Pace {
         members: usize,
         patience: Duration,
     ) -> Self {
-        // All of them, where the leader has just lost its own vote.
-        assert!(others.len() <= voters, "{} seeds told what they can do, of {voters}", others.len());
+        // The two are equal if the leader has just ceased to be a voter.
+        assert!(others.len() <= voters, "{} capacity reports from {voters} voters", others.len());
         let all = || others.iter().chain([&own]);
         let mut probes: Vec<u32> = all().map(|means| means.probes).collect();
         probes.sort_unstable_by(|a, b| b.cmp(a));
-        // Fewer than a majority told: then the least of theirs.
+        // If fewer than a majority reported, use the smallest capacity.
         let last = majority(voters).min(probes.len()) - 1;
         let probes = probes.get(last).copied().unwrap_or_default() as usize;
         let cut_off = all().filter(|means| means.is_cut_off).count();
@@ -57,8 +60,8 @@ impl Pace {
         Pace { at_once: (probes / 2).max(1), in_each_patience, patience }
     }
 
-    /// The same where many who were removed for silence are back: what keeps them from answering in time is the work
-    /// that their removals make.
+    /// Adds the rate limit that applies after many rejoins, when the work caused by removals is itself what keeps
+    /// members from answering in time.
     #[must_use]
     pub(crate) fn where_many_are_back(self, members: usize) -> Self {
         let most = (members / MEMBERS_PER_OPENING.get()).max(OPENINGS_MIN.get());
@@ -67,17 +70,17 @@ impl Pace {
     }
 }
 
-/// The ballots about silence that were opened lately.
+/// The rate limiter for ballots about silent members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Openings {
-    /// The patience in which they are counted ends then.
+    /// When the current window ends.
     until: Instant,
-    /// So many were opened in it.
+    /// The number of ballots opened in the current window.
     opened: usize,
 }
 
 impl Openings {
-    /// Whether one more may be opened, while so many are open; if so, it counts as opened.
+    /// Returns whether another ballot may open while `open` ballots are open, and counts it if so.
     pub(crate) fn take(&mut self, now: Instant, pace: Pace, open: usize) -> bool {
         if now >= self.until {
             *self = Openings { until: now + pace.patience, opened: 0 };
@@ -87,7 +90,7 @@ impl Openings {
         may
     }
 
-    /// When those that wait may be opened at the latest.
+    /// Returns when the current window ends.
     pub(crate) fn until(&self) -> Instant {
         self.until
     }
@@ -108,9 +111,9 @@ mod tests {
         let at_once = |own, others: &[Means]| Pace::new(own, others, 3, 1_000, PATIENCE).at_once;
         assert_eq!(at_once(WELL, &[WELL, weak]), 32, "the weak one is not needed");
         assert_eq!(at_once(WELL, &[weak, weak]), 4);
-        assert_eq!(at_once(WELL, &[weak]), 4, "it is, where the third is away");
+        assert_eq!(at_once(WELL, &[weak]), 4, "the weak one is needed if the third is down");
         assert_eq!(at_once(weak, &[]), 4);
-        assert_eq!(at_once(WELL, &[Means { probes: 0, ..WELL }]), 1, "one at least");
+        assert_eq!(at_once(WELL, &[Means { probes: 0, ..WELL }]), 1, "at least one");
     }
 
     #[test]
@@ -119,7 +122,7 @@ mod tests {
             |own, others: &[Means]| Pace::new(own, others, 5, 40, PATIENCE).in_each_patience.is_some();
         assert!(!is_slow(WELL, &[CUT_OFF, CUT_OFF, WELL, WELL]));
         assert!(is_slow(WELL, &[CUT_OFF, CUT_OFF, CUT_OFF, WELL]));
-        assert!(is_slow(CUT_OFF, &[WELL, WELL, WELL, WELL]), "its own sessions are enough");
+        assert!(is_slow(CUT_OFF, &[WELL, WELL, WELL, WELL]), "a cut-off leader is enough");
     }
 
     #[test]
@@ -128,7 +131,7 @@ mod tests {
         let mut openings = Openings::default();
         assert!((0..32).all(|open| openings.take(Instant::START, pace, open)));
         assert!(!openings.take(Instant::START, pace, 32));
-        assert!(openings.take(Instant::START, pace, 31), "one of them is over");
+        assert!(openings.take(Instant::START, pace, 31), "one ballot has closed");
     }
 
     #[test]
@@ -138,15 +141,15 @@ mod tests {
         assert!((0..2).all(|_| openings.take(Instant::START, pace, 0)));
         assert!(!openings.take(Instant::START, pace, 0));
         assert!(openings.take(openings.until(), pace, 0));
-        assert_eq!(Pace::new(CUT_OFF, &[], 3, 3, PATIENCE).in_each_patience, Some(1), "and one at least");
+        assert_eq!(Pace::new(CUT_OFF, &[], 3, 3, PATIENCE).in_each_patience, Some(1), "at least one");
     }
 
     #[test]
     fn where_many_are_back_a_few_are_asked_about_in_each_patience() {
         let pace = Pace::new(WELL, &[WELL, WELL], 3, 2_000, PATIENCE);
         assert_eq!(pace.where_many_are_back(2_000).in_each_patience, Some(5));
-        assert_eq!(pace.where_many_are_back(40).in_each_patience, Some(4), "and so many at least");
+        assert_eq!(pace.where_many_are_back(40).in_each_patience, Some(4), "the minimum");
         let slow = Pace::new(CUT_OFF, &[CUT_OFF, CUT_OFF], 3, 20, PATIENCE);
-        assert_eq!(slow.where_many_are_back(4_000).in_each_patience, Some(1), "never faster for it");
+        assert_eq!(slow.where_many_are_back(4_000).in_each_patience, Some(1), "the lower limit applies");
     }
 }

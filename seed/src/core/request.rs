@@ -1,16 +1,15 @@
-//! The name of a request that a seed has forwarded to the leader.
+//! The ID of a request that a seed has forwarded to the leader.
 //!
-//! The number is the asked seed's own. Were it the leader's, it would be lost with the leader; and the retry, which
-//! must outlive leaders, is at the seed that was asked.
+//! The forwarding seed assigns the number, because it retries the request across leader changes.
 
 use coterie_common::message::SeedId;
 
-/// A request as the leader knows it: the seed that forwarded it, and its number there.
+/// The identity of a forwarded request at the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RequestId {
-    /// Which seed waits for the answer, and owns the retry.
+    /// The seed that forwarded the request and retries it.
     pub(crate) seed: SeedId,
-    /// Its number at that seed. The same when it is asked again, so that the leader answers once. Numbers begin at
-    /// random with each start of that seed, so that none names two requests.
+    /// The request's number at that seed. A retry keeps the number, so the leader answers once. Each run of a seed
+    /// starts at a random number, so that numbers are not reused.
     pub(crate) number: u64,
 }

@@ -1,33 +1,33 @@
-//! How often everybody is told what keeps happening.
+//! Coalescing of frequent updates.
 //!
-//! News costs as many frames as there are sessions, and each makes a member take in a view. Where members come or die
-//! by the hundred, each of a hundred batches told at once would be a hundred times that, at a moment when all are busy.
-//! So they wait for each other: the first after a quiet time is told at once, the next ones less and less often.
+//! Each update costs one frame per session and makes every member process a new view. When hundreds of members join or
+//! die, sending each batch at once would multiply that cost while all nodes are busy. So the first update after a quiet
+//! period goes out immediately, and the pause between later ones doubles up to a maximum.
 
 use std::time::Duration;
 
 use coterie_common::Instant;
 
-/// Where the longest pause comes to less than this, nothing waits.
+/// Updates are not delayed if the longest pause would be shorter than this.
 const NOT_WORTH_IT: Duration = Duration::from_millis(20);
 
-/// The first pause after a quiet time is that part of the longest.
+/// The first pause after a quiet period is the longest pause divided by this.
 const FIRST_PAUSE: u32 = 4;
 
-/// When news of one kind is told next.
+/// The schedule for one kind of update.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Spreading {
-    /// Not before then.
+    /// The earliest time of the next update.
     next: Instant,
-    /// How long it is from the last to the next.
+    /// The current pause between updates.
     pause: Duration,
-    /// Whether anything waits for that.
+    /// Whether an update waits for `next`.
     is_awaited: bool,
 }
 
 impl Spreading {
-    /// Whether news for `many` recipients may be told now; else it waits. The longest pause is `each` for every
-    /// recipient, and never more than `most`.
+    /// Returns whether an update may be sent now. If so, starts the next pause; if not, marks the update as pending.
+    /// The longest pause is `each` per recipient, up to `max`.
     pub(crate) fn take(&mut self, now: Instant, (each, most): (Duration, Duration), many: usize) -> bool {
         if !self.may(now) {
             return false;
@@ -36,33 +36,35 @@ impl Spreading {
         let longest = each.saturating_mul(many).min(most);
         let first = longest / FIRST_PAUSE;
         let was_quiet = now >= self.next + self.pause;
-        self.pause = match (longest < NOT_WORTH_IT, was_quiet) {
-            (true, _) => Duration::ZERO,
-            (false, true) => first,
-            (false, false) => (self.pause * 2).clamp(first, longest),
+        self.pause = if longest < NOT_WORTH_IT {
+            Duration::ZERO
+        } else if was_quiet {
+            first
+        } else {
+            (self.pause * 2).clamp(first, longest)
         };
         self.next = now + self.pause;
         self.is_awaited = false;
         true
     }
 
-    /// Whether news may be told now. If not it waits.
+    /// Returns whether an update may be sent now. If not, marks it as pending.
     pub(crate) fn may(&mut self, now: Instant) -> bool {
         self.is_awaited |= now < self.next;
         now >= self.next
     }
 
-    /// Nobody can be told the waiting news now.
+    /// Clears the pending mark, because the update has no recipient now.
     pub(crate) fn nobody_waits(&mut self) {
         self.is_awaited = false;
     }
 
-    /// Before then nothing is told.
+    /// Returns the earliest time of the next update.
     pub(crate) fn next(&self) -> Instant {
         self.next
     }
 
-    /// When what waits is to be told.
+    /// Returns when the pending update is due, or `Instant::NEVER` if there is none.
     pub(crate) fn deadline(&self) -> Instant {
         if self.is_awaited { self.next } else { Instant::NEVER }
     }

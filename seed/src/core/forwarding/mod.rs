@@ -1,18 +1,12 @@
-//! Requests of sessions that the leader has to decide: sent to it, asked again, answered.
+//! Client requests that this seed forwards to the leader.
 //!
-//! The seed that was asked owns the retry: the same request goes to the leader, and to the next leader, until it is
-//! answered or its time is over. The leader does not remember requests of another term, and need not: asking twice for
-//! the same life or the same death gives the same answer.
+//! The forwarding seed owns the retry. It resends a request to each successive leader until the request is answered or
+//! times out. It then holds the answer until it has applied the entry that the answer refers to. This module also
+//! buffers requests from other seeds that arrive before this seed knows that it leads. It decides nothing and does not
+//! know the leader; `routes` sends the messages.
 //!
-//! *Owns.* The requests that wait for a leader, the answers that wait until their entry is applied here, and requests
-//! of other seeds that came before this seed knew that it leads.
-//!
-//! *May read.* The context, and the names of requests.
-//!
-//! *Never.* Decides anything, or knows who leads: it is told where to send.
-//!
-//! Raft's thesis (chapter 6) has clients number their commands, and servers remember the last of each, so that none is
-//! carried out twice. Nothing has to be remembered here: a life is admitted once and ends once, whoever asks again.
+//! There is no table of client sessions as in chapter 6 of Ongaro's thesis, and a leader forgets requests at each
+//! election. Requests are idempotent: a run ID is admitted once and a member is removed once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,76 +19,75 @@ use coterie_common::message::{Answer, ForwardedRequest};
 use crate::core::effect::SessionId;
 use crate::core::request::RequestId;
 
-/// How often what is unanswered is sent again: it, or its answer, may have been lost with a connection. A guess; asking
-/// again does no harm.
+/// The interval at which an unanswered request is resent, in case it or its answer was lost with a connection. The
+/// value is not tuned, because resending is harmless.
 const RESEND_EVERY: Knob<Duration> = Knob::new("RESEND_EVERY", Duration::from_secs(1));
 
-/// So many are sent to a leader at once, and the others soon after: with all their tags they take half of what may wait
-/// on a connection, which carries the log, too.
+/// The maximum number of requests resent in one batch. With the largest tags they fill half of the connection's send
+/// queue, which the Raft log shares.
 const SENT_TOGETHER_MAX: usize = 1_024;
 
-/// Who waits here.
+/// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
     /// A session.
     Session(SessionId),
-    /// Somebody within the process. Its number is of the shell's giving.
+    /// A caller within this process, with the request ID that the shell assigned.
     Local(u64),
 }
 
 /// A request that was not answered yet.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRequest {
-    /// What is asked.
+    /// The request.
     pub(crate) forwarded: ForwardedRequest,
-    /// By whom.
+    /// The recipient of the answer.
     pub(crate) caller: Caller,
 }
 
-/// Requests whose time is over.
+/// Requests that have timed out.
 #[derive(Debug, Default)]
 pub(crate) struct Expired {
-    /// The leader has not answered them.
+    /// The requests that the leader did not answer.
     pub(crate) undecided: Vec<PendingRequest>,
-    /// It has answered them, and this seed still lacks the entries that the answers are about.
+    /// The requests that the leader answered, but whose entries this seed has not applied.
     pub(crate) unknown: Vec<PendingRequest>,
 }
 
-/// The requests under way.
+/// The forwarded requests in progress.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Forwarding {
-    /// The number of the last one. Begins at random, so that an answer to an earlier run of this seed names none of
-    /// this one's.
+    /// The number of the last request. It starts at a random value, so that an answer to an earlier run of this seed
+    /// matches no request.
     last: u64,
-    /// In the order of their making, in which they are also sent again.
+    /// The unanswered requests, by number.
     pending: BTreeMap<u64, PendingRequest>,
-    /// All requests have the same time, so they expire in the order of their making.
+    /// The expiry time of each request. All requests have the same timeout, so the queue is sorted.
     ///
-    /// Invariant: each that is pending stands here, and each whose answer waits.
+    /// Invariant: it contains every request in `pending` and `answered`.
     expiry: VecDeque<(Instant, u64)>,
-    /// Answers that wait until this seed has applied the entry they are about: by its index, and their own number.
+    /// Answers that wait for their entry to be applied here, by log index and request number.
     answered: BTreeMap<(u64, u64), (PendingRequest, Answer)>,
-    /// Requests of seeds that heard sooner than this one that it leads.
+    /// Requests from seeds that learned of this seed's leadership before it did.
     early: Vec<(Instant, RequestId, ForwardedRequest)>,
-    /// When each is sent to the leader again. One that is answered stands here until its time comes.
+    /// When each request is resent. An answered request stays here until its time comes.
     again: VecDeque<(Instant, u64)>,
 }
 
 impl Forwarding {
-    /// Numbers count from `last` on.
+    /// Creates an empty table whose first request gets the number `last + 1`.
     pub(crate) fn starting_after(last: u64) -> Self {
         Forwarding { last, ..Forwarding::default() }
     }
 
-    /// Whether no more can be kept. To be asked before `add`. What waits for its entry is not counted: the leader has
-    /// decided it.
+    /// Returns whether the limit on unanswered requests is reached. Check this before calling `add`.
     pub(crate) fn is_full(&self) -> bool {
         self.pending.len() >= FORWARDED_MAX.get()
     }
 
-    /// A new request; returns its number. It is not sent by this: whoever adds it sends it.
+    /// Adds a request and returns its number. The caller sends it.
     pub(crate) fn add(&mut self, now: Instant, forwarded: ForwardedRequest, caller: Caller) -> u64 {
-        assert!(!self.is_full(), "a request beyond the {FORWARDED_MAX} that are kept");
+        assert!(!self.is_full(), "more than {FORWARDED_MAX} forwarded requests");
         self.last += 1;
         self.pending.insert(self.last, PendingRequest { forwarded, caller });
         self.expiry.push_back((now + REGISTRATION_TIME_MAX.get(), self.last));
@@ -102,12 +95,12 @@ impl Forwarding {
         self.last
     }
 
-    /// There is a leader to ask, or a new connection with it: what was not answered yet is to be sent now.
+    /// Makes all unanswered requests due for resending, after a leader change or a reconnect.
     pub(crate) fn ask_anew(&mut self, now: Instant) {
         self.again.iter_mut().for_each(|(at, _)| *at = (*at).min(now));
     }
 
-    /// What is to be sent to the leader again, as much of it as may go together.
+    /// Returns the next batch of requests to resend, and schedules their next retry.
     #[must_use]
     pub(crate) fn due_again(&mut self, now: Instant) -> Vec<(u64, ForwardedRequest)> {
         let mut due = Vec::new();
@@ -122,22 +115,21 @@ impl Forwarding {
         due
     }
 
-    /// An answer came; it is due once `index` is applied. The second answer to one request is none. Nor is one that
-    /// comes when the time is over.
+    /// Stores an answer until `index` is applied. Ignores duplicate answers and answers to expired requests.
     pub(crate) fn answered(&mut self, number: u64, index: u64, answer: Answer) {
         if let Some(request) = self.pending.remove(&number) {
             self.answered.insert((index, number), (request, answer));
         }
     }
 
-    /// The answers that are due when `applied` is. By index first, so that sessions hear of entries in the order of the
-    /// log.
+    /// Removes and returns the answers up to the index `applied`. They are in log order, so that sessions learn of
+    /// entries in that order.
     pub(crate) fn due(&mut self, applied: u64) -> Vec<(PendingRequest, Answer)> {
         let later = self.answered.split_off(&(applied + 1, 0));
         std::mem::replace(&mut self.answered, later).into_values().collect()
     }
 
-    /// What these sessions asked is not asked any more, and what was answered is not told.
+    /// Drops the requests of these sessions, and any answers to them.
     pub(crate) fn drop_requests_of(&mut self, sessions: &BTreeSet<SessionId>) {
         let is_theirs = |request: &PendingRequest| match request.caller {
             Caller::Session(session) => sessions.contains(&session),
@@ -147,8 +139,8 @@ impl Forwarding {
         self.answered.retain(|_, (request, _)| !is_theirs(request));
     }
 
-    /// Those whose time is over. An answer whose entry has not come here by then does not count: this seed's disk
-    /// may hang, and whoever asked can ask another.
+    /// Removes and returns the requests that have timed out. That includes answered requests whose entry is not applied
+    /// yet, because this seed's disk may be stalled and the client can try another seed.
     pub(crate) fn expired(&mut self, now: Instant) -> Expired {
         let mut over = BTreeSet::new();
         while let Some((_, number)) = self.expiry.pop_front_if(|(at, _)| *at <= now) {
@@ -162,19 +154,17 @@ impl Forwarding {
         Expired { undecided, unknown: late.map(|(_, (request, _))| request).collect() }
     }
 
-    // ---- of other seeds ----
+    // ---- requests from other seeds ----
 
-    /// A request came to a seed that does not know yet that it leads. It is kept for a while; its owner asks again
-    /// anyway.
+    /// Buffers a request that arrived before this seed knew that it leads.
     pub(crate) fn keep_early(&mut self, now: Instant, request: RequestId, forwarded: ForwardedRequest) {
-        // What finds no room is dropped: its owner sends it again within a second.
+        // Dropping a request is safe, because its seed resends it within a second.
         if self.early.len() < BALLOTS_MAX.get() {
             self.early.push((now, request, forwarded));
         }
     }
 
-    /// This seed leads: what came too early is taken up. In the order in which they came; one that was asked again is
-    /// among them twice.
+    /// Removes and returns the buffered requests in arrival order. A resent request appears more than once.
     pub(crate) fn take_early(&mut self) -> Vec<(RequestId, ForwardedRequest)> {
         std::mem::take(&mut self.early)
             .into_iter()
@@ -182,27 +172,24 @@ impl Forwarding {
             .collect()
     }
 
-    /// What came too early and is too old by now is forgotten.
+    /// Drops the buffered requests that have timed out.
     pub(crate) fn expire_early(&mut self, now: Instant) {
         self.early.retain(|(at, ..)| now.since(*at) < REGISTRATION_TIME_MAX.get());
     }
 
-    /// When the next one's time is over. It may be one that is answered by now: then nothing is done.
+    /// Returns the earliest expiry time. It may belong to a request that is already answered.
     pub(crate) fn deadline(&self) -> Instant {
         self.expiry.front().map_or(Instant::NEVER, |(at, _)| *at)
     }
 
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(crate) fn verify(&self, applied: u64) {
         let pending = self.pending.len();
         let early = self.early.len();
-        assert!(pending <= FORWARDED_MAX.get(), "{pending} requests, {FORWARDED_MAX} are the most");
-        assert!(early <= BALLOTS_MAX.get(), "{early} requests that came early, {BALLOTS_MAX} are the most");
+        assert!(pending <= FORWARDED_MAX.get(), "{pending} requests, limit {FORWARDED_MAX}");
+        assert!(early <= BALLOTS_MAX.get(), "{early} early requests, limit {BALLOTS_MAX}");
         let late = self.answered.keys().find(|(index, _)| *index <= applied);
-        assert!(late.is_none(), "answer {late:?} waits, and entry {applied} is applied");
+        assert!(late.is_none(), "answer {late:?} still waits although entry {applied} is applied");
         let expire: BTreeSet<u64> = self.expiry.iter().map(|(_, number)| *number).collect();
         let mut waiting = self.pending.keys().chain(self.answered.keys().map(|(_, number)| number));
         let forgotten = waiting.find(|number| !expire.contains(number));
@@ -210,7 +197,7 @@ impl Forwarding {
         let again: BTreeSet<u64> = self.again.iter().map(|(_, number)| *number).collect();
         let unsent = self.pending.keys().find(|number| !again.contains(number));
         assert!(unsent.is_none(), "request {unsent:?} waits and is never sent again");
-        assert!(self.expiry.iter().is_sorted(), "requests expire in another order than that of their making");
+        assert!(self.expiry.iter().is_sorted(), "the expiry queue is not sorted");
     }
 }
 
@@ -232,7 +219,7 @@ mod tests {
         let mut forwarding = Forwarding::starting_after(41);
         let first = forwarding.add(Instant::START, leave(id), Caller::Local(1));
         let second = forwarding.add(Instant::START, leave(id), Caller::Local(2));
-        assert_eq!((first, second), (42, 43), "none that a former run has given");
+        assert_eq!((first, second), (42, 43), "numbers continue after the starting value");
         forwarding.answered(first, 7, Answer::Recorded { index: 7 });
         forwarding.answered(first, 7, Answer::Recorded { index: 7 });
         let again = forwarding.due_again(Instant::START + RESEND_EVERY.get());

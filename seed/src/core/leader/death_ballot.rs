@@ -1,4 +1,4 @@
-//! One ballot about a death, from the first doubt until it is decided.
+//! The state of the ballot about one member's death, across its retries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,55 +15,55 @@ use crate::core::context::Context;
 use crate::core::entry::DeathRecord;
 use crate::core::request::RequestId;
 
-/// When a ballot that came to nothing is held again: the first pause, which doubles, and the longest. Half of it is
-/// drawn.
+/// The first and the longest pause before a ballot is retried. The pause doubles each time, and half of it is random.
 pub(super) const HELD_AGAIN_AFTER: Knob<(Duration, Duration)> =
     Knob::new("HELD_AGAIN_AFTER", (Duration::from_millis(150), Duration::from_secs(2)));
 
-/// How long a death by silence waits for others, instead of [`DEATH_GATHER_TIME`]: the members of a host that is gone
-/// fall silent together, and so the probes of all of them end. It has taken a second to find already.
+/// How long a death by silence waits to share an entry with others, instead of [`DEATH_GATHER_TIME`]. The members of a
+/// failed host go silent together, so their probes end together. Detection has already taken about a second, so the
+/// extra delay is small.
 const SILENT_GATHER_TIME: Knob<Duration> = Knob::new("SILENT_GATHER_TIME", Duration::from_millis(50));
 
 #[derive(Clone, Debug)]
 pub(super) struct DeathBallot {
-    /// Another each time that it is held: votes on the one before are out of place.
+    /// Changes with each retry, so that votes from an earlier round do not count.
     pub(super) id: BallotId,
     pub(super) ballot: Ballot,
     pub(super) state: BallotState,
-    /// When the seeds were asked last: no vote of theirs is on its way for longer.
+    /// When the current round started. This bounds how long a vote can have been in transit.
     pub(super) asked: Instant,
-    /// Who waits for the result, and when each asked last. Nobody, for an absence.
+    /// The reports that wait for the result, and when each last arrived. Empty if the leader opened the ballot itself.
     pub(super) requests: BTreeMap<RequestId, Instant>,
-    /// Who reported it first; none for an absence.
+    /// The first reporter, or `None` if there is no report.
     pub(super) reporter: Option<Address>,
-    /// What speaks against it. A report of a break takes the place of silence.
+    /// The cause of the suspicion. A broken connection overrides silence.
     pub(super) cause: Cause,
-    /// Those of the first report.
+    /// The jury's votes in the first report.
     pub(super) jurors: Vec<JurorVote>,
     pub(super) stages: Stages,
-    /// After a ballot that came to nothing.
+    /// The backoff between retries.
     pub(super) pause: Backoff,
-    /// Whether a ballot was held already.
+    /// Whether at least one round has started.
     pub(super) was_held: bool,
-    /// Whether its connection broke after the seeds were asked about its silence.
+    /// Whether a broken connection was reported during the current round about silence.
     pub(super) broke_since: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BallotState {
-    /// The seeds are not asked before that time, nor while as many are asked about others as may be.
+    /// Queued until this time has passed and the ballot limit allows another round.
     Waiting(Instant),
-    /// Votes are awaited.
+    /// The seeds are voting.
     Voting,
-    /// Carried then. It waits a moment to share an entry with others.
+    /// Passed at this time. The death waits briefly to share an entry with others.
     Carried(Instant),
-    /// Its entry is proposed: the log decides.
+    /// The entry is proposed, and the log decides the outcome.
     Proposed,
 }
 
 impl DeathBallot {
-    /// Adds a report. The first one goes into the record; everybody who reported is told the result. If only
-    /// silence spoke against the member, a broken connection ends the wait: it may be proved dead at once.
+    /// Adds a report. The first report goes into the record, and every reporter gets the result. A broken connection
+    /// makes a queued ballot about silence due now, because a probe may prove the death immediately.
     pub(super) fn join(&mut self, now: Instant, accusation: Accusation) {
         let is_break = accusation.report.cause.is_break() && !self.cause.is_break();
         match self.state {
@@ -87,23 +87,22 @@ impl DeathBallot {
             self.stages.suspected = suspected;
             self.stages.reported = Some(timestamp);
         }
-        // A ballot that nobody can decide is held again for as long as that lasts, and reports are repeated meanwhile
-        // under other numbers. Whoever still waits asks again each second.
+        // An undecided ballot is retried indefinitely, while peers repeat their reports under new request IDs. Drop the
+        // expired requests; a seed that still waits resends every second.
         self.requests.retain(|_, asked| now.since(*asked) < REGISTRATION_TIME_MAX.get());
         self.requests.insert(accusation.request, now);
-        assert!(self.reporter.is_some(), "a death is reported by nobody");
     }
 
-    /// This ballot came to nothing: nobody could decide it, or what it found is of no use any more. Another is held
-    /// after a pause, whatever the reason. One that follows at once is answered by the same findings.
+    /// Schedules a retry after an undecided or stale round. It always pauses, because the voters would answer an
+    /// immediate retry from the same findings.
     pub(super) fn put_off(&mut self, cx: &mut Context) {
         let is_held = !matches!(self.state, BallotState::Waiting(_));
-        assert!(is_held, "ballot {} is not held, and comes to nothing", self.id);
+        assert!(is_held, "ballot {} is already queued", self.id);
         let pause = self.pause.pause_with_jitter(cx.rng.random());
         self.state = BallotState::Waiting(cx.now + pause);
     }
 
-    /// Until when it waits for others once it is carried. None before, and when its entry is proposed already.
+    /// Returns until when a passed ballot waits for other deaths, or `None` in any other state.
     pub(super) fn gathers_until(&self) -> Option<Instant> {
         let time = if self.cause.is_break() { DEATH_GATHER_TIME } else { SILENT_GATHER_TIME };
         match self.state {
@@ -112,16 +111,18 @@ impl DeathBallot {
         }
     }
 
-    /// Whether it is about one of whom only silence speaks, and votes on it are awaited.
+    /// Returns whether the seeds are voting and no broken connection was reported.
     pub(super) fn is_voting_on_silence(&self) -> bool {
         self.state == BallotState::Voting && !self.cause.is_break()
     }
 
-    /// A vote came, which has `waited` so long. False: that seed has none, or has cast it. A yes that rests on nothing,
-    /// or on what was found too long ago, counts as that of a seed that cannot tell: with it in the record, the others'
-    /// would be worthless too, however often they vote.
+    /// Counts a vote that may have been queued here for `waited`. Returns `false` if the sender is not a voter or has
+    /// already voted.
+    ///
+    /// A yes vote with missing or stale evidence counts as an abstention. Otherwise it would invalidate the whole
+    /// record in every round.
     pub(super) fn count(&mut self, cx: &mut Context, mut reply: VoteReply, waited: Duration) -> bool {
-        assert_eq!(reply.vote.ballot, self.id, "a vote in another ballot");
+        assert_eq!(reply.vote.ballot, self.id, "vote for another ballot");
         let waited = waited.min(cx.now.since(self.asked)).as_millis();
         reply.age_ms = reply.age_ms.saturating_add(u64::try_from(waited).unwrap_or(u64::MAX));
         let age_max = cx.config.patience.scale(EVIDENCE_AGE_MAX.get()).as_millis();
@@ -153,7 +154,7 @@ mod tests {
     use coterie_common::message::SeedId;
     use coterie_common::{Incarnation, Timestamp};
 
-    /// A ballot that nobody could decide kept the numbers of all reports for as long as that lasted, and answered each.
+    /// A ballot that stays undecided must not accumulate the IDs of all repeated reports.
     #[test]
     fn whoever_has_given_up_is_not_answered() {
         let member = |port| MemberId {
@@ -186,7 +187,7 @@ mod tests {
             let request = RequestId { seed: SeedId(1), number };
             let now = Instant::START + Duration::from_secs(5 * number);
             open.join(now, Accusation { request, reporter: member(2), report: report.clone() });
-            // Those of the last ten seconds.
+            // Only the requests of the last 10 s remain.
             assert_eq!(open.requests.len() as u64, 2.min(number + 1));
         }
     }

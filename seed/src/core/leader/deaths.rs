@@ -1,20 +1,20 @@
-//! The ballots about deaths.
+//! The leader's death ballots.
 //!
 //! ```text
-//! suspecting peer      asked seed       leader                     every seed
+//! suspecting peer      its seed         leader                     every seed
 //!   | Hint -------------> |               |                          |  probes at once
 //!   | Report -----------> | ------------> |  DeathProposal --------> |  votes by that probe, or by a new one
 //!   |                     |               |  <----------------- Vote |
 //!   |                     |               |  Deaths in the log: DEAD_CONFIRMED to every session of every seed
-//!   | <-------- Rejected  | <----- Reply  |  or lost: the reporter leaves that life alone for a while
-//!   |                     |               |  or undecided: held again after a pause, and nobody is told
+//!   | <-------- Rejected  | <----- Reply  |  or rejected: the reporter starts a cool-down for the member
+//!   |                     |               |  or undecided: retried after a pause, without a reply
 //! ```
 //!
-//! As in SWIM (Das, Gupta and Motivala, 2002) and Rapid (Suresh et al., 2018), members suspect each other. There their
-//! word removes a member; here each seed must have found it dead by itself before it votes.
+//! As in SWIM (Das, Gupta and Motivala, 2002) and Rapid (Suresh et al., 2018), members suspect each other. Unlike
+//! there, a suspicion does not remove a member: each seed votes by its own probe.
 //!
-//! Left out: a ballot for several lives. One that is doubtful would hold up the others; they share an entry instead,
-//! when each is carried.
+//! A ballot covers one member, so that one unclear case does not delay the others. Ballots that have passed share a log
+//! entry instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,27 +37,27 @@ use crate::core::registry::Registry;
 use crate::core::request::RequestId;
 use crate::core::spreading::Spreading;
 
-/// How long deaths may wait for others to share their entry, where one after the other is found: for each member, and
-/// at most. After a mass death everybody would be sent a view for each few. A guess. A death after a quiet time never
-/// waits, nor any in a cluster of fewer than 80.
+/// The longest pause between death entries: per member of the cluster, and in total. Without it, a mass failure would
+/// send everyone a new view for every few deaths. The values are not tuned. The first death after a quiet period never
+/// waits, nor does any death in a cluster of fewer than 80 members.
 const DEATHS_WAIT: Knob<(Duration, Duration)> =
     Knob::new("DEATHS_WAIT", (Duration::from_micros(250), Duration::from_millis(500)));
 
-/// The deaths that this leader conducts. One ballot for each life.
+/// The open death ballots, at most one per member.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deaths {
-    /// By life, not by address: a ballot ends with the life that it is about.
+    /// Keyed by member ID rather than address, so that a ballot ends with its incarnation.
     open: BTreeMap<MemberId, DeathBallot>,
     openings: Openings,
-    /// When it was last looked which of those that wait may be opened.
+    /// When the queued ballots were last polled.
     looked: Instant,
-    /// When deaths are proposed.
+    /// The schedule of death entries.
     entries: Spreading,
-    /// Whom the seeds found alive within the last moment, and when: after a split everybody reports everybody.
+    /// The members that the seeds recently found alive, and when. This absorbs the flood of reports after a partition.
     acquitted: BTreeMap<MemberId, Instant>,
 }
 
-/// A report, and which request is to be answered with what came of it.
+/// A death report with its reporter and the request that waits for the result.
 #[derive(Clone, Debug)]
 pub(crate) struct Accusation {
     pub(crate) request: RequestId,
@@ -65,18 +65,18 @@ pub(crate) struct Accusation {
     pub(crate) report: DeathReport,
 }
 
-/// A ballot that is over.
+/// A death ballot that has been closed.
 #[derive(Debug)]
 pub(crate) struct Closed {
-    /// Who is to be told.
+    /// The requests to answer.
     pub(crate) requests: Vec<RequestId>,
-    /// Whether somebody reported that death, and it was not merely an absence.
+    /// Whether a peer reported the death. If not, the leader opened the ballot itself.
     pub(crate) was_reported: bool,
 }
 
 impl Deaths {
-    /// A death is reported, or a member is absent. A second report joins the first; otherwise the seeds are to vote.
-    /// The caller has made sure that it is a member, and that there is room for one more.
+    /// Opens a ballot about `dead`, or adds the report to the open one. Returns the proposal if the seeds should vote
+    /// now. The caller has checked that `dead` is a member and that another ballot fits.
     #[must_use]
     pub(super) fn open(
         &mut self,
@@ -97,7 +97,7 @@ impl Deaths {
             cx.count("ballots_of_absence");
         }
         let stages = Stages { opened: cx.wall(cx.now), ..Stages::default() };
-        // Those that wait already are older doubts.
+        // Do not overtake queued ballots, unless a connection broke.
         let is_asked = cause.is_break() || self.are_none_waiting() && self.take_opening(cx, pace);
         let mut open = DeathBallot {
             id: numbers.next(),
@@ -113,7 +113,7 @@ impl Deaths {
             was_held: is_asked,
             broke_since: false,
         };
-        // Before the votes: they may decide it at once, and whoever asked is to be told.
+        // Add the report first, because the first vote may decide the ballot and the reporter needs the result.
         if let Some(accusation) = accusation {
             open.join(cx.now, accusation);
         }
@@ -133,9 +133,9 @@ impl Deaths {
         self.openings.take(cx.now, pace, open)
     }
 
-    /// The members about whom a ballot is to be held now. First all to whom a connection broke, for one connection of a
-    /// probe may prove their death. Then as many of the silent as the pace allows, the longest waiting first. An
-    /// undecided ballot waits anew, so it delays no younger one.
+    /// Returns the members whose queued ballots should start now. Broken connections come first and are not limited,
+    /// because one connection may prove the death. Silent members follow, longest waiting first, as far as the limit
+    /// allows. An undecided ballot rejoins the end of the queue, so it does not delay newer ones.
     #[must_use]
     pub(super) fn due(&mut self, cx: &Context, pace: Pace) -> Vec<MemberId> {
         self.looked = cx.now;
@@ -160,8 +160,8 @@ impl Deaths {
         due
     }
 
-    /// Who is missed no longer is not asked about. Where everybody was missed, the seeds would be busy with that for as
-    /// long as the pace has it, and the dead would wait.
+    /// Cancels the queued, unreported ballots about members that have reappeared. After all members were absent, these
+    /// ballots would otherwise use up the ballot limit and delay real deaths.
     pub(super) fn withdraw(&mut self, cx: &mut Context, is_missed: impl Fn(MemberId, Cause) -> bool) {
         let before = self.open.len();
         self.open.retain(|dead, open| {
@@ -171,7 +171,7 @@ impl Deaths {
         (self.open.len()..before).for_each(|_| cx.count("ballots_withdrawn"));
     }
 
-    /// What the last ballot found is of no use any more, or none was held yet: the seeds are to vote.
+    /// Starts the first or next round of a queued ballot, and returns its proposal.
     #[must_use]
     pub(super) fn hold(
         &mut self,
@@ -183,12 +183,8 @@ impl Deaths {
         let id = numbers.next();
         let ballot = new_ballot(cx, registry);
         let open = self.open.get_mut(&dead);
-        let Some(open) = open else { panic!("a ballot about {dead} is held again, and none was open") };
-        assert_ne!(
-            open.state,
-            BallotState::Voting,
-            "a ballot about {dead} is held again while it is under way"
-        );
+        let Some(open) = open else { panic!("no open ballot about {dead}") };
+        assert_ne!(open.state, BallotState::Voting, "the seeds are already voting on {dead}");
         open.id = id;
         open.ballot = ballot;
         open.state = BallotState::Voting;
@@ -200,7 +196,7 @@ impl Deaths {
         self.proposal(registry, dead)
     }
 
-    /// What that seed was asked to vote on and has not.
+    /// Returns the proposals on which `seed` has not voted yet.
     pub(super) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
         let is_awaited =
             |open: &DeathBallot| open.state == BallotState::Voting && open.ballot.is_owed_by(seed);
@@ -210,23 +206,23 @@ impl Deaths {
 
     fn proposal(&self, registry: &Registry, dead: MemberId) -> DeathProposal {
         let open = self.open.get(&dead);
-        let Some(open) = open else { panic!("the seeds are to vote on {dead}, and no ballot is open") };
+        let Some(open) = open else { panic!("no open ballot about {dead}") };
         DeathProposal { ballot: open.id, dead, commit: registry.applied(), cause: open.cause }
     }
 
-    /// A vote came, which may have `waited` so long for this seed: what it rests on is so much older, and the member
-    /// may have come back since.
+    /// Counts a vote that may have been queued here for `waited`. That time adds to the age of its evidence, because
+    /// the member may have recovered since.
     pub(super) fn count(&mut self, cx: &mut Context, dead: MemberId, reply: VoteReply, waited: Duration) {
-        assert_eq!(reply.vote.subject, Subject::Death(dead), "a vote about somebody else");
+        assert_eq!(reply.vote.subject, Subject::Death(dead), "vote about another member");
         let open = self.open.get_mut(&dead).filter(|open| open.id == reply.vote.ballot);
-        // Of a ballot that was held again, or is over: late, but no fault of the voter.
+        // A vote for an earlier round or a closed ballot is merely late.
         if !open.is_some_and(|open| open.count(cx, reply, waited)) {
             cx.count("votes_out_of_place");
         }
     }
 
-    /// Marks the ballots that are carried, and those that nobody could decide, which are held again after a pause;
-    /// returns those that are lost. They stay open until the caller closes them. Those that are proposed are the log's.
+    /// Updates the ballots in which the seeds are voting. Marks those that passed, schedules retries for the undecided
+    /// ones, and returns the rejected ones. The caller closes those.
     #[must_use]
     pub(super) fn lost(&mut self, cx: &mut Context, registry: &Registry) -> Vec<(MemberId, Refusal)> {
         let mut lost = Vec::new();
@@ -240,7 +236,7 @@ impl Deaths {
                     open.state = BallotState::Carried(cx.now);
                     open.stages.carried = cx.wall(cx.now);
                 }
-                // Its connection broke while the seeds looked: it may have died since. They look again, at once.
+                // The connection broke during the probes, so the member may have died since. Retry immediately.
                 Verdict::Lost(_) if open.broke_since => open.state = BallotState::Waiting(cx.now),
                 Verdict::Lost(refusal) => {
                     if refusal.why == Why::Alive {
@@ -251,13 +247,13 @@ impl Deaths {
                 }
                 Verdict::Undecided(why) => {
                     cx.count("ballots_undecided");
-                    // Said when it is news.
+                    // Log only the first undecided round.
                     if open.pause.is_fresh() {
                         cx.log(Line::new("DEAD_UNDECIDED").with("dead", dead.address).show("reason", why));
                     }
                     open.put_off(cx);
-                    if let (true, BallotState::Waiting(until)) =
-                        (open.ballot.waits_for_lease(), &mut open.state)
+                    if open.ballot.waits_for_lease()
+                        && let BallotState::Waiting(until) = &mut open.state
                     {
                         *until = (*until).min(cx.now + lease_wait::pause(cx, registry));
                     }
@@ -267,8 +263,8 @@ impl Deaths {
         lost
     }
 
-    /// The entry about that life was not taken. Where this is the very ballot that it came from, another is held after
-    /// a pause: at once it would be answered by what the seeds know already, and fail as soon.
+    /// Schedules a retry if the failed entry came from the current round. An immediate retry would reuse the same
+    /// findings and fail again.
     pub(super) fn entry_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
         let is_its = |open: &&mut DeathBallot| open.id == ballot && open.state == BallotState::Proposed;
         if let Some(open) = self.open.get_mut(&dead).filter(is_its) {
@@ -276,21 +272,19 @@ impl Deaths {
         }
     }
 
-    /// Whether the seeds have just found that member alive, and nothing but silence speaks against it: then they need
-    /// not be asked again.
+    /// Returns whether the seeds have just found `dead` alive and no connection broke, so that no new ballot is needed.
+    /// Also drops expired results.
     pub(super) fn is_acquitted(&mut self, now: Instant, dead: MemberId, cause: Cause) -> bool {
         self.acquitted.retain(|_, at| now.since(*at) <= PROBE_SERVES_FOR.get());
         !cause.is_break() && self.acquitted.contains_key(&dead)
     }
 
-    /// Proposes what is carried. Ballots whose evidence has become too old meanwhile are held again, after a pause as
-    /// any other.
+    /// Proposes the ballots that have passed. Schedules a retry for those whose evidence has become too old.
     ///
-    /// Deaths that happen together should share an entry: one durable write, one new view for everybody. A hint whose
-    /// probe still runs is the earliest sign of another death; hints about lives with a ballot do not count, their
-    /// ballot does. A lone death does not pay for that: its own hint ended with the probe that carried it. How long
-    /// any of them waits for the others is bounded (`death_ballot`); in a large cluster, where hundreds die, by
-    /// `DEATHS_WAIT`.
+    /// Simultaneous deaths should share an entry, which costs one durable write and one new view. A passed ballot
+    /// therefore waits while another ballot is voting, or while a hint about a member without a ballot is being probed.
+    /// A single death does not wait, because its own hint ended with its probe. `death_ballot` bounds the wait, and
+    /// `DEATHS_WAIT` bounds the additional wait in a large cluster.
     pub(super) fn propose_carried(
         &mut self,
         cx: &mut Context,
@@ -298,21 +292,20 @@ impl Deaths {
         (members, hinted): (usize, &BTreeSet<ProbeTarget>),
     ) {
         let Some(until) = self.open.values().filter_map(DeathBallot::gathers_until).min() else {
-            // Nothing is carried.
             return;
         };
         let others = || self.open.values().any(|open| open.state == BallotState::Voting);
-        // By address alone: whichever life was hinted at, the ballot speaks of that place.
+        // Match by address, because a hint has no incarnation.
         let is_open = |target: &ProbeTarget| {
             let first = MemberId { address: target.address, incarnation: Incarnation(0) };
             self.open.range(first..).next().is_some_and(|(dead, _)| dead.address == target.address)
         };
         let hints = || hinted.iter().any(|target| !is_open(target));
-        // Nothing is looked through when the time is over: after a mass death there are thousands of both.
+        // Check the time first, because after a mass failure there are thousands of ballots and hints.
         if cx.now < until && (others() || hints()) {
             return;
         }
-        // A member may have come back since: a death that waited long for its entry is asked about again.
+        // The member may have recovered since its evidence was collected.
         let age_max = cx.config.patience.scale(EVIDENCE_AGE_MAX.get());
         let now = cx.now;
         let is_stale =
@@ -320,7 +313,7 @@ impl Deaths {
         for open in self.open.values_mut().filter(|open| open.gathers_until().is_some() && is_stale(open)) {
             open.put_off(cx);
         }
-        // Evidence must not become too old because it waits.
+        // Cap the pause, so that the evidence does not expire during it.
         let (each, most) = DEATHS_WAIT.get();
         let is_carried = |open: &DeathBallot| open.gathers_until().is_some();
         if !self.open.values().any(is_carried)
@@ -336,62 +329,65 @@ impl Deaths {
             on_their_way.sets_out(*dead, open.id);
             records.push(open.record(cx, *dead));
         }
-        // More in one entry would not fit a frame.
+        // A larger entry would not fit in a frame.
         for part in records.chunks(DEATHS_PER_ENTRY_MAX) {
             cx.propose(Body::Deaths(part.to_vec()));
         }
     }
 
-    /// The ballot about that life is over, whatever came of it; none if there was none here.
+    /// Closes the ballot about `dead`. Returns `None` if there is none.
     pub(super) fn close(&mut self, dead: MemberId) -> Option<Closed> {
         let DeathBallot { requests, reporter, .. } = self.open.remove(&dead)?;
         Some(Closed { requests: requests.into_keys().collect(), was_reported: reporter.is_some() })
     }
 
-    /// Whether this very ballot about that life is open.
+    /// Returns whether `ballot` is the current round of the ballot about `dead`.
     pub(super) fn holds(&self, dead: MemberId, ballot: BallotId) -> bool {
         self.open.get(&dead).is_some_and(|open| open.id == ballot)
     }
 
-    /// Whether a ballot about that life is open.
+    /// Returns whether a ballot about `dead` is open.
     pub(super) fn is_open(&self, dead: MemberId) -> bool {
         self.open.contains_key(&dead)
     }
 
-    /// About whom ballots are open.
+    /// Returns the members with an open ballot.
     pub(super) fn open_about(&self) -> impl Iterator<Item = MemberId> {
         self.open.keys().copied()
     }
 
-    /// How many are open.
+    /// Returns the number of open ballots.
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(super) fn verify(&self, registry: &Registry) {
         for (dead, open) in &self.open {
-            assert!(registry.member(*dead).is_some(), "a ballot is open about {dead}, who is no member");
+            assert!(registry.member(*dead).is_some(), "open ballot about non-member {dead}");
             open.ballot.verify();
             match open.state {
                 BallotState::Waiting(_) | BallotState::Voting => {}
                 BallotState::Carried(_) | BallotState::Proposed => open.ballot.assert_carried(),
             }
             let is_record = open.reporter.is_some() || open.jurors.is_empty();
-            assert!(is_record, "jurors voted on {dead}, and nobody reported it");
+            assert!(is_record, "ballot about {dead} has jurors but no reporter");
             let was_asked = open.reporter.is_none() == open.requests.is_empty();
-            assert!(was_asked, "{dead} was reported by {:?}, {} wait", open.reporter, open.requests.len());
+            assert!(
+                was_asked,
+                "{dead} has reporter {:?} but {} requests",
+                open.reporter,
+                open.requests.len()
+            );
         }
     }
 
-    /// When a ballot's time is over, or that of its waiting for others. Never, of one that the log has.
+    /// Returns the earliest time at which a ballot starts, times out or stops waiting for other deaths.
     pub(super) fn deadline(&self) -> Instant {
         let of = |open: &DeathBallot| match open.state {
             BallotState::Waiting(until) if until > self.looked => Some(until),
-            // It was due, but waits for open ballots, with deadlines of their own, or for the next patience.
+            // The ballot is due but limited. It waits for the next window or for open ballots, which have their own
+            // deadlines.
             BallotState::Waiting(_) => Some(self.openings.until()).filter(|until| *until > self.looked),
             BallotState::Voting => Some(open.ballot.ends()),
             BallotState::Carried(_) => open.gathers_until().map(|at| at.max(self.entries.next())),
@@ -411,7 +407,7 @@ mod tests {
     use coterie_common::Address;
 
     #[test]
-    #[should_panic(expected = "who is no member")]
+    #[should_panic(expected = "open ballot about non-member")]
     fn a_ballot_about_the_death_of_nobody_is_found() {
         let dead = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let registry = Registry::default();

@@ -1,9 +1,9 @@
-//! Joiners that wait until the seeds have looked at others.
+//! The queue of joiners that wait for a ballot.
 //!
-//! Thousands may ask at once, as after a power cut. If the seeds had to probe all of them, each would begin with
-//! different ones, no ballot would be decided in time, and all would ask again: the more work, the less would get
-//! done. So only as many are voted on as the seeds can probe, first come, first served. A joiner that needs
-//! another vote, since another life came to its address, goes to the end of the queue.
+//! Thousands of peers may register at once, for example after a power cut. If the seeds probed all of them, each would
+//! start with different ones, no ballot would be decided in time, and every joiner would retry. So the leader opens
+//! only as many ballots as the seeds can probe, in arrival order. A joiner that needs a new ballot, because the member
+//! at its address changed, goes to the end of the queue.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +13,7 @@ use coterie_common::{Address, Instant, Life};
 
 use crate::core::request::RequestId;
 
-/// Who waits, in the order in which they came.
+/// A FIFO queue of joiners, indexed by address and run ID.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JoinerQueue {
     order: VecDeque<(Address, Life)>,
@@ -23,23 +23,24 @@ pub(super) struct JoinerQueue {
 #[derive(Clone, Debug)]
 struct Waiting {
     joiner: Candidate,
-    /// Each once, though it may be asked again.
+    /// The requests to answer, without duplicates.
     requests: Vec<RequestId>,
-    /// By then nobody waits for the answer any more, unless it is asked again.
+    /// When the requests time out. A repeated request extends it.
     until: Instant,
 }
 
 impl JoinerQueue {
-    /// Another one waits.
+    /// Appends a joiner that is not queued yet.
     pub(super) fn push(&mut self, now: Instant, joiner: Candidate, requests: Vec<RequestId>) {
         let life = (joiner.address, joiner.life);
         let waiting = Waiting { joiner, requests, until: now + REGISTRATION_TIME_MAX.get() };
         let before = self.waiting.insert(life, waiting);
-        assert!(before.is_none(), "{} waits already", life.0);
+        assert!(before.is_none(), "{} is already queued", life.0);
         self.order.push_back(life);
     }
 
-    /// It is asked again for one that waits: false, if it does not. It keeps its place, and its time begins anew.
+    /// Adds requests to a queued joiner, which keeps its place and gets a new timeout. Returns `false` if the joiner is
+    /// not queued.
     pub(super) fn join(&mut self, now: Instant, life: (Address, Life), requests: &[RequestId]) -> bool {
         let Some(waiting) = self.waiting.get_mut(&life) else { return false };
         join(&mut waiting.requests, requests);
@@ -47,7 +48,7 @@ impl JoinerQueue {
         true
     }
 
-    /// The first for whose answer somebody still waits.
+    /// Removes and returns the first joiner that has not timed out.
     pub(super) fn pop(&mut self, now: Instant) -> Option<(Candidate, Vec<RequestId>)> {
         loop {
             let waiting = self.waiting.remove(&self.order.pop_front()?);
@@ -57,23 +58,20 @@ impl JoinerQueue {
         }
     }
 
-    /// How many wait.
+    /// Returns the number of queued joiners.
     pub(super) fn len(&self) -> usize {
         self.order.len()
     }
 
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
-        assert_eq!(self.order.len(), self.waiting.len(), "joiners in order, and joiners that wait");
+        assert_eq!(self.order.len(), self.waiting.len(), "queue and index differ in size");
         let lost = self.order.iter().find(|life| !self.waiting.contains_key(life));
-        assert!(lost.is_none(), "a joiner has a place and does not wait: {lost:?}");
+        assert!(lost.is_none(), "queued joiner is not indexed: {lost:?}");
     }
 }
 
-/// Others ask for the same, or the same again: each is answered once.
+/// Merges `others` into `own` without duplicates, so that each request is answered once.
 pub(super) fn join(own: &mut Vec<RequestId>, others: &[RequestId]) {
     own.extend_from_slice(others);
     own.sort_unstable();

@@ -1,18 +1,13 @@
-//! What a leader conducts: the ballots about joiners and about deaths, wishes of members about themselves, and changes
-//! of the seeds.
+//! The leader's work: join and death ballots, members' own requests, and seed changes.
 //!
-//! Thrown away at each election: votes never pass from one term to another. Who asked for something asks the next
-//! leader.
+//! A plain Raft leader orders the requests that it receives. This leader first has the seeds probe and vote on each
+//! join and death. It proposes leaves, tag changes and seed changes without a ballot.
 //!
-//! In Raft a leader orders what it is asked. This one asks first: most of what it proposes was carried by the seeds'
-//! own probes. A leave and a change of the seeds are proposed without a ballot.
+//! The state is reset at each election, so votes never carry over to another term. The forwarding seeds resend their
+//! requests to the next leader.
 //!
-//! *Owns.* What is under way in this term, and the numbers of its ballots.
-//!
-//! *May read.* The context, the registry, ballots, their pace, and the names of requests.
-//!
-//! *Never.* Probes anybody: the leader votes as every seed does (`seed/core/voter`). Answers nobody: it returns who
-//! is to be told what.
+//! This module does not probe: the leader votes through `voter`, like every seed. It does not send answers either, but
+//! returns them to `routes`.
 
 mod death_ballot;
 mod deaths;
@@ -56,10 +51,10 @@ use crate::core::pace::Pace;
 use crate::core::registry::Registry;
 use crate::core::request::RequestId;
 
-/// What this seed has under way, if it leads.
+/// The ballots and requests in progress while this seed leads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leader {
-    /// It outlives an election, where the term remains the same.
+    /// Survives a leader change within the same term.
     numbers: BallotNumbers,
     registrations: Registrations,
     deaths: Deaths,
@@ -71,11 +66,11 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// There was an election: nothing stays. The count of ballots begins again with the term, not with the leader, so
-    /// that no id is given twice. Nobody is told: the seeds that forwarded the requests own the retry.
+    /// Resets the state after a leader change. Ballot numbers restart only in a new term, so that no ID is reused. Open
+    /// requests get no answer, because the forwarding seeds retry them.
     pub(crate) fn begin_anew(&mut self, new_term: Option<u64>) {
         let numbers = new_term.map_or(self.numbers, BallotNumbers::of);
-        // What was proposed in this term may still be in the log.
+        // Removals proposed in this term may still be in the log.
         let on_their_way = std::mem::take(&mut self.on_their_way);
         let on_their_way = if new_term.is_none() { on_their_way } else { OnTheirWay::default() };
         *self = Leader { numbers, on_their_way, standstill: self.standstill, ..Leader::default() };
@@ -83,7 +78,7 @@ impl Leader {
 
     // ---- ballots of both kinds ----
 
-    /// What that seed was asked to vote on and has not.
+    /// Returns the proposals on which `seed` has not voted yet.
     pub(crate) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
         let registrations = self.registrations.proposals_to(registry, seed);
         registrations.into_iter().chain(self.deaths.proposals_to(registry, seed)).collect()
@@ -91,8 +86,7 @@ impl Leader {
 
     // ---- registrations ----
 
-    /// Somebody wants to be admitted, for those who asked. Whoever asks again for the same life joins the ballot about
-    /// it.
+    /// Handles requests to admit `joiner`. A repeated request joins the open ballot.
     #[must_use]
     pub(crate) fn register(
         &mut self,
@@ -104,13 +98,13 @@ impl Leader {
         self.registrations.open(cx, &mut self.numbers, registry, joiner, requests)
     }
 
-    /// The next joiner that waited, once the seeds can look at another. To be called until there is none.
+    /// Starts the next queued registration if the seeds can probe another joiner. Call it until it returns `None`.
     #[must_use]
     pub(crate) fn next_registration(&mut self, cx: &Context, registry: &Registry) -> Option<Opened> {
         self.registrations.open_next(cx, &mut self.numbers, registry)
     }
 
-    /// A vote on a registration came. A carried ballot is proposed at once.
+    /// Counts a vote on a join, and proposes the entry if the ballot passes.
     #[must_use]
     pub(crate) fn count_registration(
         &mut self,
@@ -121,13 +115,12 @@ impl Leader {
         self.registrations.count(cx, registry, &mut self.on_their_way, reply)
     }
 
-    /// The next registration whose time is over. Each is named once, also one that was decided long before; to be
-    /// called until there is none.
+    /// Returns the next join ballot to poll, which may already be closed. Call it until it returns `None`.
     pub(crate) fn next_registration_due(&mut self, now: Instant) -> Option<BallotId> {
         self.registrations.next_due(now)
     }
 
-    /// Looks where a registration stands.
+    /// Polls a join ballot, and proposes the entry if it has passed.
     #[must_use]
     pub(crate) fn settle_registration(
         &mut self,
@@ -138,22 +131,22 @@ impl Leader {
         self.registrations.settle(cx, registry, &mut self.on_their_way, id)
     }
 
-    /// What that registration was about has changed meanwhile, or its entry was not taken. Open, where no such ballot
-    /// is: it was another leader's, or of another term.
+    /// Closes a join ballot that needs a retry, because its subject changed or its entry failed. Returns
+    /// `Settled::Open` if the ballot belongs to another leader or term.
     #[must_use]
     pub(crate) fn registration_outdated(&mut self, cx: &mut Context, id: BallotId) -> Settled {
         self.registrations.outdated(cx, id)
     }
 
-    /// The log has decided about a registration: who is to be told. Nobody, at a seed that did not hold the ballot:
-    /// every seed applies the entry.
+    /// Closes a join ballot whose entry was applied, and returns the requests to answer. Every seed calls this, and
+    /// only the one that ran the ballot gets any.
     pub(crate) fn close_registration(&mut self, id: BallotId) -> Vec<RequestId> {
         self.registrations.close(id)
     }
 
     // ---- deaths ----
 
-    /// Whether a report may open a ballot: about whom, or why not.
+    /// Validates a death report, and returns the member that it is about.
     pub(crate) fn check_report(
         &mut self,
         now: Instant,
@@ -162,7 +155,7 @@ impl Leader {
         reporter: MemberId,
         ended_lately: impl Fn(MemberId) -> bool,
     ) -> Result<MemberId, Refusal> {
-        // A report that is repeated joins the ballot that it has opened, whatever became of its jury since.
+        // A repeated report joins its open ballot, even if its jurors have been removed since.
         let is_valid = registry.member(reporter).is_some()
             && reporter.address != report.dead.address
             && report.votes.len() <= JURY_MAX.get();
@@ -170,13 +163,11 @@ impl Leader {
             return Ok(report.dead);
         }
         let dead = reports::check(registry, report, reporter, self.deaths.len(), ended_lately)?;
-        match self.deaths.is_acquitted(now, dead, report.cause) {
-            true => Err(Why::Alive.into()),
-            false => Ok(dead),
-        }
+        if self.deaths.is_acquitted(now, dead, report.cause) { Err(Why::Alive.into()) } else { Ok(dead) }
     }
 
-    /// A death is reported, or a member is absent: what the seeds are to vote on, if no ballot about that life is open.
+    /// Opens a ballot about `dead`, or adds the report to the open one. Returns the proposal if the seeds should vote
+    /// now.
     #[must_use]
     pub(crate) fn open_death(
         &mut self,
@@ -189,7 +180,7 @@ impl Leader {
         self.deaths.open(cx, &mut self.numbers, registry, (dead, cause, accusation), pace)
     }
 
-    /// Ballots about absences that wait, to be held or to be held again, end where the member is missed no longer.
+    /// Cancels the queued, unreported ballots about members that have reappeared.
     pub(crate) fn withdraw_absences(
         &mut self,
         cx: &mut Context,
@@ -198,14 +189,13 @@ impl Leader {
         self.deaths.withdraw(cx, is_missed);
     }
 
-    /// The members about whom a ballot is due: none was held yet, or the seeds could not decide the last one. The
-    /// caller holds these ballots.
+    /// Returns the members whose queued ballots the caller should start now.
     #[must_use]
     pub(crate) fn deaths_due(&mut self, cx: &Context, pace: Pace) -> Vec<MemberId> {
         self.deaths.due(cx, pace)
     }
 
-    /// A ballot about that death is held now, on which the seeds are to vote.
+    /// Starts a round of the ballot about `dead`, and returns its proposal.
     #[must_use]
     pub(crate) fn hold_death(
         &mut self,
@@ -216,25 +206,24 @@ impl Leader {
         self.deaths.hold(cx, &mut self.numbers, registry, dead)
     }
 
-    /// This seed stood still for so long: votes that come now may have waited for it.
+    /// Records that this seed stalled for `time`, so the votes that it reads next may be that much older.
     pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
         self.standstill.ends(now, time);
     }
 
-    /// A vote on a death came. What it may have decided is settled at the end of the step.
+    /// Counts a vote on a death. The ballot is polled at the end of the step.
     pub(crate) fn count_death(&mut self, cx: &mut Context, dead: MemberId, reply: VoteReply) {
         let waited = self.standstill.waited(cx.now);
         self.deaths.count(cx, dead, reply, waited);
     }
 
-    /// Marks the ballots about deaths that are carried or undecided; returns those that are lost. The caller closes
-    /// them, for it answers.
+    /// Updates the death ballots and returns the rejected ones, which the caller closes and answers.
     #[must_use]
     pub(crate) fn lost_deaths(&mut self, cx: &mut Context, registry: &Registry) -> Vec<(MemberId, Refusal)> {
         self.deaths.lost(cx, registry)
     }
 
-    /// Proposes the deaths that are carried. `hinted`: lives that this seed's probes are about to tell of.
+    /// Proposes the deaths whose ballots have passed. `hinted` holds the suspects that this seed is still probing.
     pub(crate) fn propose_deaths(
         &mut self,
         cx: &mut Context,
@@ -244,44 +233,43 @@ impl Leader {
         self.deaths.propose_carried(cx, &mut self.on_their_way, (members, hinted));
     }
 
-    /// Whether a vote that some seed has cast may still remove `member`, by its death or by a join at its address. Also
-    /// true while such a ballot waits to be repeated: otherwise the member could renew its lease for ever.
+    /// Returns whether a vote that some seed has cast may still remove `member`, by its death or by a join at its
+    /// address. Also true while such a ballot waits for a retry, or the member could renew its lease forever.
     pub(crate) fn is_removal_pending(&self, member: MemberId) -> bool {
         self.on_their_way.has(member) || self.deaths.is_open(member) || self.registrations.replaces(member)
     }
 
-    /// Whether the revocation of `member` by `seed` was proposed in this term and may still be applied.
+    /// Returns whether the revocation of `member` by `seed` was proposed in this term and may still be applied.
     pub(crate) fn is_revocation_pending(&self, seed: SeedId, member: MemberId) -> bool {
         self.on_their_way.has_revocation(seed, member)
     }
 
-    /// An entry was applied, whatever its outcome, or will never be in the log.
+    /// Records that an entry was applied, whatever its outcome, or will never be in the log.
     pub(crate) fn entry_resolved(&mut self, body: &Body) {
         self.on_their_way.resolve(body);
     }
 
-    /// The entry about that life, which came from this ballot, was not taken.
+    /// Schedules a retry of `ballot`, whose entry about `dead` failed.
     pub(crate) fn death_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
         self.deaths.entry_failed(cx, dead, ballot);
     }
 
-    /// The ballot about that life is over; none if there was none.
+    /// Closes the ballot about `dead`. Returns `None` if there is none.
     pub(crate) fn close_death(&mut self, dead: MemberId) -> Option<Closed> {
         self.deaths.close(dead)
     }
 
-    /// Whether this very ballot about that life is open. A ballot that was held again is another.
+    /// Returns whether `ballot` is the current round of the ballot about `dead`.
     pub(crate) fn holds_death(&self, dead: MemberId, ballot: BallotId) -> bool {
         self.deaths.holds(dead, ballot)
     }
 
-    /// Whether any ballot about that life is open.
+    /// Returns whether a ballot about `dead` is open.
     pub(crate) fn has_death_open(&self, dead: MemberId) -> bool {
         self.deaths.is_open(dead)
     }
 
-    /// The log has removed the members of these records. Those against whom nothing but silence spoke, and to whom no
-    /// connection broke, may be back soon.
+    /// Records committed deaths. Members that were removed for silence alone may rejoin soon.
     pub(crate) fn removed<'a>(&mut self, now: Instant, records: impl Iterator<Item = &'a DeathRecord>) {
         let is_silent = |vote: &Vote| vote.finding == Finding::Silent;
         let is_silence =
@@ -289,44 +277,44 @@ impl Leader {
         self.returns.removed(now, records.filter(is_silence).map(|record| record.dead.address));
     }
 
-    /// The log has admitted a life at that address.
+    /// Records a committed join at `address`.
     pub(crate) fn admitted(&mut self, cx: &mut Context, address: Address, members: usize) {
         if self.returns.joined(cx.now, address, members) {
             cx.count("members_back_after_silence");
         }
     }
 
-    /// Whether so many were removed and are back that silence is asked about slowly.
+    /// Returns whether enough removed members have rejoined to rate-limit the ballots about silence.
     pub(crate) fn are_many_back(&self, now: Instant) -> bool {
         self.returns.are_many(now)
     }
 
-    /// Whose death the seeds vote on, or are to.
+    /// Returns the members with an open death ballot.
     pub(crate) fn doubted(&self) -> impl Iterator<Item = MemberId> {
         self.deaths.open_about()
     }
 
-    /// How many ballots about deaths are open.
+    /// Returns the number of open death ballots.
     pub(crate) fn open_deaths(&self) -> usize {
         self.deaths.len()
     }
 
-    // ---- of members about themselves ----
+    // ---- members' own requests ----
 
-    /// A member wants something for itself. The caller has seen that it is one.
+    /// Proposes a member's leave or tag change. The caller has checked that it is a member.
     pub(crate) fn grant(&mut self, cx: &mut Context, wish: OwnRequest, request: RequestId) {
         self.own_requests.open(cx, wish, request);
     }
 
-    /// That is done, or has failed: who asked for it. Nobody, at a seed that was not asked.
+    /// Closes a leave or tag change that was applied or has failed, and returns the requests that wait for it here.
     pub(crate) fn close_own_request(&mut self, wish: &OwnRequest) -> Vec<RequestId> {
         self.own_requests.close(wish)
     }
 
     // ---- the seeds ----
 
-    /// A change of the seeds is asked for. False if it is made already. Then there is no entry to wait for, and the
-    /// caller answers.
+    /// Validates and proposes a seed change. Returns `Ok(false)` if the change is already made, in which case the
+    /// caller answers the request.
     pub(crate) fn change_seeds(
         &mut self,
         cx: &mut Context,
@@ -338,19 +326,18 @@ impl Leader {
         self.seed_changes.open(cx, registry, is_available, change, request)
     }
 
-    /// An operator has told a seed of whom the cluster is to be rid.
+    /// Proposes one seed's revocation of a member or token.
     pub(crate) fn revoke(&mut self, cx: &mut Context, revocation: Revocation, request: RequestId) {
         self.on_their_way.insert_revocation(&revocation);
         self.seed_changes.revoke(cx, revocation, request);
     }
 
-    /// An entry is applied that an operator has asked for: on whose behalf.
+    /// Closes an applied seed change or revocation, and returns the requests to answer.
     pub(crate) fn close_seed_change(&mut self, body: &Body) -> Vec<RequestId> {
         self.seed_changes.close(body)
     }
 
-    /// An entry about the seeds was not taken. Proposed again as it is: whether it still makes sense the registry
-    /// tells.
+    /// Proposes a failed seed change or revocation again. The registry validates it when it is applied.
     pub(crate) fn seed_change_failed(&mut self, cx: &mut Context, body: Body) {
         if let Body::Revoke(revocation) = &body {
             self.on_their_way.insert_revocation(revocation);
@@ -358,8 +345,8 @@ impl Leader {
         self.seed_changes.failed(cx, body);
     }
 
-    /// Has the voters changed to those that the registry wants. Called at each upkeep, so it need not remember what an
-    /// earlier leader began.
+    /// Starts a Raft voter change if the voters differ from those that the registry calls for. Every upkeep calls this,
+    /// so it also completes a change that an earlier leader began.
     pub(crate) fn settle_voters(
         &mut self,
         cx: &mut Context,
@@ -369,30 +356,27 @@ impl Leader {
         self.seed_changes.settle(cx, registry, is_available);
     }
 
-    /// The log has these sets of voters.
+    /// Handles a committed change of the voter sets.
     pub(crate) fn voters_are(&mut self, sets: &[BTreeSet<SeedId>]) {
         self.seed_changes.voters_are(sets);
     }
 
-    /// The voters were not changed.
+    /// Handles a failed voter change.
     pub(crate) fn voters_unchanged(&mut self, cx: &mut Context) {
         self.seed_changes.voters_unchanged(cx);
     }
 
-    /// When something is due. Members' own requests and seed changes have no deadline: upkeep handles them.
+    /// Returns the earliest ballot deadline. Members' own requests and seed changes have none.
     pub(crate) fn deadline(&self) -> Instant {
         self.registrations.deadline().min(self.deaths.deadline())
     }
 
-    /// Checks what must hold between steps. `leads`: whether this seed leads.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(crate) fn verify(&self, registry: &Registry, leads: bool) {
         self.registrations.verify();
         self.deaths.verify(registry);
         self.own_requests.verify();
         let ballots = self.registrations.len() + self.deaths.len() + self.own_requests.len();
-        assert!(leads || ballots == 0, "a seed that does not lead has {ballots} things under way");
+        assert!(leads || ballots == 0, "a non-leader has {ballots} open ballots or requests");
     }
 }

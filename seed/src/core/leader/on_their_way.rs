@@ -21,7 +21,7 @@ pub(super) struct OnTheirWay {
 impl OnTheirWay {
     /// Records that the entry of `ballot`, which removes `member`, is proposed.
     pub(super) fn sets_out(&mut self, member: MemberId, ballot: BallotId) {
-        assert!(self.ballots.insert((member, ballot)), "ballot {ballot} ends {member} twice");
+        assert!(self.ballots.insert((member, ballot)), "ballot {ballot} removes {member} twice");
     }
 
     /// Records that `revocation` is proposed.
@@ -50,13 +50,13 @@ impl OnTheirWay {
         }
     }
 
-    /// Whether a proposed death or join removes `member`.
+    /// Returns whether a proposed death or join removes `member`.
     pub(super) fn has(&self, member: MemberId) -> bool {
         let first = (member, BallotId { term: 0, number: 0 });
         self.ballots.range(first..).next().is_some_and(|(removed, _)| *removed == member)
     }
 
-    /// Whether the revocation of `member` by `seed` is proposed.
+    /// Returns whether the revocation of `member` by `seed` is proposed.
     pub(super) fn has_revocation(&self, seed: SeedId, member: MemberId) -> bool {
         self.revocations.contains(&(member, seed))
     }

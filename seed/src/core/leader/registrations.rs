@@ -1,7 +1,7 @@
-//! The ballots about those who want to be members.
+//! The leader's join ballots.
 //!
 //! ```text
-//! asked seed          leader                      every seed
+//! forwarding seed     leader                      every seed
 //!   | Register ---------> |  RegisterProposal ------> |  checks, then probes the joiner itself
 //!   |                     |  <------------------ Vote |
 //!   |                     |  Join in the log          |
@@ -9,14 +9,14 @@
 //!   | waits until its own registry has the entry, then answers the session
 //! ```
 //!
-//! A life is known by the number that it drew, so a request that comes twice, through one seed or two, joins the ballot
-//! that is open, or is answered from the registry. What a ballot would replace is named in it: if somebody else came
-//! first, it is held again about what is there now.
+//! A joiner is identified by its address and run ID. A duplicate request therefore joins the open ballot, or is
+//! answered from the registry. A ballot names the incarnation that the joiner would replace. If another joiner takes
+//! the address first, the leader retries the ballot against the new member.
 //!
 //! A join that replaces a member with a lease has to wait until the lease ends. The leader keeps such a ballot open and
 //! repeats it, so that the seeds do not renew the lease in between.
 //!
-//! Left out: a limit for each address. Sessions have one for what they may ask.
+//! There is no limit per address, because each session is rate-limited.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,17 +33,17 @@ use crate::core::entry::Body;
 use crate::core::registry::Registry;
 use crate::core::request::RequestId;
 
-/// The registrations that this leader conducts.
+/// The open join ballots and the joiners that wait for one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Registrations {
     open: BTreeMap<BallotId, RegistrationBallot>,
-    /// How many of them the seeds are voting on. The seeds probe those joiners.
+    /// The number of ballots in `Stage::Voting`. The seeds are probing those joiners.
     asked: usize,
     queue: JoinerQueue,
-    /// The ballot about each life: whoever asks again for one joins it.
+    /// The open ballot of each joiner.
     by_life: BTreeMap<(Address, Life), BallotId>,
-    /// All ballots have the same time, so they end in the order of their opening. A ballot that is over stays here
-    /// until its time comes: to search for it costs more than to find it gone.
+    /// The timeout of each ballot. All ballots last equally long, so the queue is sorted. A closed ballot stays until
+    /// it reaches the front, because that is cheaper than searching for it.
     expiry: VecDeque<(Instant, BallotId)>,
     /// The ballots that wait for a lease to end, by the time at which each is repeated.
     repeats: BTreeSet<(Instant, BallotId)>,
@@ -52,10 +52,10 @@ pub(super) struct Registrations {
 #[derive(Clone, Debug)]
 struct RegistrationBallot {
     joiner: Candidate,
-    /// The incarnation at that address when it was opened, which would end with it.
+    /// The incarnation at the joiner's address when the ballot opened. The join removes it.
     replaces: Incarnation,
     ballot: Ballot,
-    /// Each once, though it may be asked again while the ballot is open.
+    /// The requests to answer, without duplicates.
     requests: Vec<RequestId>,
     stage: Stage,
 }
@@ -79,30 +79,30 @@ impl RegistrationBallot {
     }
 }
 
-/// What came of a request to be admitted.
+/// The immediate result of a registration request.
 #[derive(Debug)]
 pub(crate) enum Opened {
-    /// A ballot about that life is open already, or will be. Its result is for these, too.
+    /// The joiner has an open ballot or is queued, and the requests wait for its result.
     Waits,
-    /// It needs none: these are to be answered.
+    /// No ballot is needed. The caller sends this answer to these requests.
     Answered(Vec<RequestId>, Answer),
-    /// The seeds are to vote on this.
+    /// A ballot has opened. The caller sends this proposal to the voters.
     Proposed(RegisterProposal),
 }
 
-/// What came of a ballot.
+/// The result of polling a join ballot.
 #[derive(Debug)]
 pub(crate) enum Settled {
-    /// It goes on, or is in the log's hands.
+    /// The caller has nothing to do: the ballot is pending, proposed or unknown.
     Open,
-    /// It is lost: these are to be told why.
+    /// The join was rejected. The caller answers these requests.
     Lost(Vec<RequestId>, Refusal),
-    /// What it was about has changed meanwhile: it is to be held again about what is now.
+    /// The ballot is out of date. The caller registers the joiner again.
     Outdated(Candidate, Vec<RequestId>),
 }
 
 impl Registrations {
-    /// Somebody wants to be admitted, for those who asked.
+    /// Handles requests to admit `joiner`: answers them, queues the joiner or opens a ballot.
     #[must_use]
     pub(super) fn open(
         &mut self,
@@ -126,7 +126,7 @@ impl Registrations {
         if let Err(refusal) = self.check_tags(registry, &joiner) {
             return Opened::Answered(requests, Answer::Refused(refusal));
         }
-        // After the question whether it is a member: that answer costs nothing, however much is under way.
+        // Checked after membership, so that an existing member gets its answer even under overload.
         if self.len() >= BALLOTS_MAX.get() {
             let detail = format!("too many registrations in progress (limit {BALLOTS_MAX}); retry later");
             return Opened::Answered(requests, Answer::Refused(Refusal::new(Why::Limit, detail)));
@@ -138,7 +138,7 @@ impl Registrations {
         Opened::Waits
     }
 
-    /// The next that waited, once the seeds have room for another. It may be a member by now.
+    /// Starts the next queued registration if the seeds can probe another joiner. The joiner may be a member by now.
     #[must_use]
     pub(super) fn open_next(
         &mut self,
@@ -154,21 +154,23 @@ impl Registrations {
         })
     }
 
-    /// Whether its tags fit beside those of all joiners being voted on: voters count only the tags of members.
+    /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
+    /// members.
     fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Refusal> {
         let asked: usize = self.open.values().map(|open| tag_bytes(&open.joiner.tags)).sum();
-        match asked == 0 || joiner.tags.is_empty() {
-            true => Ok(()),
-            false => registry.check_all_tags(asked + tag_bytes(&joiner.tags)),
+        if asked == 0 || joiner.tags.is_empty() {
+            Ok(())
+        } else {
+            registry.check_all_tags(asked + tag_bytes(&joiner.tags))
         }
     }
 
-    /// Whether the seeds can look at another joiner.
+    /// Returns whether the seeds can probe another joiner.
     fn has_room(&self) -> bool {
         self.asked < JOINERS_PROBED_MAX.get()
     }
 
-    /// Opens the ballot. Among the sets of voters in force now.
+    /// Opens a ballot among the current voter sets, and returns its proposal.
     fn hold(
         &mut self,
         cx: &Context,
@@ -189,14 +191,14 @@ impl Registrations {
         proposal
     }
 
-    /// What that seed was asked to vote on and has not.
+    /// Returns the proposals on which `seed` has not voted yet.
     pub(super) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
         let awaited =
             self.open.iter().filter(|(_, open)| open.stage == Stage::Voting && open.ballot.is_owed_by(seed));
         awaited.map(|(id, open)| Proposal::Registration(open.proposal(registry, *id))).collect()
     }
 
-    /// A vote came. It counts if it is about that very life in that very ballot.
+    /// Counts a vote if its ballot and subject match, then polls the ballot.
     #[must_use]
     pub(super) fn count(
         &mut self,
@@ -206,7 +208,7 @@ impl Registrations {
         reply: VoteReply,
     ) -> Settled {
         let id = reply.vote.ballot;
-        // The ballot may be over: a majority has decided it before the last seed voted.
+        // A majority may have decided the ballot before this vote arrived.
         let Some(open) = self.open.get_mut(&id) else { return Settled::Open };
         let expected = Subject::admission(&open.joiner, open.replaces);
         if reply.vote.subject != expected || !open.ballot.vote(cx.now, reply) {
@@ -216,7 +218,7 @@ impl Registrations {
         self.settle(cx, registry, on_their_way, id)
     }
 
-    /// Looks where a ballot stands; proposes the entry of one that is carried.
+    /// Polls a ballot, and proposes its entry if it has passed.
     #[must_use]
     pub(super) fn settle(
         &mut self,
@@ -226,7 +228,7 @@ impl Registrations {
         id: BallotId,
     ) -> Settled {
         let Some(open) = self.open.get_mut(&id) else {
-            // Its time is over, and it was decided before that.
+            // The ballot was closed before its timeout.
             return Settled::Open;
         };
         match open.stage {
@@ -255,16 +257,15 @@ impl Registrations {
                 self.repeats.insert((until, id));
                 Settled::Open
             }
-            // Another life came to that address meanwhile: nothing that the joiner could know or change, so it is not
-            // told, and asked about anew.
+            // The member at the address changed during the ballot. The joiner cannot act on that, so retry without
+            // answering.
             Verdict::Lost(refusal) if refusal.why == Why::Superseded => self.outdated(cx, id),
-            // That nobody can tell is an answer, too: the joiner asks again by itself.
+            // An undecided ballot is answered too, because the joiner retries by itself.
             Verdict::Lost(refusal) | Verdict::Undecided(refusal) => Settled::Lost(self.close(id), refusal),
         }
     }
 
-    /// What the ballot was about has changed meanwhile, or its entry was not taken. The requests go with it into the
-    /// next ballot.
+    /// Closes a ballot whose subject changed or whose entry failed, and returns its joiner and requests for a retry.
     #[must_use]
     pub(super) fn outdated(&mut self, cx: &mut Context, id: BallotId) -> Settled {
         match self.take(id) {
@@ -276,13 +277,13 @@ impl Registrations {
         }
     }
 
-    /// The ballot is over: who is to be told.
+    /// Closes a ballot and returns the requests to answer.
     pub(super) fn close(&mut self, id: BallotId) -> Vec<RequestId> {
         self.take(id).map(|ballot| ballot.requests).unwrap_or_default()
     }
 
     fn take(&mut self, id: BallotId) -> Option<RegistrationBallot> {
-        // An entry may come back whose ballot another leader held, or an earlier term.
+        // An applied entry may name a ballot of another leader or term.
         let ballot = self.open.remove(&id)?;
         let named = self.by_life.remove(&(ballot.joiner.address, ballot.joiner.life));
         assert_eq!(named, Some(id), "the ballot about {}", ballot.joiner.address);
@@ -290,14 +291,14 @@ impl Registrations {
         Some(ballot)
     }
 
-    /// Whether an open ballot is about a join that would replace `member`.
+    /// Returns whether an open ballot is about a join that would replace `member`.
     pub(super) fn replaces(&self, member: MemberId) -> bool {
         let at_address = self.by_life.range((member.address, Life(0))..=(member.address, Life(u64::MAX)));
         at_address.filter_map(|(_, id)| self.open.get(id)).any(|open| open.replaces == member.incarnation)
     }
 
-    /// The next ballot whose time is over, or that is over already. A ballot that is proposed is named, too: whoever
-    /// settles it sees that the log has it.
+    /// Returns the next ballot that is due for a retry, has timed out or is closed. It may return a proposed ballot,
+    /// for which polling does nothing.
     pub(super) fn next_due(&mut self, now: Instant) -> Option<BallotId> {
         if self.repeats.first().is_some_and(|(at, _)| *at <= now) {
             return self.repeats.pop_first().map(|(_, id)| id);
@@ -310,55 +311,52 @@ impl Registrations {
         Some(id)
     }
 
-    /// How many are open, or wait.
+    /// Returns the number of open ballots and queued joiners.
     pub(super) fn len(&self) -> usize {
         self.open.len() + self.queue.len()
     }
 
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
         let open = self.open.len();
         let lives = self.by_life.len();
-        assert_eq!(open, lives, "ballots, and the lives they are about");
+        assert_eq!(open, lives, "ballots and their index differ in size");
         for (life, id) in &self.by_life {
             let joiner = self.open.get(id).map(|open| (open.joiner.address, open.joiner.life));
-            assert_eq!(joiner, Some(*life), "ballot {id} about a life, and that life");
+            assert_eq!(joiner, Some(*life), "ballot {id} is indexed under another joiner");
         }
         self.open.values().for_each(|open| open.ballot.verify());
         let asked = self.open.values().filter(|open| open.stage == Stage::Voting).count();
-        assert_eq!(asked, self.asked, "ballots on which the seeds are to vote, and their count");
+        assert_eq!(asked, self.asked, "wrong count of voting ballots");
         self.queue.verify();
         let waiting = self.queue.len();
         assert!(
             waiting == 0 || !self.has_room(),
-            "{waiting} joiners wait, and the seeds are asked about {asked}"
+            "{waiting} joiners are queued although only {asked} ballots are voting"
         );
         self.open
             .values()
             .filter(|open| open.stage == Stage::Proposed)
             .for_each(|open| open.ballot.assert_carried());
         let unasked = self.open.iter().find(|(_, open)| open.requests.is_empty());
-        assert!(unasked.is_none(), "a ballot for which nobody asked: {unasked:?}");
+        assert!(unasked.is_none(), "ballot without a request: {unasked:?}");
         let expires: BTreeSet<BallotId> = self.expiry.iter().map(|(_, id)| *id).collect();
         let forgotten = self.open.iter().find(|(id, open)| match open.stage {
             Stage::Voting => !expires.contains(id),
             Stage::WaitsForLease(until) => !self.repeats.contains(&(until, **id)),
             Stage::Proposed => false,
         });
-        assert!(forgotten.is_none(), "a ballot never ends: {forgotten:?}");
+        assert!(forgotten.is_none(), "ballot without a deadline: {forgotten:?}");
     }
 
-    /// When the first ballot's time is over.
+    /// Returns the earliest timeout or retry of a ballot.
     pub(super) fn deadline(&self) -> Instant {
         let first = [self.expiry.front(), self.repeats.first()];
         first.into_iter().flatten().map(|(at, _)| *at).min().unwrap_or(Instant::NEVER)
     }
 }
 
-/// The answer for one that is a member already.
+/// Returns the answer for a joiner that is already a member.
 fn known(registry: &Registry, joiner: &Candidate) -> Option<Answer> {
     let member = registry.at(joiner.address).filter(|member| member.life == joiner.life)?;
     let incarnation = member.id.incarnation;
@@ -370,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[should_panic(expected = "ballots, and the lives they are about")]
+    #[should_panic(expected = "ballots and their index differ in size")]
     fn a_life_whose_ballot_is_gone_is_found() {
         let mut registrations = Registrations::default();
         registrations.verify();

@@ -1,10 +1,10 @@
-//! Whether a report of a death may open a ballot.
+//! Validation of death reports.
 //!
-//! A report is a reason to ask the seeds, not evidence: their own probes decide. So what is checked is only that it
-//! comes from a member, names one, and was not padded with votes of nobody.
+//! A report only triggers a ballot, and the seeds' own probes decide it. So the leader checks only that a member sent
+//! the report, that it names another member, and that its jurors are eligible.
 //!
-//! Left out: a check that the jury was large enough. Rapid (Suresh et al., 2018) waits for several observers before
-//! anything is proposed; here a lone one may report, and a wrong report costs some probes.
+//! The jury has no minimum size. Rapid (Suresh et al., 2018) waits for several observers, but here one peer may report,
+//! because a false report costs only a few probes.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use coterie_common::{MemberId, Refusal, Why};
 
 use crate::core::registry::Registry;
 
-/// Checks a report against the registry. How many votes it carries is no condition: a shortfall makes it an undecided
-/// one, and the seeds find out for themselves either way. `open`: how many ballots about deaths are open;
-/// `ended_lately`: whose votes count though they are members no longer.
+/// Validates a report against the registry, and returns the member that it is about.
+///
+/// `open` is the number of open death ballots. `ended_recently` identifies removed members whose votes still count.
 pub(super) fn check(
     registry: &Registry,
     report: &DeathReport,
@@ -28,7 +28,7 @@ pub(super) fn check(
     if registry.member(reporter).is_none() {
         return Err(Why::Stranger.into());
     }
-    // Who is alive enough to report is not dead; and an end of its own life it asks for by leaving.
+    // A reporter is evidently alive. A member removes itself by leaving.
     if dead.address == reporter.address {
         return Err(Why::Oneself.into());
     }
@@ -38,11 +38,11 @@ pub(super) fn check(
     if report.votes.len() > JURY_MAX.get() {
         return Err(too_many_votes(report));
     }
-    // A member now, or until lately, or one that this registry has not seen join yet.
+    // A juror may be a member, a recently removed one, or one whose join is not applied here yet.
     let may_judge = |juror: MemberId| registry.may_be_member(juror) || ended_lately(juror);
     let mut seen = BTreeSet::new();
     for vote in &report.votes {
-        // By address: of two lives at one address only one can be there to judge.
+        // Compare addresses, because only one process can listen on each.
         if !seen.insert(vote.juror.address) {
             return Err(Refusal::new(Why::BadVotes, format!("{} voted twice", vote.juror.address)));
         }
@@ -50,8 +50,7 @@ pub(super) fn check(
             return Err(Refusal::new(Why::BadVotes, format!("{} is not eligible as a juror", vote.juror)));
         }
     }
-    // Checked last: a report that is wrong is told so, however much is under way. This counts also for one about a life
-    // whose ballot is open already.
+    // Checked last, so that an invalid report gets its specific reason even under overload.
     if open >= BALLOTS_MAX.get() {
         return Err(Refusal::new(
             Why::Limit,
@@ -61,7 +60,8 @@ pub(super) fn check(
     Ok(dead)
 }
 
-/// No jury is so large. Refused where it comes in, too: passed on, it might not fit a frame.
+/// Returns the rejection for a report with more votes than a jury has. The receiving seed checks this too, because the
+/// forwarded report might not fit in a frame.
 pub(crate) fn too_many_votes(report: &DeathReport) -> Refusal {
     let detail = format!("the report has {} votes, but a jury has at most {JURY_MAX}", report.votes.len());
     Refusal::new(Why::BadVotes, detail)

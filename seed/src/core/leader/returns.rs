@@ -1,12 +1,11 @@
-//! Who was removed for silence and came back: most likely it was not dead.
+//! Detection of members that rejoin after being removed for silence, and so were probably alive.
 //!
-//! Nobody can tell a process that stands still from one that gets no turn. But where many come back after such a
-//! removal they were too busy to answer, or cut off; and each removal has made work: links, a registration, and a view
-//! for everybody. That work keeps a machine busy, and others are removed while the first come back: without this, two
-//! thousand peers on two cores went on like that for minutes. So while many come back, the seeds are asked about only a
-//! few at a time of those against whom nothing but silence speaks (`seed/core/pace`).
+//! A probe cannot distinguish a hung process from one that is starved of CPU or cut off. Each false removal causes more
+//! work: new links, a registration and a view for everyone. That load makes further members miss their probes. Without
+//! this module, 2,000 peers on two cores stayed in that loop for minutes. So while many members rejoin, the leader
+//! rate-limits the ballots about silence (`ballot_limit`).
 //!
-//! A leader's own memory: the next one has learnt the same after as many returns.
+//! The state is not replicated. A new leader reaches the same conclusion after the same number of rejoins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,35 +13,35 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::{Address, Instant};
 
-/// So long a removal is remembered: peers that are removed again and again come back after a minute at last.
+/// How long a removal is remembered. A peer that is removed repeatedly backs off for up to a minute before it rejoins.
 const REMOVED_KEPT: Knob<Duration> = Knob::new("REMOVED_KEPT", Duration::from_secs(75));
 
-/// Returns count for so long.
+/// How long a rejoin counts.
 const RETURNS_COUNT_FOR: Knob<Duration> = Knob::new("RETURNS_COUNT_FOR", Duration::from_secs(10));
 
-/// Many: so many members, or one in so many of all, whatever is more. Each counts once: a few that stand still again
-/// and again slow down nothing.
+/// The number of rejoins that triggers the rate limit, or one per `MEMBERS_FOR_EACH` members if that is more. Each
+/// address counts once, so a few members that stall repeatedly do not trigger it.
 const MANY: Knob<usize> = Knob::new("seed/returns/MANY", 10);
 const MEMBERS_FOR_EACH: Knob<usize> = Knob::new("seed/returns/MEMBERS_FOR_EACH", 200);
 
-/// Removals for silence of the last minute, and what became of them.
+/// The recent removals for silence, and the rejoins that followed them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Returns {
     removed: BTreeMap<Address, Instant>,
-    /// When each last came back.
+    /// When each address last rejoined.
     back: BTreeMap<Address, Instant>,
-    /// Until when the returns are many.
+    /// Until when the rate limit applies.
     many_until: Instant,
 }
 
 impl Returns {
-    /// Members against whom nothing but silence spoke are removed.
+    /// Records that the members at `addresses` were removed for silence alone.
     pub(super) fn removed(&mut self, now: Instant, addresses: impl Iterator<Item = Address>) {
         self.removed.retain(|_, at| now.since(*at) < REMOVED_KEPT.get());
         self.removed.extend(addresses.map(|address| (address, now)));
     }
 
-    /// A life is admitted at that address, among so many members. Whether it came back from such a removal.
+    /// Records a join at `address` in a cluster of size `members`. Returns whether it follows a removal for silence.
     #[must_use]
     pub(super) fn joined(&mut self, now: Instant, address: Address, members: usize) -> bool {
         let removed = self.removed.remove(&address);
@@ -57,7 +56,7 @@ impl Returns {
         is_back
     }
 
-    /// Whether many have come back lately.
+    /// Returns whether many members have rejoined recently.
     pub(super) fn are_many(&self, now: Instant) -> bool {
         now < self.many_until
     }
@@ -82,13 +81,13 @@ mod tests {
         returns.removed(at(1), (1..=11).map(address));
         assert!(!returns.joined(at(76), address(11), 9), "too late");
         assert!((1..=9).all(|port| returns.joined(at(60), address(port), 9)));
-        assert!(!returns.joined(at(60), address(1), 9), "once");
+        assert!(!returns.joined(at(60), address(1), 9), "a removal counts once");
         returns.removed(at(61), [address(1)].into_iter());
         assert!(returns.joined(at(62), address(1), 9));
         assert!(!returns.are_many(at(62)), "nine members, one of them twice");
         assert!(returns.joined(at(62), address(10), 9));
         assert!(returns.are_many(at(71)));
-        assert!(!returns.are_many(at(72)), "that is over");
+        assert!(!returns.are_many(at(72)), "the rejoins have expired");
     }
 
     #[test]

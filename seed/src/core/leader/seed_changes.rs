@@ -1,21 +1,20 @@
-//! Changing the seeds while they run: adding one, removing one, giving the place of one that lost its disk to another.
-//! And what else operators want of a cluster: to be rid of somebody.
+//! Operator requests: adding, removing and replacing seeds at run time, and revoking members and tokens.
 //!
 //! ```text
-//! operator            asked seed        leader                             every seed
-//!   | ChangeSeeds -----> | ------------> |  SeedAdd or SeedRemove in the log |  dials a new seed, tells its sessions
+//! operator            its seed          leader                             every seed
+//!   | ChangeSeeds -----> | ------------> |  SeedAdd or SeedRemove in the log |  dials a new seed, notifies sessions
 //!   | <-- SeedsChanged   | <------ Reply  |
 //!                    new seed connects -->|  SeedDirectory in the log
-//!                                         |  ChangeVoters: joint consensus, until the votes are as the registry wants
+//!                                         |  ChangeVoters: joint consensus, until the voters match the registry
 //! ```
 //!
-//! What is wanted stands in the registry, so whoever leads compares it with the sets of voters that the log has, and
-//! goes on where the last leader stopped: also with a joint configuration that was left behind. (Raft, section 6; the
-//! order of membership entry and vote is etcd's.)
+//! The registry holds the desired seeds. Each leader compares them with Raft's voter sets and continues where the
+//! previous leader stopped, even from a joint configuration (Raft, section 6). As in etcd, a seed is recorded first and
+//! votes later.
 //!
-//! By Ongaro's thesis (chapter 4) one could change one server at a time without joint consensus. A replacement would
-//! then be two changes, with a set of even size between them. Left out is also an automatic removal of seeds that are
-//! away: whether one comes back, only the operator knows.
+//! Single-server changes (Ongaro's thesis, chapter 4) are not used, because a replacement would take two changes with
+//! an even-sized set between them. Unreachable seeds are never removed automatically, because only the operator knows
+//! whether they will return.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,30 +31,31 @@ use crate::core::entry::Body;
 use crate::core::registry::Registry;
 use crate::core::request::RequestId;
 
-/// How long a change of the voters may take before it is asked for again: a new seed has to be sent the log first. A
-/// guess, but more than the 4 s that the log gives a new seed to catch up.
+/// How long a voter change may take before the leader requests it again. It must exceed the 4 s that Raft gives a new
+/// seed to catch up.
 const CHANGE_AGAIN: Knob<Duration> = Knob::new("CHANGE_AGAIN", Duration::from_secs(5));
 
-/// What the leader has under way.
+/// The seed changes and revocations in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeedChanges {
-    /// Entries that are proposed, and who wants to know. Several may want the same, as when an operator repeats the
-    /// command at another seed.
+    /// The proposed entries and the requests that wait for them. Several requests may share an entry, for example if an
+    /// operator repeats a command at another seed.
     asked: Vec<(Body, RequestId)>,
-    /// The voters that the log was asked to change to, and when it is asked again.
+    /// The voter set that Raft was asked to change to, and when to retry.
     changing: Option<(BTreeSet<SeedId>, Instant)>,
-    /// Whether the last change failed: a new seed may not catch up, and must not keep the others from theirs.
+    /// Whether the last voter change failed. A new seed that cannot catch up must not block other changes.
     has_failed: bool,
 }
 
-/// Checks a change before the leader is asked, and spells its address as seed lists do. The asked seed does so by
-/// its own registry, so a typing error is answered even without a leader. Whether an address to be added is a seed
-/// already is left to the leader, whose registry is newer.
+/// Validates a seed change and canonicalises its address.
+///
+/// The receiving seed calls this before it forwards the request, so a typing error is rejected even without a leader.
+/// The leader, whose registry is newer, checks whether an added address is already a seed.
 pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChange, Refusal> {
     let parsed = canonical(change.address());
     let address = parsed.map_err(|problem| Refusal::new(Why::BadRequest, problem))?;
     match (&change, registry.seed_at(&address)) {
-        // It may well be one: who the seeds are is not written down yet.
+        // The address may be a seed, but the seeds are not recorded yet.
         (SeedChange::Remove(_) | SeedChange::Replace { .. }, None) if registry.cluster().is_none() => {
             Err(Refusal::new(Why::NoQuorum, "the cluster has not bootstrapped yet"))
         }
@@ -80,7 +80,7 @@ fn stranger(address: &str) -> Refusal {
 }
 
 impl SeedChanges {
-    /// The leader is asked for a change. False if it is made already, as when the same is asked again.
+    /// Validates and proposes a seed change. Returns `Ok(false)` if the change is already made.
     pub(super) fn open(
         &mut self,
         cx: &mut Context,
@@ -89,25 +89,23 @@ impl SeedChanges {
         (change, seat): (SeedChange, Option<SeedId>),
         request: RequestId,
     ) -> Result<bool, Refusal> {
-        // Asked again, for the answer is long in coming: it was judged once, and may still happen.
+        // A resent request was already validated, and its entry may still commit.
         if self.asked.iter().any(|(_, asked)| *asked == request) {
             return Ok(true);
         }
         let leaving = self.asked.iter().filter_map(|(body, _)| leaves(body)).collect();
         let Some(body) = entry_for(registry, &is_available, change, seat, leaving)? else { return Ok(false) };
         check_majority_now(registry, &is_available)?;
-        let is_about_seeds = matches!(body, Body::SeedAdd { .. } | Body::SeedRemove(_));
-        assert!(is_about_seeds, "a change of the seeds that is none: {body:?}");
         self.propose(cx, body, request);
         Ok(true)
     }
 
-    /// An operator has told a seed of whom the cluster is to be rid.
+    /// Proposes one seed's revocation of a member or token.
     pub(super) fn revoke(&mut self, cx: &mut Context, revocation: Revocation, request: RequestId) {
         self.propose(cx, Body::Revoke(revocation), request);
     }
 
-    /// The same entry may be under way for another request: both are answered by it.
+    /// Proposes `body` unless it is already proposed for another request. One entry answers both.
     fn propose(&mut self, cx: &mut Context, body: Body, request: RequestId) {
         let is_first = self.asked.iter().all(|(asked, _)| *asked != body);
         if !self.asked.contains(&(body.clone(), request)) {
@@ -118,8 +116,7 @@ impl SeedChanges {
         }
     }
 
-    /// An entry that was asked for is applied: who asked for it. Compared as a whole: the registry may have refused it,
-    /// and that is answered as well. Nobody, at a seed that did not propose it.
+    /// Returns the requests that wait here for the entry `body`, which the registry has applied or rejected.
     pub(super) fn close(&mut self, body: &Body) -> Vec<RequestId> {
         let asked = std::mem::take(&mut self.asked);
         let (these, others): (Vec<_>, Vec<_>) = asked.into_iter().partition(|(asked, _)| asked == body);
@@ -127,16 +124,16 @@ impl SeedChanges {
         these.into_iter().map(|(_, request)| request).collect()
     }
 
-    /// An entry about the seeds was not taken: it is proposed again, for whoever asked. If nobody did, an election came
-    /// between, and its owner asks the next leader.
+    /// Proposes a failed entry again if a request still waits for it. Otherwise an election has cleared the request,
+    /// and its seed resends it to the next leader.
     pub(super) fn failed(&mut self, cx: &mut Context, body: Body) {
         if self.asked.iter().any(|(asked, _)| *asked == body) {
             cx.propose(body);
         }
     }
 
-    /// Has the voters changed to those that the registry wants, if they are others. A new seed that is away gets no
-    /// vote: later changes might need that vote, and the seed may never come back.
+    /// Starts a voter change if the voters differ from those that the registry calls for. An unavailable new seed does
+    /// not become a voter, because later changes might need its vote and it may never return.
     pub(super) fn settle(
         &mut self,
         cx: &mut Context,
@@ -155,12 +152,12 @@ impl SeedChanges {
                 wanted = without_new;
             }
         }
-        // No voters are wanted only before the founding; a log without any could never decide anything again.
+        // The set is empty only before bootstrap. Raft could never commit again without voters.
         if registry.seed_sets() == [wanted.clone()] || wanted.is_empty() {
             return;
         }
-        // What was judged may be decided long after: who was there then may be gone, with its disk. Of two sets the old
-        // one decides nothing without the new one, not even the way back. So the votes wait until there are enough.
+        // Seeds may have failed since the change was validated. A joint configuration cannot commit anything without a
+        // majority of the new set, not even a rollback, so wait until that majority is available.
         if !has_majority(&wanted, &is_available) {
             return;
         }
@@ -169,26 +166,25 @@ impl SeedChanges {
         cx.want(Effect::ChangeVoters(wanted));
     }
 
-    /// The log has these sets of voters. Where they are what was asked for, the next change may follow at once. The log
-    /// first takes a new seed without a vote, which changes no set.
+    /// Handles committed voter sets. If they complete the requested change, the next change may start immediately. Raft
+    /// first adds a new seed as a learner, which changes no set.
     pub(super) fn voters_are(&mut self, sets: &[BTreeSet<SeedId>]) {
         assert!(!sets.is_empty(), "the log has no voters");
         self.changing.take_if(|(asked, _)| *sets == [asked.clone()]);
     }
 
-    /// The voters were not changed: this seed leads no longer, or a new one was not there to catch up.
+    /// Handles a failed voter change: this seed lost leadership, or a new seed did not catch up.
     pub(super) fn voters_unchanged(&mut self, cx: &mut Context) {
         cx.count("voter_changes_failed");
         self.has_failed = true;
-        // Sooner than a change that was not heard of again, but not at once: what was missing will hardly be there by
-        // now. A guess.
+        // Retry sooner than after a timeout, but not immediately, because the cause probably persists.
         if let Some((_, until)) = &mut self.changing {
             *until = (*until).min(cx.now + CHANGE_AGAIN.get() / 5);
         }
     }
 }
 
-/// The seed that loses its vote by this entry.
+/// Returns the seed that this entry removes.
 fn leaves(body: &Body) -> Option<SeedId> {
     match body {
         Body::SeedRemove(seed) => Some(*seed),
@@ -205,9 +201,10 @@ fn leaves(body: &Body) -> Option<SeedId> {
     }
 }
 
-/// The entry that makes the change; none when it is made already. What goes is the seed that had the `seat` when this
-/// was asked: an operator who asks twice, or whose answer was lost, does not have two taken away. Others may be
-/// `leaving` by entries that are not applied yet.
+/// Returns the entry that makes the change, or `None` if the change is already made.
+///
+/// `target` is the seed that had the address when the request was made, so a repeated request cannot remove its
+/// successor. `leaving` holds the seeds that proposed entries will remove.
 fn entry_for(
     registry: &Registry,
     is_available: impl Fn(SeedId) -> bool,
@@ -216,11 +213,11 @@ fn entry_for(
     mut leaving: BTreeSet<SeedId>,
 ) -> Result<Option<Body>, Refusal> {
     let is_another = |id: &SeedId| seat.is_some_and(|seat| seat != *id);
-    // Added, or put in another's place, and not come yet: to ask for it again changes nothing.
+    // Adding or replacing a seed that has not connected yet changes nothing.
     let waits = |id: &SeedId| registry.seeds().get(id).is_some_and(|seed| seed.directory_id.is_none());
     match change {
         SeedChange::Add { address, key } => match registry.seed_at(&address) {
-            // There was no such seed when this was asked: the answer was lost, and the seed has come meanwhile.
+            // If no such seed existed when the request was made, this is a retry after a lost answer.
             Some(id) if seat.is_none() || waits(&id) && !registry.votes(id) => Ok(None),
             Some(_) => Err(Refusal::new(Why::Superseded, format!("{address} is already a seed"))),
             None if address.parse().is_ok_and(|address: Address| registry.at(address).is_some()) => {
@@ -257,7 +254,7 @@ fn entry_for(
             Some(id) => {
                 leaving.insert(id);
                 check_majority_without(registry, is_available, &leaving)?;
-                // It has lost its disk, and not its key.
+                // The replacement has a new data directory but the same key.
                 let key = registry.seeds().get(&id).and_then(|seat| seat.key);
                 Ok(Some(Body::SeedAdd { address, key, replaces: Some(id) }))
             }
@@ -266,19 +263,19 @@ fn entry_for(
     }
 }
 
-/// Whether enough of them take part to decide anything.
+/// Returns whether a majority of `voters` is available.
 fn has_majority(voters: &BTreeSet<SeedId>, is_available: impl Fn(SeedId) -> bool) -> bool {
     voters.iter().filter(|id| is_available(**id)).count() >= majority(voters.len())
 }
 
-/// Those that are left must be able to decide anything: an operator who takes the wrong one away while others are
-/// down would stop the cluster for good.
+/// Checks that the remaining seeds have a quorum. Otherwise, removing the wrong seed while others are down would stop
+/// the cluster permanently.
 fn check_majority_without(
     registry: &Registry,
     is_available: impl Fn(SeedId) -> bool,
     leaving: &BTreeSet<SeedId>,
 ) -> Result<(), Refusal> {
-    // By those that are to vote, not by those that do: a change before this one may be on its way.
+    // Count the desired voters rather than the current ones, because an earlier change may be in progress.
     let left = &registry.voters_wanted() - leaving;
     if has_majority(&left, &is_available) {
         return Ok(());
@@ -291,8 +288,8 @@ fn check_majority_without(
     Err(Refusal::new(Why::NoQuorum, detail))
 }
 
-/// Refuses a change that cannot be committed now: it would take effect whenever a seed comes back, long after the
-/// operator was told that it failed. The seed to be removed counts, too: its vote may be needed.
+/// Rejects a change that cannot be committed now. It would otherwise take effect when a seed returns, long after the
+/// operator saw it fail. The seed to be removed counts too, because its vote may be needed.
 fn check_majority_now(registry: &Registry, is_available: impl Fn(SeedId) -> bool) -> Result<(), Refusal> {
     let Some(set) = registry.seed_sets().iter().find(|set| !has_majority(set, &is_available)) else {
         return Ok(());

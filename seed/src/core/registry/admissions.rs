@@ -1,7 +1,7 @@
-//! Who may join a closed cluster, and which token has let in whom.
+//! The use of join tokens in a secure cluster.
 //!
-//! A token lets in so many addresses until its time is over, and each of them again at any time: a member that was
-//! removed, or started again, needs no other.
+//! A token admits a limited number of addresses until it expires. It readmits those addresses at any time, so a member
+//! that restarts or is removed needs no new token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +12,20 @@ use serde::{Deserialize, Serialize};
 
 const REVOKED: &str = "the token was revoked";
 
-/// The tokens that were used, or revoked.
+/// The tokens that have been used or revoked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Admissions {
-    /// In the order in which their time is over.
+    /// Ordered by expiry, so that the token that expires first is evicted first.
     tokens: BTreeMap<TokenId, UsedToken>,
-    /// What is kept of all of them.
+    /// The total number of stored addresses and revocations. At most `LET_IN_KEPT`.
     count: usize,
 }
 
-/// What became of a token.
+/// The addresses that a token has admitted, and whether it is revoked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct UsedToken {
     let_in: BTreeSet<Address>,
-    /// Then it lets in nobody new.
+    /// A revoked token admits no new address.
     is_revoked: bool,
 }
 
@@ -36,18 +36,18 @@ impl UsedToken {
 }
 
 impl Admissions {
-    /// Whether that token has let in that address before.
+    /// Returns whether `token` has admitted `address` before.
     fn knows(&self, token: &Token, address: Address) -> bool {
         self.tokens.get(&token.id()).is_some_and(|used| used.let_in.contains(&address))
     }
 
-    /// The same, of a token that was not revoked.
+    /// Returns whether `token` has admitted `address` before and is not revoked.
     pub(super) fn still_knows(&self, token: &Token, address: Address) -> bool {
         self.knows(token, address) && self.tokens.get(&token.id()).is_some_and(|used| !used.is_revoked)
     }
 
-    /// Whether somebody may join at that time, where a token is wanted. Whoever votes asks this; that a token lets in
-    /// no more than it may is checked again when the entry is applied.
+    /// Checks a joiner's token at time `now`. Each voter calls this. The registry checks the use limit again when it
+    /// applies the entry.
     pub(super) fn judge(
         &self,
         seeds: &BTreeMap<SeedId, Seat>,
@@ -67,7 +67,7 @@ impl Admissions {
         self.check(token, joiner.address)
     }
 
-    /// Whether that token is good at that time, for somebody whom it has not let in.
+    /// Checks that a seed signed `token`, and that it is neither expired nor revoked.
     pub(super) fn is_good(
         &self,
         seeds: &BTreeMap<SeedId, Seat>,
@@ -84,39 +84,42 @@ impl Admissions {
                 token.until
             ));
         }
-        match self.tokens.get(&token.id()).is_some_and(|used| used.is_revoked) {
-            true => refused(REVOKED.to_owned()),
-            false => Ok(()),
+        if self.tokens.get(&token.id()).is_some_and(|used| used.is_revoked) {
+            refused(REVOKED.to_owned())
+        } else {
+            Ok(())
         }
     }
 
-    /// Whether it may let it in, by how many it has.
+    /// Checks that `token` has already admitted `address`, or has uses left and is not revoked.
     pub(super) fn check(&self, token: &Token, address: Address) -> Result<(), Refusal> {
         let refused = |why: String| Err(Refusal::new(Why::NotAllowed, why));
         let Some(UsedToken { let_in, is_revoked }) = self.tokens.get(&token.id()) else { return Ok(()) };
         let may = usize::try_from(token.uses).unwrap_or(usize::MAX);
-        match let_in.contains(&address) || !is_revoked && let_in.len() < may {
-            true => Ok(()),
-            false if *is_revoked => refused(REVOKED.to_owned()),
-            false => refused(format!(
+        if let_in.contains(&address) || !is_revoked && let_in.len() < may {
+            Ok(())
+        } else if *is_revoked {
+            refused(REVOKED.to_owned())
+        } else {
+            refused(format!(
                 "the token has reached its use limit ({}); create a new one with `coterie token`",
                 let_in.len()
-            )),
+            ))
         }
     }
 
-    /// It has let in that address.
+    /// Records that `token` has admitted `address`.
     pub(super) fn add(&mut self, token: &Token, address: Address) {
         self.change(token.id(), |used| used.let_in.insert(address));
     }
 
-    /// It lets in nobody new any more.
+    /// Stops `token` from admitting new addresses.
     pub(super) fn revoke(&mut self, token: TokenId) {
         self.change(token, |used| !std::mem::replace(&mut used.is_revoked, true));
     }
 
-    /// Whoever comes from that address needs another token, and the one that has let it in lets in nobody new; nor
-    /// anybody from another port of that host, but those who are `members`.
+    /// Revokes every token that admitted `address`. Those tokens also stop readmitting `address` and the other ports of
+    /// its host, except for the current `members`.
     pub(super) fn forbid(&mut self, address: Address, members: &BTreeSet<Address>) {
         let by = self.tokens.iter().filter(|(_, used)| used.let_in.contains(&address));
         let is_out =
@@ -127,12 +130,13 @@ impl Admissions {
         }
     }
 
-    /// Whether it can be; if not, why.
+    /// Checks that the stored count is correct and within the limit.
     pub(super) fn check_count(&self) -> Result<(), String> {
         let count: usize = self.tokens.values().map(UsedToken::count).sum();
-        match count == self.count && count <= LET_IN_KEPT {
-            true => Ok(()),
-            false => Err(format!("invalid token record count: stored {}, actual {count}", self.count)),
+        if count == self.count && count <= LET_IN_KEPT {
+            Ok(())
+        } else {
+            Err(format!("invalid token record count: stored {}, actual {count}", self.count))
         }
     }
 
@@ -144,10 +148,15 @@ impl Admissions {
         while self.count > LET_IN_KEPT
             && let Some((_, forgotten)) = self.tokens.pop_first()
         {
-            assert!(forgotten.count() <= self.count, "{} of {} are forgotten", forgotten.count(), self.count);
+            assert!(
+                forgotten.count() <= self.count,
+                "evicting {} of only {} records",
+                forgotten.count(),
+                self.count
+            );
             self.count -= forgotten.count();
         }
-        assert!(self.count <= LET_IN_KEPT, "{} kept of tokens, {LET_IN_KEPT} are the most", self.count);
+        assert!(self.count <= LET_IN_KEPT, "{} token records, limit {LET_IN_KEPT}", self.count);
     }
 }
 
@@ -187,7 +196,7 @@ mod tests {
         admissions.revoke(other.id());
         admissions.forbid(first, &BTreeSet::new());
         let may = |token, address| admissions.check(token, address).is_ok();
-        assert!(may(&one, second), "who came by it stays");
+        assert!(may(&one, second), "an admitted address may rejoin");
         assert!(!may(&one, first) && !may(&one, third) && !may(&other, third));
         assert_eq!(admissions.count, 3);
     }

@@ -1,4 +1,4 @@
-//! Deaths that the seeds have decided, and how each was found.
+//! Applying death entries.
 
 use coterie_common::limits::DEATHS_KEPT;
 use coterie_common::message::{Subject, Vote};
@@ -7,7 +7,7 @@ use coterie_common::{Certainty, Change, Ending, Epoch, Event, Why};
 use super::{Death, Registry};
 use crate::core::entry::{Applied, DeathRecord};
 
-/// Records those that hold. Each is judged by itself.
+/// Validates each death separately, and removes the members whose deaths are valid.
 pub(super) fn record(
     registry: &mut Registry,
     index: u64,
@@ -27,7 +27,7 @@ pub(super) fn record(
         } else {
             let certainty = Certainty::of(record.votes.iter().map(|vote| vote.finding));
             let ended = registry.end(id.address, Epoch(index), Ending::Died(certainty));
-            assert_eq!(ended, Some(id), "who died");
+            assert_eq!(ended, Some(id), "removed the wrong member");
             changes.push(Change { epoch: Epoch(index), event: Event::Died(id, certainty) });
             registry.deaths.push_back(Death { epoch: Epoch(index), record: record.clone() });
         }

@@ -1,4 +1,4 @@
-//! The lives that ended lately: how, and that none of them is ever admitted again.
+//! Tombstones of recently removed members. They record how each ended, and keep its run ID from being admitted again.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -6,23 +6,23 @@ use coterie_common::limits::{ENDED_KEPT, ENDED_TAGS_BYTES_MAX};
 use coterie_common::{Address, Ended, Ending, Epoch, Life, Member, Tags, tag_bytes};
 use serde::{Deserialize, Serialize};
 
-/// The last of them, oldest first.
+/// The most recent tombstones, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct EndedLives {
     pub(super) lives: VecDeque<EndedLife>,
     pub(super) index: BTreeSet<(Address, Life)>,
-    /// The bytes of all their tags.
+    /// The total size of the stored tags, in bytes.
     tag_bytes: usize,
-    /// So many of the first have been made to forget theirs.
+    /// The number of oldest tombstones whose tags were dropped to stay within the size limit.
     without_tags: usize,
 }
 
-/// One of them.
+/// The record of one removed member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct EndedLife {
     pub(super) ended: Ended,
     life: Life,
-    /// What it carried last. Those of long ago are forgotten.
+    /// The member's last tags. Empty once they are evicted.
     pub(super) tags: Tags,
 }
 
@@ -44,21 +44,17 @@ impl EndedLives {
         {
             self.tag_bytes -= tag_bytes(&oldest.tags);
             self.without_tags = self.without_tags.saturating_sub(1);
-            // One life may stand there several times, for that of a JSON program is always 0: the index forgets it
-            // with its last copy only.
+            // A key may occur several times, because a JSON member's run ID is always 0. Remove it from the index only
+            // with its last tombstone.
             if !self.lives.iter().any(|life| life.key() == oldest.key()) {
                 self.index.remove(&oldest.key());
             }
         }
-        assert!(
-            self.lives.len() <= ENDED_KEPT,
-            "{} ended lives, {ENDED_KEPT} are the most",
-            self.lives.len()
-        );
+        assert!(self.lives.len() <= ENDED_KEPT, "{} tombstones, limit {ENDED_KEPT}", self.lives.len());
         while self.tag_bytes > ENDED_TAGS_BYTES_MAX {
             assert!(
                 self.without_tags < self.lives.len(),
-                "{} bytes of tags, and no life has any",
+                "{} bytes of tags are counted, but no tombstone has any",
                 self.tag_bytes
             );
             let oldest = &mut self.lives[self.without_tags];
@@ -71,29 +67,30 @@ impl EndedLives {
         self.lives.iter().map(|life| &life.ended)
     }
 
-    /// Never true of programs without lives.
-    pub(super) fn has(&self, address: Address, life: Life) -> bool {
-        life != Life::NONE && self.index.contains(&(address, life))
+    /// Returns whether this run has a tombstone. Always `false` for a member without a run ID.
+    pub(super) fn has(&self, address: Address, run_id: Life) -> bool {
+        run_id != Life::NONE && self.index.contains(&(address, run_id))
     }
 
-    /// Whether it can be; if not, why.
+    /// Checks that the index and the counters match the tombstones.
     pub(super) fn check(&self) -> Result<(), String> {
         let indexed: BTreeSet<(Address, Life)> = self.lives.iter().map(EndedLife::key).collect();
         let tags: usize = self.lives.iter().map(|life| tag_bytes(&life.tags)).sum();
-        match () {
-            () if indexed != self.index => {
-                Err("the index of removed members does not match their records".to_owned())
-            }
-            () if self.without_tags > self.lives.len() => Err(format!(
+        if indexed != self.index {
+            Err("the index of removed members does not match their records".to_owned())
+        } else if self.without_tags > self.lives.len() {
+            Err(format!(
                 "{} removed members are counted as having no tags, but only {} exist",
                 self.without_tags,
                 self.lives.len()
-            )),
-            () if tags != self.tag_bytes => Err(format!(
+            ))
+        } else if tags != self.tag_bytes {
+            Err(format!(
                 "tag size mismatch for removed members: stored {} bytes, actual {tags}",
                 self.tag_bytes
-            )),
-            () => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -1,18 +1,12 @@
-//! The replicated state: who is a member, decided by the log alone.
+//! The Raft state machine: the members, the tombstones, the seeds, the voter sets and the epoch.
 //!
-//! [`Registry::apply`] is pure and total. It reads the registry and the entry and nothing else: no clock, no
-//! configuration, no file; so every seed that applies the same log has the same registry, whenever and wherever
-//! it does. A refusal is an outcome: no change, no epoch. The seeds' votes are checked again here, so that a
-//! leader cannot slip in what was not carried.
+//! [`Registry::apply`] is pure and total. It reads only the registry and the entry, never a clock, the configuration or
+//! a file, and it emits no effects. Every seed that applies the same log therefore has the same registry. A rejected
+//! entry is a normal outcome that changes neither the view nor the epoch. The registry checks the seeds' votes again,
+//! so that a leader cannot commit a join or death that did not pass.
 //!
-//! One view belongs to each number, wherever it is seen, as in virtual synchrony (Birman and Joseph, 1987); but the
-//! number is an index of the log, and nobody waits for others to take a view in.
-//!
-//! *Owns.* Members, those who ended, the seeds and their votes, the epoch.
-//!
-//! *May read.* The entry that is applied.
-//!
-//! *Never.* Reads a clock, a configuration or a file, or says what anybody should do.
+//! Each epoch names exactly one view, as in virtual synchrony (Birman and Joseph, 1987). Here the epoch is a log index,
+//! and no node waits for others to install a view.
 
 mod admissions;
 mod check;
@@ -45,27 +39,28 @@ use voters::Voters;
 
 use crate::core::entry::{Applied, Body, DeathRecord, Entry, Outcome};
 
-/// The state that the log makes.
+/// The replicated state that results from applying the log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Registry {
     cluster: Option<ClusterId>,
-    /// The clusters that it goes on for, the latest last.
+    /// The clusters that this one was recovered from, oldest first.
     predecessors: Vec<ClusterId>,
     applied: u64,
     epoch: Epoch,
     voters: Voters,
     seeds: BTreeMap<SeedId, Seat>,
-    /// With their directory ids. Never forgotten: a directory may come back at any time.
+    /// The removed seeds and their directory IDs. They are kept forever, because an old directory may reappear at any
+    /// time.
     removed_seeds: BTreeMap<SeedId, Option<u64>>,
     members: BTreeMap<Address, Arc<Member>>,
-    /// The bytes of all their tags. Kept, because each new member is checked against the limit.
+    /// The total size of all members' tags, in bytes. Cached, because every join is checked against the limit.
     tag_bytes: usize,
     ended: EndedLives,
     admissions: Admissions,
-    /// Of whom some seeds were told that they are to go, and not enough yet; the oldest first.
+    /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
     deaths: VecDeque<Death>,
-    /// When the last epochs were made, for people.
+    /// The timestamps of the most recent epochs. Informational only.
     made: VecDeque<(Epoch, Timestamp)>,
 }
 
@@ -74,7 +69,7 @@ pub struct Registry {
 pub struct Death {
     /// The epoch of its entry.
     pub epoch: Epoch,
-    /// What the seeds found.
+    /// The evidence.
     pub record: DeathRecord,
 }
 
@@ -92,7 +87,7 @@ impl Registry {
             | Body::SeedKey { .. }
             | Body::Close(_)) => {
                 let applied = self.seats().apply(index, body);
-                let applied = applied.unwrap_or_else(|| unreachable!("no entry about seats: {body:?}"));
+                let applied = applied.unwrap_or_else(|| unreachable!("not a seed entry: {body:?}"));
                 if applied == Applied::KeysRecorded {
                     self.voters.changed_at = index;
                 }
@@ -117,7 +112,7 @@ impl Registry {
         Outcome { applied, changes }
     }
 
-    /// The log's own entries: the sets of voters in force from `index` on.
+    /// Applies Raft's membership entry, which sets the voter sets from `index` on.
     pub fn set_seeds(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
         self.applied = index;
         self.voters.set(sets);
@@ -126,7 +121,7 @@ impl Registry {
         }
     }
 
-    /// An entry without meaning for the registry. What waits for its index goes on.
+    /// Advances the applied index past a no-op entry.
     pub fn skip(&mut self, index: u64) {
         self.applied = index;
     }
@@ -153,7 +148,7 @@ impl Registry {
         let address = candidate.address;
         let present = self.members.get(&address);
         if let Some(member) = present.filter(|m| m.life == candidate.life) {
-            // Asked twice, which is no fault: the answer is the same.
+            // A duplicate join is idempotent.
             return Applied::Known(member.id.incarnation);
         }
         if self.is_ended(address, candidate.life) {
@@ -182,16 +177,16 @@ impl Registry {
         changes.push(Change { epoch: Epoch(index), event });
         self.tag_bytes += tag_bytes(&new.tags);
         let displaced = self.members.insert(address, new);
-        assert!(displaced.is_none(), "{id} took the place of a life that has not ended: {displaced:?}");
+        assert!(displaced.is_none(), "{id} overwrote a current member: {displaced:?}");
         Applied::Joined(id.incarnation)
     }
 
-    /// Whether these votes carry it, by who may vote and by what each has signed.
+    /// Returns whether `votes` form a quorum for `subject` in `ballot`, and have valid signatures.
     fn carry(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
         self.voters.carry(ballot, subject, votes) && votes.iter().all(|vote| self.is_genuine(vote))
     }
 
-    /// Ends the life at `address`, if there is one.
+    /// Removes the member at `address`, if there is one, and leaves a tombstone.
     fn end(&mut self, address: Address, epoch: Epoch, how: Ending) -> Option<MemberId> {
         let member = self.members.remove(&address)?;
         self.tag_bytes -= tag_bytes(&member.tags);
@@ -199,71 +194,71 @@ impl Registry {
         Some(member.id)
     }
 
-    // ---- reading ----
+    // ---- queries ----
 
-    /// The cluster, once it is founded.
+    /// Returns the cluster ID, or `None` before bootstrap.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// The clusters that it goes on for, by an operator's word, the latest last.
+    /// Returns the clusters that an operator recovered this one from, oldest first.
     pub fn predecessors(&self) -> &[ClusterId] {
         &self.predecessors
     }
 
-    /// The index of the last entry applied.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// The epoch of the view.
+    /// Returns the epoch of the current view.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The index at which the voters, or their keys, last changed after the founding; 0 if they never did.
+    /// Returns the index at which the voters or their keys last changed after bootstrap, or 0 if they never did.
     pub fn voters_changed_at(&self) -> u64 {
         self.voters.changed_at
     }
 
-    /// The longest lease that any seed may have promised a member; zero, where none did.
+    /// Returns the longest lease that any seed may have granted, or zero if leases were never enabled.
     pub fn lease(&self) -> Duration {
         self.voters.lease
     }
 
-    /// The sets of seeds whose votes count.
+    /// Returns the voter sets. There are two during joint consensus.
     pub fn seed_sets(&self) -> &[BTreeSet<SeedId>] {
         self.voters.sets()
     }
 
-    /// Whether a seed has a vote.
+    /// Returns whether `seed` is in a voter set.
     pub fn votes(&self, seed: SeedId) -> bool {
         self.voters.has(seed)
     }
 
-    /// The seeds that have a vote, each once.
+    /// Returns the union of the voter sets.
     pub fn voters(&self) -> Vec<SeedId> {
         let voters: BTreeSet<SeedId> = self.voters.sets().iter().flatten().copied().collect();
         voters.into_iter().collect()
     }
 
-    /// Whether these are enough to have something decided.
+    /// Returns whether `seeds` contains a majority of every voter set.
     pub fn is_majority(&self, seeds: &BTreeSet<SeedId>) -> bool {
         !self.voters.sets().is_empty() && self.voters.missing(seeds) == 0
     }
 
-    /// The seeds that should vote: current seeds that vote already, or whose directory id is recorded.
+    /// Returns the seeds that should vote: the current seeds that already vote or have a recorded directory ID.
     pub fn voters_wanted(&self) -> BTreeSet<SeedId> {
         let wanted = self.seeds.iter().filter(|(id, seed)| seed.directory_id.is_some() || self.votes(**id));
         wanted.map(|(id, _)| *id).collect()
     }
 
-    /// Whether its seeds have keys. Then nobody is believed to have voted who has not signed.
+    /// Returns whether the seeds have keys, in which case votes must be signed.
     pub fn is_closed(&self) -> bool {
         self.seeds.values().any(|seat| seat.key.is_some())
     }
 
-    /// Whether that seed has cast this vote, as far as can be told: in an open cluster whoever says so did.
+    /// Returns whether `vote` is signed by the seed that it names. Always `true` in an insecure cluster.
     pub fn is_genuine(&self, vote: &Vote) -> bool {
         let key = self.seeds.get(&vote.seed).and_then(|seat| seat.key);
         match (self.cluster, key) {
@@ -272,13 +267,13 @@ impl Registry {
         }
     }
 
-    /// Whether somebody may join at that time, where a token is wanted.
+    /// Checks that the joiner's token admits it at time `now`.
     pub fn check_token(&self, joiner: &Candidate, now: Timestamp) -> Result<(), Refusal> {
         self.admissions.judge(&self.seeds, joiner, now)
     }
 
-    /// Whether somebody may ask who has proven that key and shows this: a member, or who has a token that is good, or
-    /// has let it in.
+    /// Checks that a client that has proved `key` and presents `pass` may send requests. It must be a member, or have a
+    /// token that is valid or has admitted it before.
     pub fn may_ask(&self, key: PublicKey, pass: &Pass, now: Timestamp) -> Result<(), Refusal> {
         let is_member =
             |address: Address| self.at(address).is_some_and(|member| member.life == key.life(address));
@@ -292,50 +287,51 @@ impl Registry {
         }
     }
 
-    /// Whether that seed was told before that it is to be revoked, and not enough others yet.
+    /// Returns whether `seed` supports a revocation of `revoked` that still lacks a majority.
     pub fn was_told_to_revoke(&self, seed: SeedId, revoked: Revoked) -> bool {
         self.revocations.iter().any(|(other, told)| *other == revoked && told.contains(&seed))
     }
 
-    /// How many seeds have yet to be told that it is to be revoked. None, where it is, or where nobody was told.
+    /// Returns how many more seeds must support the revocation. Zero if it has taken effect or no seed supports it.
     pub fn missing_to_revoke(&self, revoked: Revoked) -> u32 {
         let told = self.revocations.iter().find(|(other, _)| *other == revoked);
         told.map_or(0, |(_, told)| u32::try_from(self.voters.missing(told)).unwrap_or(u32::MAX))
     }
 
-    /// The seeds, with their directory ids.
+    /// Returns the records of the current seeds.
     pub fn seeds(&self) -> &BTreeMap<SeedId, Seat> {
         &self.seeds
     }
 
-    /// The seeds that were removed, with their directory ids.
+    /// Returns the removed seeds and their directory IDs.
     pub fn removed_seeds(&self) -> &BTreeMap<SeedId, Option<u64>> {
         &self.removed_seeds
     }
 
-    /// The number of the directory that the log has for a seed, also for one that was removed.
+    /// Returns the recorded directory ID of a current or removed seed.
     pub fn directory_id_of(&self, seed: SeedId) -> Option<u64> {
         let of_seed = self.seeds.get(&seed).map(|record| record.directory_id);
         of_seed.or_else(|| self.removed_seeds.get(&seed).copied()).flatten()
     }
 
-    /// Whether a seed was removed, and has no vote any more: until the log's own entry says so, it has.
+    /// Returns whether `seed` was removed and no longer votes. A removed seed votes until Raft's membership entry
+    /// follows.
     pub fn is_gone(&self, seed: SeedId) -> bool {
         self.removed_seeds.contains_key(&seed) && !self.votes(seed)
     }
 
-    /// The seed at that address.
+    /// Returns the seed with this address.
     pub fn seed_at(&self, address: &str) -> Option<SeedId> {
         self.seeds.iter().find(|(_, record)| record.address == address).map(|(id, _)| *id)
     }
 
-    /// A member; or one that is admitted somewhere and not yet here: a seed that has just started knows of nobody.
+    /// Returns whether `id` is a member, or may have been admitted by an entry that is not applied here yet.
     pub fn may_be_member(&self, id: MemberId) -> bool {
         self.member(id).is_some() || id.incarnation.0 > self.applied
     }
 
-    /// Whose links are of interest: a member's; or those of one who is admitted somewhere and not yet here, unless its
-    /// address is another's as far as is known here.
+    /// Returns whether to accept link reports from `id`. It must be a member, or a possible member whose address is
+    /// free in this registry.
     pub fn may_tell_of_links(&self, id: MemberId) -> bool {
         match self.at(id.address) {
             Some(member) => member.id == id,
@@ -343,37 +339,37 @@ impl Registry {
         }
     }
 
-    /// The member that `id` names, if that life is still in it.
+    /// Returns the member with this ID, unless that incarnation has been removed.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.at(id.address).filter(|m| m.id == id)
     }
 
-    /// The member at `address`.
+    /// Returns the member at `address`.
     pub fn at(&self, address: Address) -> Option<&Member> {
         self.members.get(&address).map(AsRef::as_ref)
     }
 
-    /// All members, by address.
+    /// Returns all members, ordered by address.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Arc<Member>> {
         self.members.values()
     }
 
-    /// The view.
+    /// Returns the current view.
     pub fn view(&self) -> View {
         View::new(self.epoch, self.members.values().cloned())
     }
 
-    /// Whether that life was a member and is one no longer; never true of programs without lives.
+    /// Returns whether this run was a member and has been removed. Always `false` for a member without a run ID.
     pub fn is_ended(&self, address: Address, life: Life) -> bool {
         self.ended.has(address, life)
     }
 
-    /// The last lives that ended, oldest first.
+    /// Returns the most recently removed members, oldest first.
     pub fn ended(&self) -> impl DoubleEndedIterator<Item = &Ended> {
         self.ended.iter()
     }
 
-    /// What is remembered of the epochs before, oldest first.
+    /// Returns the retained history of epochs and removals, oldest first.
     pub fn past(&self) -> impl Iterator<Item = Past> {
         let past = |epoch| Past { epoch, at: None, ended: Vec::new() };
         let mut all: BTreeMap<Epoch, Past> = BTreeMap::new();
@@ -387,7 +383,7 @@ impl Registry {
         all.into_values()
     }
 
-    /// The last deaths, oldest first.
+    /// Returns the most recent deaths, oldest first.
     pub fn deaths(&self) -> impl DoubleEndedIterator<Item = &Death> {
         self.deaths.iter()
     }

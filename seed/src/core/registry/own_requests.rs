@@ -1,4 +1,4 @@
-//! What members ask for themselves: to leave, or to carry other tags.
+//! Applying members' requests to leave or to change their tags.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use coterie_common::{Change, Ending, Epoch, Event, Member, Why, tag_bytes};
 use super::{Registry, refused};
 use crate::core::entry::Applied;
 
-/// What a member asks for itself. In a closed cluster no seed is believed that it has asked.
+/// Applies a member's own request. In a secure cluster the member must have signed it, so that no seed can forge one.
 pub(super) fn grant(
     registry: &mut Registry,
     index: u64,
@@ -24,7 +24,7 @@ pub(super) fn grant(
     match &request.wish {
         OwnWish::Leave(id) => {
             let ended = registry.end(id.address, Epoch(index), Ending::Left);
-            assert_eq!(ended, Some(*id), "who left");
+            assert_eq!(ended, Some(*id), "removed the wrong member");
             changes.push(Change { epoch: Epoch(index), event: Event::Left(*id) });
             Applied::Left
         }
@@ -53,7 +53,7 @@ fn relabel(
     let updated = Arc::new(Member { tags: update.tags.clone(), updated: Epoch(index), ..member });
     registry.tag_bytes = registry.tag_bytes + new - old;
     let before = registry.members.insert(id.address, Arc::clone(&updated));
-    assert!(before.is_some_and(|before| before.id == id), "{id} is updated and was no member");
+    assert!(before.is_some_and(|before| before.id == id), "{id} was updated but is not a member");
     changes.push(Change { epoch: Epoch(index), event: Event::Updated(updated) });
     Applied::Updated
 }

@@ -1,4 +1,4 @@
-//! Of whom the cluster is to be rid, by the word of its operators at a majority of the seeds.
+//! Revocation of members and tokens. It takes effect once operators have requested it at a majority of the seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use coterie_common::{Address, Change, Ending, Epoch, Event, Why};
 use super::{Registry, refused};
 use crate::core::entry::Applied;
 
-/// One more seed was told. Once enough were, it is done.
+/// Records one seed's support for a revocation, and executes the revocation if that completes a majority.
 pub(super) fn hear(
     registry: &mut Registry,
     index: u64,
@@ -39,11 +39,11 @@ pub(super) fn hear(
         carry_out(registry, index, revoked, changes);
     }
     let most = most_of_one_seed(registry);
-    assert!(most <= REVOCATIONS_KEPT, "{most} revocations of which one seed was told");
+    assert!(most <= REVOCATIONS_KEPT, "one seed supports {most} pending revocations");
     Applied::RevocationHeard
 }
 
-/// Of how many that are under way some seed was told.
+/// Returns the largest number of pending revocations that a single seed supports.
 pub(super) fn most_of_one_seed(registry: &Registry) -> usize {
     let mut counts = BTreeMap::<SeedId, usize>::new();
     for seed in registry.revocations.iter().flat_map(|(_, told)| told) {
@@ -52,17 +52,18 @@ pub(super) fn most_of_one_seed(registry: &Registry) -> usize {
     counts.into_values().max().unwrap_or(0)
 }
 
-/// Each seed has a share of its own: one that is told of very many, or says so, has no other's word forgotten.
+/// Enforces the limit on the pending revocations of `seed`. The limit is per seed, so that one seed cannot evict the
+/// revocations of another.
 fn make_room(registry: &mut Registry, seed: SeedId) {
     let Registry { revocations, seeds, .. } = registry;
     let its = revocations.iter().filter(|(_, told)| told.contains(&seed)).count();
-    // One was added: its oldest makes room for it.
+    // Only one was added, so evicting the oldest is enough.
     if its > REVOCATIONS_KEPT
         && let Some((_, told)) = revocations.iter_mut().find(|(_, told)| told.contains(&seed))
     {
         told.remove(&seed);
     }
-    // Nor does the word of a seed count that is none any more.
+    // Also drop the revocations that only removed seeds support.
     revocations.retain(|(_, told)| told.iter().any(|seed| seeds.contains_key(seed)));
 }
 
@@ -74,7 +75,7 @@ fn carry_out(registry: &mut Registry, index: u64, revoked: Revoked, changes: &mu
             let members = registry.members.range(there).map(|(address, _)| *address).collect();
             registry.admissions.forbid(id.address, &members);
             let ended = registry.end(id.address, Epoch(index), Ending::Left);
-            assert_eq!(ended, Some(id), "who was revoked");
+            assert_eq!(ended, Some(id), "removed the wrong member");
             changes.push(Change { epoch: Epoch(index), event: Event::Left(id) });
         }
     }
@@ -106,12 +107,12 @@ mod tests {
             )
         };
         assert_eq!(tell(0, &keys[0], revoked), (true, 1, 1));
-        assert_eq!(tell(0, &keys[0], revoked), (true, 1, 1), "said twice it is one word");
-        assert_eq!(tell(1, &keys[0], revoked), (false, 1, 1), "nobody speaks for another");
+        assert_eq!(tell(0, &keys[0], revoked), (true, 1, 1), "a seed counts once");
+        assert_eq!(tell(1, &keys[0], revoked), (false, 1, 1), "a seed cannot sign for another");
         let other = MemberId { incarnation: Incarnation(1), ..member };
-        assert_eq!(tell(1, &keys[1], Revoked::Member(other)), (false, 0, 1), "nor about another life");
+        assert_eq!(tell(1, &keys[1], Revoked::Member(other)), (false, 0, 1), "wrong incarnation");
         assert_eq!(tell(1, &keys[1], revoked), (true, 0, 0));
-        assert_eq!(tell(2, &keys[2], revoked), (false, 0, 0), "it is none any more");
+        assert_eq!(tell(2, &keys[2], revoked), (false, 0, 0), "already removed");
     }
 
     #[test]

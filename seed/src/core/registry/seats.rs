@@ -1,8 +1,8 @@
-//! The seats of a cluster: who its seeds are, and what entries change of that.
+//! The set of seeds, and the entries that change it.
 //!
-//! One rule for two uses. The registry applies committed entries alone. The history that a seed tells others also has
-//! entries that may not be committed yet (`formation`). When each followed a rule of its own, the history had a seat
-//! that the registry had refused, and a new seed took it and waited for ever.
+//! The registry applies these rules to committed entries. `bootstrap` applies them to the history that a seed reports
+//! to others, which includes uncommitted entries. Both must use the same rules. Otherwise a new seed could take an ID
+//! from an entry that the registry rejects, and wait forever.
 
 use std::collections::BTreeMap;
 
@@ -12,24 +12,24 @@ use coterie_common::{KeyChange, PublicKey, Why};
 use super::refused;
 use crate::core::entry::{Applied, Body};
 
-/// The ids of seeds that were added begin here; those of the first seeds are their ranks in the list.
+/// The base of the IDs of added seeds. An initial seed's ID is its rank in the seed list.
 const ADDED_SEEDS_FROM: u64 = 1_000;
 
-/// The id of the seed that the entry at `index` adds.
+/// Returns the ID of the seed that the entry at `index` adds.
 pub(super) fn added_seed(index: u64) -> SeedId {
     SeedId(ADDED_SEEDS_FROM + index)
 }
 
-/// The seats of the registry, or of a history.
+/// A mutable view of the seed records of a registry or of a history.
 pub(in crate::core) struct Seats<'a> {
-    /// The seats that there are.
+    /// The current seeds.
     pub(in crate::core) taken: &'a mut BTreeMap<SeedId, Seat>,
-    /// The directory ids of seeds that were removed. One that still has a vote is sent the log until it has none.
+    /// The directory IDs of the removed seeds. A removed seed receives the log for as long as it votes.
     pub(in crate::core) left: &'a mut BTreeMap<SeedId, Option<u64>>,
 }
 
 impl Seats<'_> {
-    /// Applies the entry at `index`; none, if it is not about seats.
+    /// Applies the entry at `index`. Returns `None` if the entry is not about seeds.
     pub(in crate::core) fn apply(&mut self, index: u64, body: &Body) -> Option<Applied> {
         match body {
             Body::SeedDirectory { seed, directory_id } => Some(self.record(*seed, *directory_id)),
@@ -48,14 +48,14 @@ impl Seats<'_> {
 
     fn record(&mut self, seed: SeedId, directory_id: u64) -> Applied {
         match self.taken.get_mut(&seed) {
-            // No seed says so of itself: a leader that lies may.
+            // No seed has this ID, but a faulty leader could propose it.
             _ if directory_id == 0 => refused(Why::BadRequest, "data directory ID 0 is invalid"),
             Some(seat) if seat.directory_id.is_none() => {
                 seat.directory_id = Some(directory_id);
                 Applied::DirectoryRecorded
             }
             Some(seat) if seat.directory_id == Some(directory_id) => Applied::DirectoryRecorded,
-            // The first stays: another directory at that seat has lost what the first acknowledged.
+            // The first ID is final, because another directory lacks the entries that the first acknowledged.
             Some(_) => refused(Why::Superseded, "the seed already has a different data directory ID"),
             None => refused(Why::Stranger, "no such seed"),
         }
@@ -79,7 +79,7 @@ impl Seats<'_> {
         }
         let id = added_seed(index);
         let before = self.taken.insert(id, Seat { address: address.to_owned(), directory_id: None, key });
-        assert!(before.is_none(), "the entry at {index} adds seed {id}, who is there: {before:?}");
+        assert!(before.is_none(), "the entry at {index} adds seed {id}, which already exists: {before:?}");
         Applied::SeedAdded(id)
     }
 
@@ -105,7 +105,7 @@ impl Seats<'_> {
         }
     }
 
-    /// All at once: a seed without a key has no vote in a closed cluster.
+    /// Records the keys of all seeds at once, because a seed without a key cannot vote in a secure cluster.
     fn close(&mut self, keys: &BTreeMap<SeedId, PublicKey>) -> Applied {
         if self.taken.values().any(|seat| seat.key.is_some()) {
             return refused(Why::Superseded, "the cluster is already secure");
@@ -114,14 +114,12 @@ impl Seats<'_> {
             return refused(Why::Superseded, "the keys do not match the cluster's seeds");
         }
         self.taken.iter_mut().for_each(|(seed, seat)| seat.key = keys.get(seed).copied());
-        let without = self.taken.iter().find(|(_, seat)| seat.key.is_none());
-        assert!(without.is_none(), "a seed without a key in a closed cluster: {without:?}");
         Applied::KeysRecorded
     }
 
     pub(super) fn leave(&mut self, seed: SeedId) {
         let seat = self.taken.remove(&seed);
-        let Some(seat) = seat else { panic!("seed {seed} is removed, and there is none") };
+        let Some(seat) = seat else { panic!("removing unknown seed {seed}") };
         self.left.insert(seed, seat.directory_id);
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster that has lost a majority of its seeds for good goes on as another one, by an operator's word.
+//! Recovery of a cluster that has permanently lost a majority of its seeds. An operator continues it under a new ID.
 
 use std::collections::BTreeSet;
 
@@ -9,21 +9,19 @@ use coterie_common::message::{ClusterId, Seat};
 use super::Registry;
 use super::seats::added_seed;
 
-/// The registry of the cluster that goes on for that of `registry`: with its members, and with `seed` alone.
+/// Returns the registry of the successor cluster, which has the same members and `seed` as its only seed.
 ///
-/// It begins at `index`, far above whatever the lost seeds may have decided beside this one: so no epoch and no
-/// incarnation is used twice. Its name follows from that of the former and the new directory of the seed.
+/// The successor starts at `index`. That must be far above anything that the lost seeds may have committed, so that no
+/// epoch or incarnation is reused. Its cluster ID derives from the previous ID and the seed's new directory ID.
 ///
 /// # Panics
-/// If there is no cluster yet, or `index` is not above what is applied.
+/// If the cluster has not bootstrapped, `seed` has no directory ID, or `index` is not above the applied index.
 #[must_use]
 pub fn succeed(mut registry: Registry, seed: Seat, index: u64) -> Registry {
     let applied = registry.applied;
-    assert!(index > applied, "a successor begins at {index}, and {applied} is applied");
-    let Some(former) = registry.cluster else { panic!("before the founding there is nothing to go on with") };
-    let Some(directory_id) = seed.directory_id else {
-        panic!("{} goes on without a directory", seed.address)
-    };
+    assert!(index > applied, "successor index {index} is not above the applied index {applied}");
+    let Some(former) = registry.cluster else { panic!("no cluster to recover") };
+    let Some(directory_id) = seed.directory_id else { panic!("{} has no directory ID", seed.address) };
     for id in registry.seeds.keys().copied().collect::<Vec<_>>() {
         registry.seats().leave(id);
     }

@@ -1,4 +1,4 @@
-//! What the registry takes and what it refuses.
+//! Tests of which entries the registry accepts and rejects.
 
 use std::time::Duration;
 
@@ -110,13 +110,13 @@ fn a_new_life_ends_the_old_one_in_the_same_entry_and_an_ended_life_never_returns
     assert_eq!(registry.apply(6, &join(1, 10, 0, &[0, 1])).applied, Applied::Known(Incarnation(5)));
     let stale = registry.apply(7, &join(1, 11, 0, &[0, 1]));
     assert!(matches!(stale.applied, Applied::Refused(ref r) if r.why == Why::Superseded), "{stale:?}");
-    assert_eq!(registry.epoch(), Epoch(5), "a refusal makes no epoch");
+    assert_eq!(registry.epoch(), Epoch(5), "a rejection keeps the epoch");
     let replaced = registry.apply(8, &join(1, 11, 5, &[0, 1]));
     assert!(
         matches!(&replaced.changes[..], [Change { event: Event::Replaced { old, .. }, .. }] if *old == id(1, 5))
     );
     assert_eq!(registry.apply(9, &join(1, 10, 8, &[0, 1])).applied, Applied::Refused(Why::Ended.into()));
-    assert!(!registry.is_ended(address(1), Life::NONE), "a program without lives may come again");
+    assert!(!registry.is_ended(address(1), Life::NONE), "a member without a run ID may rejoin");
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn the_first_directory_of_a_seed_stays() {
     let directory_id = |directory_id| Entry::new(Body::SeedDirectory { seed: SeedId(1), directory_id });
     assert_eq!(registry.apply(5, &directory_id(1)).applied, Applied::DirectoryRecorded);
     assert!(matches!(registry.apply(6, &directory_id(99)).applied, Applied::Refused(_)));
-    // Nor is 0 a first one: it stands for none.
+    // ID 0 is rejected even as the first, because it stands for none.
     let added = Body::SeedAdd { address: "s9:1".to_owned(), key: None, replaces: None };
     let Applied::SeedAdded(seed) = registry.apply(7, &Entry::new(added)).applied else { panic!("not added") };
     let mut record = |index, directory_id| {
@@ -204,7 +204,7 @@ fn the_past_tells_when_who_was_there_and_the_tags_of_long_ago_are_forgotten_firs
     }
     assert_eq!(registry.check(), Ok(()));
     let past: Vec<Past> = registry.past().collect();
-    assert_eq!((past[0].epoch, past[0].ended.len()), (Epoch(2), 0), "somebody joined");
+    assert_eq!((past[0].epoch, past[0].ended.len()), (Epoch(2), 0), "a join removes no member");
     let last = past.last().unwrap();
     assert_eq!((last.epoch, last.at), (Epoch(29), Some(Timestamp::from_micros(28))));
     let ended = Ended { id: id(1, 28), epoch: Epoch(29), how: Ending::Left };
@@ -253,7 +253,7 @@ fn a_registry_that_no_log_makes_is_told_from_one_that_some_log_does() {
     assert_eq!(back, "127.0.0.1:1#3 was removed but is still a member");
 }
 
-/// The majority is lost; whoever is a member stays one, and no number is used again.
+/// After the loss of a majority, the members remain and no index is reused.
 #[test]
 fn a_successor_has_the_members_and_one_seed_alone_under_another_name() {
     let mut registry = founded(3);
@@ -264,26 +264,26 @@ fn a_successor_has_the_members_and_one_seed_alone_under_another_name() {
     assert!(successor.cluster().is_some_and(|cluster| cluster != former));
     assert_eq!(successor.predecessors(), [former]);
     assert_eq!(successor.members().len(), 1);
-    assert_eq!(successor.at(address(6001)), registry.at(address(6001)), "the same life");
+    assert_eq!(successor.at(address(6001)), registry.at(address(6001)), "the same member");
     assert_eq!((successor.applied(), successor.epoch()), (1_000_002, Epoch(1_000_002)));
     let id = SeedId(1_001_002);
     assert_eq!(successor.voters(), [id]);
     assert_eq!(successor.directory_id_of(id), Some(99));
-    assert!((0..3).all(|seed| successor.is_gone(SeedId(seed))), "also the seat that it had itself");
-    // Its seed decides alone.
+    assert!((0..3).all(|seed| successor.is_gone(SeedId(seed))), "including its own former ID");
+    // The single seed is a quorum.
     let mut successor = successor;
     let record = death(MemberId { address: address(6001), incarnation: Incarnation(2) }, &[]);
     let votes = votes(&Subject::Death(record.dead), Finding::Refused, &[1_001_002]);
     let outcome = successor.apply(1_000_003, &deaths(vec![DeathRecord { votes, ..record }]));
     assert_eq!(outcome.changes.len(), 1, "{outcome:?}");
-    // And may be succeeded in turn; the first names are forgotten at last.
+    // A successor can be recovered in turn. The oldest predecessors are eventually dropped.
     for index in 2..40 {
         successor = succeed(successor, seed.clone(), index * 1_000_000);
     }
     assert_eq!(successor.predecessors().len(), PREDECESSORS_KEPT);
 }
 
-/// The registry of a cluster whose three seeds have keys.
+/// Returns the registry of a secure cluster with three seeds, and their keys.
 pub(super) fn closed() -> (Registry, [SecretKey; 3]) {
     let keys = [1, 2, 3].map(|number| SecretKey::from_bytes([number; 32]));
     let mut registry = Registry::default();
@@ -298,7 +298,7 @@ pub(super) fn closed() -> (Registry, [SecretKey; 3]) {
     (registry, keys)
 }
 
-/// A leader writes the entry. It cannot write what the others have signed.
+/// The leader writes the entry, but cannot forge the other seeds' signatures.
 #[test]
 fn in_a_closed_cluster_no_vote_counts_that_its_seed_has_not_signed_about_that_very_thing() {
     let (mut registry, keys) = closed();
@@ -324,7 +324,7 @@ fn in_a_closed_cluster_no_vote_counts_that_its_seed_has_not_signed_about_that_ve
     let relabelled =
         about_another.into_iter().map(|vote| Vote { subject: subject.clone(), ..vote }).collect();
     for (votes, what) in [
-        (cast(&subject), "nobody has signed"),
+        (cast(&subject), "unsigned"),
         (signed(cast(&subject), ours, [own, own]), "the leader has signed for another"),
         (signed(cast(&subject), other, honest), "in another cluster"),
         (signed(cast(&subject), ours, honest).into_iter().map(again).collect(), "in another ballot"),
@@ -337,7 +337,7 @@ fn in_a_closed_cluster_no_vote_counts_that_its_seed_has_not_signed_about_that_ve
     assert_eq!(entry(&candidate, signed(cast(&subject), ours, honest)), Applied::Joined(Incarnation(5)));
 }
 
-/// Admits a member by the entry 5; returns its key.
+/// Admits a member at index 5, and returns its key.
 pub(super) fn admit(registry: &mut Registry, keys: &[SecretKey; 3]) -> SecretKey {
     let member = SecretKey::from_bytes([9; 32]);
     let candidate = Candidate::new(address(1), member.public().life(address(1)));
@@ -349,7 +349,7 @@ pub(super) fn admit(registry: &mut Registry, keys: &[SecretKey; 3]) -> SecretKey
     member
 }
 
-/// No seed has anybody leave, or carry other tags, in whose name it asks.
+/// A seed cannot forge a member's leave or tag change.
 #[test]
 fn in_a_closed_cluster_nobody_leaves_who_has_not_signed_it() {
     let (mut registry, keys) = closed();
@@ -367,7 +367,7 @@ fn in_a_closed_cluster_nobody_leaves_who_has_not_signed_it() {
     }
 }
 
-/// A token lets in as many as it says while it is good, and those again at any time.
+/// A token admits up to its use limit until it expires, and readmits those addresses at any time.
 #[test]
 fn a_token_lets_in_so_many_and_whom_it_let_in_comes_back() {
     let (mut registry, keys) = closed();
@@ -391,8 +391,8 @@ fn a_token_lets_in_so_many_and_whom_it_let_in_comes_back() {
     };
     assert_eq!(join(1, &token), (true, false, true));
     assert_eq!(join(2, &token), (true, false, true));
-    assert_eq!(join(3, &token), (false, false, false), "two were let in");
-    assert_eq!(join(1, &token), (true, true, true), "it was let in before");
+    assert_eq!(join(3, &token), (false, false, false), "both uses are taken");
+    assert_eq!(join(1, &token), (true, true, true), "admitted before");
     let forged = Token { uses: 9, ..token.clone() };
     let of_nobody = Token::signed(&SecretKey::from_bytes([9; 32]), 1, until, 9);
     let says = |candidate: &Candidate| registry.check_token(candidate, until).unwrap_err().to_string();
@@ -427,7 +427,7 @@ fn a_key_comes_in_place_of_the_one_that_has_signed_it() {
     assert_eq!(apply(5, by_another), (false, former, 0));
     assert_eq!(apply(6, KeyChange { former: keys[0].public(), ..by_another }), (false, former, 0));
     assert_eq!(apply(7, change), (true, Some(next.public()), 7));
-    assert_eq!(apply(8, change), (false, Some(next.public()), 7), "proposed twice it changes nothing");
+    assert_eq!(apply(8, change), (false, Some(next.public()), 7), "a duplicate changes nothing");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Who has a vote, and what votes carry.
+//! The voter sets, and the quorum check for a ballot's votes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,25 +10,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::entry::Applied;
 
-/// Whose votes count, since when, and what these seeds may have promised.
+/// The voter sets, when they last changed, and the longest lease that the voters may have granted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Voters {
-    /// Two while the set is being changed, and then a majority of each. None before the log names one.
+    /// Two sets during joint consensus, when a majority of each is needed. Empty before the first membership entry.
     sets: Vec<BTreeSet<SeedId>>,
-    /// The index at which they, or their keys, last changed after the founding; 0 if they never did.
+    /// The index at which the voters or their keys last changed after bootstrap, or 0 if they never did.
     pub(super) changed_at: u64,
-    /// The longest lease that any of them may have promised a member; zero, where none did.
+    /// The longest lease that any voter may have granted, or zero if leases were never enabled.
     pub(super) lease: Duration,
 }
 
 impl Voters {
-    /// These vote from now on.
+    /// Replaces the voter sets.
     pub(super) fn set(&mut self, sets: Vec<BTreeSet<SeedId>>) {
-        assert!(!sets.is_empty() && sets.iter().all(|set| !set.is_empty()), "nobody could vote: {sets:?}");
+        assert!(!sets.is_empty() && sets.iter().all(|set| !set.is_empty()), "empty voter set: {sets:?}");
         self.sets = sets;
     }
 
-    /// They may promise leases of so long; none is longer than any may be, whatever a leader writes.
+    /// Raises the longest lease to `lease`. The value is capped, whatever the leader proposed.
     pub(super) fn may_promise(&mut self, lease: Duration) -> Applied {
         self.lease = self.lease.max(lease.min(*LEASES.end()));
         Applied::LeaseRecorded
@@ -42,8 +42,8 @@ impl Voters {
         self.sets.iter().any(|set| set.contains(&seed))
     }
 
-    /// Whether `votes` are those of distinct seeds of the sets in force, enough of them, each about this very
-    /// subject in this very ballot.
+    /// Returns whether `votes` come from distinct voters, form a majority of each set, and all name this ballot and
+    /// subject.
     pub(super) fn carry(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
         let voters: BTreeSet<SeedId> = votes.iter().map(|v| v.seed).collect();
         let distinct = voters.len() == votes.len();
@@ -52,7 +52,7 @@ impl Voters {
         distinct && to_the_point && no_strangers && !self.sets.is_empty() && self.missing(&voters) == 0
     }
 
-    /// How many more it takes at least, beside these, for a majority of each set.
+    /// Returns the minimum number of additional seeds that `seeds` needs for a majority of each set.
     pub(super) fn missing(&self, seeds: &BTreeSet<SeedId>) -> usize {
         let of_set =
             |set: &BTreeSet<SeedId>| majority(set.len()).saturating_sub(seeds.intersection(set).count());

@@ -1,4 +1,4 @@
-//! From other seeds and from probes: requests, proposals, votes.
+//! Routes for messages from other seeds and for probe results: forwarded requests, proposals and votes.
 
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, ForwardedRequest, MeshMessage, OwnRequest, Revocation, SeedId,
@@ -25,10 +25,10 @@ impl Seed {
                 self.on_proposal(from, Proposal::Registration(proposal));
             }
             MeshMessage::DeathProposal(proposal) => self.on_proposal(from, Proposal::Death(proposal)),
-            // Nobody says how another has voted.
+            // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count("votes_of_others"),
             MeshMessage::Vote(reply) => self.on_vote(reply),
-            // News of an election may be overtaken by what another seed says because of it.
+            // The sender may have learned of an election before this seed.
             MeshMessage::Soft(state) if state.term > self.leadership.term() => {
                 self.presence.keep_early(from, state);
             }
@@ -36,7 +36,7 @@ impl Seed {
             MeshMessage::Mend { member, dials } if self.leadership.leader() == Some(from) => {
                 self.mend(member, dials);
             }
-            // Of a former leader, or of none.
+            // The sender is not the current leader.
             MeshMessage::Mend { .. } => self.cx.count("mesh_frames_out_of_place"),
             MeshMessage::Directory(state) => self.leadership.has_committed(from, state.committed.index),
             MeshMessage::LeaderGone { term, last } => {
@@ -46,16 +46,16 @@ impl Seed {
             MeshMessage::NoVotePending { member, number, term } => {
                 self.on_no_vote_pending(from, (member, number, term));
             }
-            // The shell deals with it: what comes this far came on a connection where it does not belong.
+            // The shell handles the handshake, so this one arrived on the wrong connection.
             MeshMessage::Hello(_) => self.cx.count("mesh_frames_out_of_place"),
         }
     }
 
-    /// A seed forwards a request to this one, which leads as far as that seed knows.
+    /// Handles a request that a seed has forwarded to this one as the leader.
     pub(super) fn on_request(&mut self, request: RequestId, forwarded: ForwardedRequest) {
         if !self.leadership.leads() || self.registry.cluster().is_none() {
-            // Its owner may have heard of the new leader sooner than the leader itself.
-            // A revocation is not kept: its seed may restart and grant a lease again before this seed leads.
+            // The sender may have learned of this seed's leadership first, so buffer the request. A revocation is not
+            // buffered, because its seed may restart and grant a lease again before this seed leads.
             if !matches!(forwarded, ForwardedRequest::Revoke(_)) {
                 self.forwarding.keep_early(self.cx.now, request, forwarded);
             }
@@ -93,7 +93,7 @@ impl Seed {
                     request,
                 ) {
                     Ok(true) => {}
-                    // It is made already: what is applied here shows it.
+                    // The change is already applied.
                     Ok(false) => {
                         self.reply(request, Answer::Recorded { index: self.registry.applied() });
                     }
@@ -105,7 +105,7 @@ impl Seed {
 
     // ---- voting ----
 
-    /// The leader asks for this seed's vote. It votes by a registry that is at least as new as the leader's.
+    /// Logs a proposal from the leader and passes it to the voter.
     pub(super) fn on_proposal(&mut self, from: SeedId, proposal: Proposal) {
         let line = match &proposal {
             Proposal::Registration(p) => {
@@ -130,7 +130,8 @@ impl Seed {
         Line::new(event).show("ballot", ballot).with(who.0, who.1).with("proposer", proposer)
     }
 
-    /// Without a line: a proposal that waited was logged when it came.
+    /// Passes a proposal to the voter, and casts the vote if it is ready. It logs no proposal line, because a queued
+    /// proposal was logged on arrival.
     pub(super) fn consider(&mut self, leader: SeedId, proposal: Proposal) {
         let me = self.leadership.me();
         let heard = |member| self.sessions.last_heard(member);
@@ -151,8 +152,8 @@ impl Seed {
         }
     }
 
-    /// A look after a quiet JSON member has ended. For a native member nothing follows: the probe was for a hint, and a
-    /// ballot asks for its result.
+    /// Records the result of a liveness check of a quiet JSON member. For a native member the probe came from a hint,
+    /// and only a ballot uses its result.
     fn on_looked(&mut self, target: ProbeTarget, is_gone: bool) {
         let member = self.registry.at(target.address);
         let member = member.filter(|member| member.life == target.life && member.wire == Wire::Json);
@@ -161,11 +162,11 @@ impl Seed {
         }
     }
 
-    /// Votes, and tells the leader. Own votes do not travel.
+    /// Signs a vote and sends it to the leader, or counts it directly if this seed leads.
     fn cast(&mut self, leader: SeedId, reply: VoteReply) {
-        assert_eq!(reply.vote.seed, self.leadership.me(), "who votes");
+        assert_eq!(reply.vote.seed, self.leadership.me(), "casting another seed's vote");
         let mut reply = self.as_promised(reply);
-        // A no stands in no log, and needs no signature.
+        // A no vote never enters the log, so it needs no signature.
         if let (None, Some(cluster), Some(key)) =
             (&reply.refusal, self.registry.cluster(), &self.cx.config.keys.own)
         {
@@ -180,7 +181,7 @@ impl Seed {
         self.cx.tell_seed(leader, MeshMessage::Vote(reply));
     }
 
-    /// A seed that led may be connected anew: votes may have been lost with its former connection, or have had none.
+    /// Resends this seed's votes to a seed that has reconnected, because they may have been lost.
     pub(super) fn cast_again(&mut self, leader: SeedId) {
         for reply in self.voter.votes_for(&self.cx, &self.registry, leader) {
             self.cx.tell_seed(leader, MeshMessage::Vote(reply));
@@ -198,7 +199,7 @@ impl Seed {
             .with("voter", self.leadership.name(&self.registry, reply.vote.seed))
             .with("vote", if reply.refusal.is_none() { "yes" } else { "no" });
         match &reply.refusal {
-            // What was found is for who operates the seeds; who asks is not told.
+            // The finding appears only in the operator's log. The joiner does not learn it.
             Some(refusal) if refusal.why == Why::NotAnswering => {
                 line.show("reason", refusal).show("probe", reply.vote.finding)
             }
@@ -209,7 +210,7 @@ impl Seed {
 
     // ---- at the leader ----
 
-    /// A vote arrives. A yes that its seed has not signed is none, where seeds have keys: the entry would be refused.
+    /// Counts a vote. In a secure cluster it ignores an unsigned yes vote, because the registry would reject the entry.
     fn on_vote(&mut self, reply: VoteReply) {
         let is_own = reply.vote.seed == self.leadership.me();
         if reply.refusal.is_none() && !is_own && !self.registry.is_genuine(&reply.vote) {
@@ -226,7 +227,7 @@ impl Seed {
         }
     }
 
-    /// Ballots of both kinds go to all who have a vote, this seed in its turn.
+    /// Sends a proposal to every voter, including this seed.
     fn ask_voters(&mut self, proposal: &Proposal) {
         for seed in self.registry.voters() {
             if seed == self.leadership.me() {
@@ -237,7 +238,7 @@ impl Seed {
         }
     }
 
-    /// A seed is connected anew: what it was asked may have been lost.
+    /// Resends the proposals on which `seed` has not voted, because they or the votes may have been lost.
     pub(super) fn ask_again(&mut self, seed: SeedId) {
         for proposal in self.leader.proposals_to(&self.registry, seed) {
             self.cx.tell_seed(seed, proposal.into());
@@ -257,7 +258,8 @@ impl Seed {
         }
     }
 
-    /// What is outdated is opened again at once, and may be answered without a ballot: it may be a member by now.
+    /// Acts on the result of a join ballot. An outdated ballot is reopened immediately, and may be answered without a
+    /// vote if the joiner is a member by now.
     pub(super) fn on_settled(&mut self, settled: Settled) {
         match settled {
             Settled::Open => {}
@@ -276,7 +278,7 @@ impl Seed {
         }
     }
 
-    /// How fast the seeds may be asked about the silent. By what each that takes part can do.
+    /// Returns the limits on ballots about silence, based on the probe capacity of the available voters.
     fn pace(&self) -> Pace {
         let own = self.voter.means(&self.cx, &self.registry);
         let voters = self.registry.voters();
@@ -287,10 +289,7 @@ impl Seed {
         let members = self.registry.members().len();
         let patience = self.cx.config.patience.for_probe(0.0, false);
         let pace = Pace::new(own, &self.presence.means_of(&others), voters.len(), members, patience);
-        match self.leader.are_many_back(self.cx.now) {
-            true => pace.where_many_are_back(members),
-            false => pace,
-        }
+        if self.leader.are_many_back(self.cx.now) { pace.where_many_are_back(members) } else { pace }
     }
 
     pub(super) fn open_death(&mut self, about: (MemberId, Cause), accusation: Option<Accusation>) {
@@ -301,14 +300,13 @@ impl Seed {
         }
     }
 
-    /// Closes the ballots about deaths that are decided, and proposes what is carried.
+    /// Closes the rejected death ballots, starts those that are due, and proposes those that have passed.
     pub(in crate::core) fn settle_deaths(&mut self) {
-        // Most steps of most seeds end here.
         if self.leader.open_deaths() == 0 {
             return;
         }
         loop {
-            // The lost first: with them gone, fewer are waited for.
+            // Close the rejected ballots first, to make room for queued ones.
             for (dead, refusal) in self.leader.lost_deaths(&mut self.cx, &self.registry) {
                 self.reject_death(dead, &refusal);
             }
@@ -317,7 +315,7 @@ impl Seed {
             if due.is_empty() {
                 break;
             }
-            // Where this seed has just looked, it votes at once. That may decide some ballots: hence the loop.
+            // This seed votes immediately if it has a cached result. That may decide a ballot, hence the loop.
             for dead in due {
                 let proposal = self.leader.hold_death(&mut self.cx, &self.registry, dead);
                 self.ask_voters(&Proposal::Death(proposal));
@@ -327,14 +325,14 @@ impl Seed {
         self.leader.propose_deaths(&mut self.cx, members, self.voter.hinted());
     }
 
-    /// A ballot about a death is lost: everybody who reported it is told why, and an absence counts anew.
+    /// Closes a rejected death ballot, answers its reporters, and restarts the member's absence timer.
     pub(super) fn reject_death(&mut self, dead: MemberId, refusal: &Refusal) {
         let closed = self.leader.close_death(dead);
         let Some(Closed { requests, was_reported }) = closed else {
-            panic!("the ballot about {dead} is lost and not open")
+            panic!("the rejected ballot about {dead} is not open")
         };
         self.cx.count("ballots_lost");
-        // One that was reported is logged by the seed that answers the reporter.
+        // For a reported death, the seed that answers the reporter logs the rejection.
         if !was_reported {
             self.cx.log(Line::new("DEAD_REJECTED").with("dead", dead.address).show("reason", refusal));
         }
@@ -344,9 +342,9 @@ impl Seed {
 
     pub(super) fn open_own_request(&mut self, wish: OwnRequest, request: RequestId) {
         match self.registry.member(wish.member()) {
-            // It has ended already: then nobody is left who wishes anything.
+            // The member is already removed, so there is nothing to do.
             None => self.reply(request, Answer::Recorded { index: self.registry.applied() }),
-            // Members ask two seeds at once, and this is the second who forwards it.
+            // A member sends its request to two seeds, and the other copy is already applied.
             Some(known) if wish.is_past(known) => {
                 self.reply(request, Answer::Recorded { index: self.registry.applied() });
             }

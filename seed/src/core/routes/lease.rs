@@ -25,18 +25,20 @@ use coterie_common::{Address, MemberId, Refusal, Why, Wire};
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 
-/// When so many pings of a member with a lease are due, the leader has the seeds look: their probes take longer than
-/// what is left of the lease. The last of them may be on its way, so with one everybody would be doubted all the time.
+/// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
+/// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
+/// may still be in transit.
 const DOUBTED_AFTER: Knob<u32> = Knob::new("DOUBTED_AFTER", 3).at_least(2);
 
 impl Seed {
-    /// How long a lease this seed promises. No longer than the log says: by that, one that starts knows what it may
-    /// have forgotten.
+    /// Returns the lease that this seed grants. It never exceeds the lease in the log, from which a restarted seed
+    /// learns how long its forgotten grants may last.
     fn lease(&self) -> Duration {
         self.cx.config.lease.min(self.registry.lease())
     }
 
-    /// A PING came on a session: with the answer goes a promise, where members have leases.
+    /// Sends a lease message in response to a ping, if leases are enabled. It contains a grant if this seed may give
+    /// one.
     pub(super) fn promise(&mut self, to: SessionId, wire: Wire, nonce: u64) {
         let time = self.lease();
         let me = self.leadership.me();
@@ -51,23 +53,23 @@ impl Seed {
         self.cx.want(Effect::Promise { to, lease });
     }
 
-    /// The longest lease that this seed may have granted, also in an earlier run with other options.
+    /// Returns the longest lease that this seed may have granted, also in an earlier run with other options.
     fn longest_lease(&self) -> Duration {
         self.registry.lease().max(self.cx.config.lease)
     }
 
-    /// Whether seeds can grant leases to `member`. The JSON protocol has no leases.
+    /// Returns whether seeds can grant leases to `member`. The JSON protocol has no leases.
     fn can_hold_lease(&self, member: MemberId) -> bool {
         let is_native = self.registry.member(member).is_some_and(|member| member.wire == Wire::Native);
         is_native && !self.longest_lease().is_zero()
     }
 
-    /// Whether `member` may still hold a grant from this seed.
+    /// Returns whether `member` may still hold a grant from this seed.
     fn has_granted(&self, member: MemberId) -> bool {
         self.can_hold_lease(member) && self.voter.is_bound(self.cx.now, member, self.longest_lease())
     }
 
-    /// Promises it, if this seed may.
+    /// Grants `member` a lease if possible, and returns whether it did. Queries the leader first if necessary.
     fn may_promise(&mut self, member: MemberId, time: Duration) -> bool {
         if self.voter.is_revoking(member) {
             return false;
@@ -86,8 +88,8 @@ impl Seed {
         }
     }
 
-    /// A seed asks whether its vote may still end that life. This one knows if it leads, for then it has applied an
-    /// entry of its own term: whatever former leaders have in the log is applied as well.
+    /// Handles a seed's query whether its vote can still remove `member`, and answers only if it cannot. The leader
+    /// knows, because it has applied an entry of its own term and therefore all entries of earlier leaders.
     pub(super) fn on_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64) {
         let is_member = self.leadership.leads() && self.registry.member(member).is_some();
         // A seed that restarts forgets that it supports a revocation. The log and the leader remember.
@@ -104,7 +106,7 @@ impl Seed {
         }
     }
 
-    /// The leader has answered. One of a former term may not know of this seed's last vote.
+    /// Handles the leader's answer. Ignores a former leader, which may not know of this seed's last vote.
     pub(super) fn on_no_vote_pending(&mut self, from: SeedId, (member, number, term): (MemberId, u64, u64)) {
         let is_latest = self.leadership.leader() == Some(from) && self.leadership.term() == term;
         if is_latest && self.registry.member(member).is_some() {
@@ -112,8 +114,8 @@ impl Seed {
         }
     }
 
-    /// Turns a yes vote that would remove a member into [`Why::Promised`] while this seed's grant to it lasts. Stops
-    /// renewing the grant in either case.
+    /// Turns a yes vote that would remove a member into [`Why::Promised`] while this seed's grant to it lasts.
+    /// Stops renewing the grant in either case.
     pub(super) fn as_promised(&mut self, mut reply: VoteReply) -> VoteReply {
         let removed = match reply.vote.subject {
             Subject::Death(dead) => dead,
@@ -132,7 +134,8 @@ impl Seed {
     }
 
     /// Stops renewing the lease of a member that an operator revokes. Returns whether the revocation has to wait for
-    /// the grant to end. In that case the operator gets [`Why::Promised`] now and the result later, on the same session.
+    /// the grant to end. In that case the operator gets [`Why::Promised`] now and the result later, on the same
+    /// session.
     pub(super) fn withhold_revocation(&mut self, session: SessionId, member: MemberId) -> bool {
         self.voter.stop_granting(member);
         if !self.has_granted(member) {
@@ -161,7 +164,7 @@ impl Seed {
         }
     }
 
-    /// The reason why a join at `address` is still undecided, if the likely reason is the previous member's lease.
+    /// Returns the rejection for an undecided join at `address`, if the likely cause is the previous member's lease.
     pub(super) fn lease_delays_join(&self, address: Address) -> Option<Refusal> {
         let previous = self.registry.at(address)?.id;
         (self.takes_part() && self.has_granted(previous)).then(|| {
@@ -173,8 +176,8 @@ impl Seed {
         })
     }
 
-    /// Has the seeds look at each member whose pings stay away from the leader: whoever acts in its place waits until
-    /// its lease is over and it is removed.
+    /// Opens a ballot about each member that has stopped renewing its lease at the leader. Starting early shortens
+    /// failover, because a successor must wait for both the lease to end and the removal.
     pub(super) fn doubt_the_lapsing(&mut self) {
         let lease = self.lease();
         if lease.is_zero() {

@@ -1,4 +1,4 @@
-//! From the replicated log: what is decided, and what follows from it; and who leads.
+//! Routes for inputs from Raft: committed entries, snapshots, failed proposals and leader changes.
 
 use coterie_common::message::{Answer, BallotId, ClusterId, OwnRequest, SeedId, Stages};
 use coterie_common::{Change, Event, KeyChange, Line, MemberId, Tally, Why};
@@ -22,11 +22,11 @@ impl Seed {
         self.catch_up();
     }
 
-    /// The registry has moved: whatever waited for that goes on.
+    /// Resumes the work that waited for the registry to advance.
     ///
-    /// Once a batch, after its last entry: so a push carries the batch, and a vote judges by all of it. That a
-    /// session has heard of an end before it hears of what followed is not kept by the order here, but by the flush
-    /// in each answer.
+    /// It runs once per batch, so that one push carries the whole batch and votes see all of it. The order here does
+    /// not ensure that a session learns of a removal before its consequences; each answer does that by flushing the
+    /// pending changes.
     fn catch_up(&mut self) {
         self.tell_missed();
         self.sessions.tell_seeds_to_all(&mut self.cx, &self.registry);
@@ -45,7 +45,7 @@ impl Seed {
         assert!(is_its_own, "entry {index} made changes of another epoch: {:?}", outcome.changes);
         self.leader.entry_resolved(&entry.body);
         self.log_changes(index, &outcome.changes);
-        // First what is pushed, then what ends, then the answers: an answer flushes what was noted.
+        // Record the changes before anything is answered, because an answer flushes the recorded changes.
         self.sessions.note(&outcome.changes);
         for change in &outcome.changes {
             self.end_lives(change);
@@ -68,7 +68,7 @@ impl Seed {
             Body::Own(request) => self.on_own_request_applied(index, request, outcome.applied),
             Body::Found { cluster, .. } => {
                 self.on_cluster_known(*cluster);
-                // Requests may have waited for this, and a seed whose list is older may not know all others.
+                // Requests may have waited for the bootstrap, and this seed's list may lack some of the seeds.
                 self.forward_again();
                 self.tell_shell_of_seeds();
             }
@@ -82,8 +82,8 @@ impl Seed {
         }
     }
 
-    /// A line for each change. What was decided without this seed is told in one line, once it has learned all of it;
-    /// and what an earlier run had logged, as far as it had applied it, not again.
+    /// Logs each new change. Changes that this seed missed are only counted, for one summary line once it has caught
+    /// up. Changes that an earlier run logged are skipped.
     fn log_changes(&mut self, index: u64, changes: &[Change]) {
         if self.leadership.is_news(index) {
             for change in changes {
@@ -122,7 +122,7 @@ impl Seed {
         }
     }
 
-    /// Forgets the soft state of lives that ended, and starts that of new ones.
+    /// Drops the soft state of a removed member, and creates that of a new one.
     fn end_lives(&mut self, change: &Change) {
         match &change.event {
             Event::Joined(new) => self.presence.admit(new.id),
@@ -139,8 +139,8 @@ impl Seed {
         }
     }
 
-    /// Whoever greeted this seed before it knew its cluster is answered, and what members of another one asked is
-    /// forgotten: the incarnations that they name are those of another log.
+    /// Answers the handshakes that arrived before this seed knew its cluster. Drops the requests from members of other
+    /// clusters, because their incarnations refer to another log.
     fn on_cluster_known(&mut self, cluster: ClusterId) {
         if self.leadership.learn_cluster(cluster) {
             let others = self.sessions.cluster_known(&mut self.cx, &self.registry, cluster);
@@ -148,7 +148,7 @@ impl Seed {
         }
     }
 
-    /// A life has ended: whatever was open about it is over.
+    /// Drops the state of a removed member, and answers the reports that wait for its death ballot.
     fn on_life_ended(&mut self, id: MemberId, index: u64) {
         self.presence.life_ended(self.cx.now, id);
         self.voter.life_ended(id);
@@ -157,7 +157,7 @@ impl Seed {
         }
     }
 
-    /// A snapshot took the registry's place: sessions are told what has changed, as far as it tells.
+    /// Replaces the registry with a snapshot, and sends sessions the changes that can be derived from it.
     pub(super) fn on_restored(&mut self, registry: Registry) {
         let before = self.registry.view();
         let ended: Vec<_> = registry.ended().copied().collect();
@@ -178,8 +178,9 @@ impl Seed {
         for change in &changes {
             self.end_lives(change);
         }
-        // JSON programs are told before `catch_up` pushes. Otherwise they would lag behind the new history and be
-        // sent a whole view, which JSON cannot express. They are closed last, after they heard of their own end.
+        // Send JSON clients the changes before `after_apply` pushes. Otherwise they would lag behind the new history
+        // and need a whole view, which JSON cannot express. Close removed ones last, after they have learned of their
+        // removal.
         self.sessions.tell_json_difference(&mut self.cx, &self.registry, &changes);
         self.tell_shell_of_seeds();
         self.catch_up();
@@ -188,15 +189,15 @@ impl Seed {
         self.sessions.close_ended_json(&mut self.cx, registry, presence, &changes);
     }
 
-    // ---- what ballots came to ----
+    // ---- outcomes of entries ----
 
-    /// The log has decided about a joiner.
+    /// Answers the requests for an applied join entry, or retries its ballot.
     fn on_registration_applied(&mut self, (ballot, index): (BallotId, u64), applied: &Applied) {
         let answer = match applied {
             Applied::Joined(incarnation) | Applied::Known(incarnation) => {
                 Answer::Admitted { incarnation: *incarnation, index }
             }
-            // Somebody else came first, or the voters are others by now: the seeds are asked again.
+            // Another joiner took the address or the voters changed, so retry the ballot.
             Applied::Refused(refusal) if matches!(refusal.why, Why::Superseded | Why::BadVotes) => {
                 let settled = self.leader.registration_outdated(&mut self.cx, ballot);
                 return self.on_settled(settled);
@@ -211,17 +212,20 @@ impl Seed {
             | Applied::LeaseRecorded
             | Applied::Left
             | Applied::Updated
-            | Applied::Died { .. } => panic!("a Join came to {applied:?}"),
+            | Applied::Died { .. } => panic!("unexpected outcome of a join: {applied:?}"),
         };
         let requests = self.leader.close_registration(ballot);
         self.reply_to_all(requests, &answer);
     }
 
-    /// How long each stage of a death took that this seed had decided, which leads. The reporter's two times are by its
-    /// own clock, the others by this one's.
+    /// Records the duration of each stage of a death that this leader decided. The first two timestamps are from the
+    /// reporter's clock, and the others from this seed's.
     fn measure_death(&mut self, stages: &Stages) {
         let Stages { suspected, reported, opened, carried, proposed } = *stages;
-        assert!(opened <= carried && carried <= proposed, "the stages of a death by one clock: {stages:?}");
+        assert!(
+            opened <= carried && carried <= proposed,
+            "the stages of a death are out of order: {stages:?}"
+        );
         if let (Some(suspected), Some(reported)) = (suspected, reported) {
             self.cx.measure("death_jury", reported.since(suspected));
         }
@@ -230,11 +234,12 @@ impl Seed {
         self.cx.measure("death_commit", self.cx.wall(self.cx.now).since(proposed));
     }
 
-    /// The log has decided about deaths: of those that it took, each ended with its change.
+    /// Records metrics for the applied deaths, and retries or rejects the invalid ones. `handle_member_removed` has
+    /// already closed the ballots of the valid ones.
     fn on_deaths_applied(&mut self, records: &[DeathRecord], applied: &Applied) {
         let left_out = match applied {
             Applied::Died { left_out } => left_out,
-            // Nobody may die before the founding.
+            // The entry precedes the bootstrap.
             Applied::Refused(_) => return,
             Applied::Founded
             | Applied::DirectoryRecorded
@@ -246,7 +251,7 @@ impl Seed {
             | Applied::Joined(_)
             | Applied::Known(_)
             | Applied::Left
-            | Applied::Updated => panic!("an entry about deaths came to {applied:?}"),
+            | Applied::Updated => panic!("unexpected outcome of a deaths entry: {applied:?}"),
         };
         if self.leadership.leads() {
             let is_removed = |record: &&DeathRecord| left_out.iter().all(|(dead, _)| *dead != record.dead);
@@ -256,12 +261,11 @@ impl Seed {
             records.iter().filter(is_own).for_each(|record| self.measure_death(&record.stages));
         }
         for (dead, refusal) in left_out {
-            // By ballot: where it was held again meanwhile, this entry is the old one's, and the new one goes on. Where
-            // none is held, another leader's was refused.
+            // Act only if the record is from the current round. It may come from an earlier round or another leader.
             let record = records.iter().find(|record| record.dead == *dead);
             let held = record.filter(|record| self.leader.holds_death(*dead, record.ballot));
             match held {
-                // The voters have changed since the ballot was held: it is held again.
+                // The voters changed after the ballot, so retry it.
                 Some(record) if refusal.why == Why::BadVotes => {
                     self.leader.death_failed(&mut self.cx, *dead, record.ballot);
                 }
@@ -271,7 +275,7 @@ impl Seed {
         }
     }
 
-    /// An entry was not taken. If this seed still leads, what it was about is taken up again.
+    /// Retries the work behind a failed proposal, if this seed still leads.
     pub(super) fn on_proposal_failed(&mut self, entry: Entry) {
         self.cx.count("proposals_failed");
         if !self.leadership.leads() {
@@ -297,8 +301,8 @@ impl Seed {
         }
     }
 
-    /// The log has decided about what a member asked for itself. It is told of a limit alone: all else it sees by its
-    /// view, and asks again where there is something left to ask for.
+    /// Answers a member's applied leave or tag change. Only an exceeded limit is reported as a rejection. The member
+    /// sees every other outcome in its view, and retries if necessary.
     fn on_own_request_applied(&mut self, index: u64, wish: &OwnRequest, applied: Applied) {
         let requests = self.leader.close_own_request(wish);
         let answer = match applied {
@@ -314,27 +318,25 @@ impl Seed {
         }
     }
 
-    // ---- who leads ----
+    // ---- leader changes ----
 
-    /// Votes never pass from one term to another: what was asked in it, hints, ballots and departures go. Which lives
-    /// ended lately, and the probes, stay: they are this seed's own knowledge.
+    /// Handles a leader or term change by dropping proposals, hints, ballots and members' own requests. Probes and the
+    /// list of recently removed members stay, because they do not depend on the term.
     pub(super) fn on_leader(&mut self, leader: Option<SeedId>, term: u64) {
         let Some(election) = self.leadership.follow(leader, term) else {
-            // Nothing new.
             return;
         };
         self.voter.begin_anew(leader, term);
         self.leader.begin_anew(election.is_new_term.then_some(term));
         self.presence.tell_anew(election.is_new_term);
-        // After what was known is thrown away, and before anything is reckoned from it.
+        // This must follow the reset of the soft state, and precede its use.
         self.presence.take_early(&self.registry, term);
         self.presence.new_leader(self.cx.now);
         let Some(leader) = leader else {
-            // What follows waits for one.
             return;
         };
         if !self.leadership.leads() {
-            // Whoever took this seed for the leader asks that one.
+            // Drop the buffered requests. Their seeds resend them to the real leader.
             self.forwarding.take_early();
         }
         let name = self.leadership.name(&self.registry, leader);
@@ -343,8 +345,8 @@ impl Seed {
         self.forward_again();
     }
 
-    /// Another seed is connected. What was on the old connection may be lost, and soft state is told as differences. So
-    /// a leader is told everything again, and it asks again for each vote that it waits for.
+    /// Handles a new connection to another seed. Messages on the old one may be lost, so this resends votes and
+    /// proposals. The leader also gets the pending requests and the full soft state, which is otherwise sent as deltas.
     pub(super) fn on_seed_up(&mut self, seed: SeedId, tells: (u64, String, Vec<KeyChange>)) {
         self.leadership.seed_up(&mut self.cx, &self.registry, seed, tells);
         self.leadership.record_directories(&mut self.cx, &self.registry);
@@ -353,7 +355,7 @@ impl Seed {
             self.presence.tell_anew(false);
             self.forward_again();
         }
-        // It may lead, though this seed has not heard so.
+        // The seed may be the leader, even if this seed does not know that yet.
         self.cast_again(seed);
         self.ask_again(seed);
     }

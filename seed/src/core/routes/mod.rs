@@ -1,8 +1,8 @@
-//! Which input goes where, and what follows from what.
+//! Dispatch of inputs to the core's modules. This is the only module that changes several of them.
 //!
-//! A seed has three doors, and a file for each: sessions (`session`), other seeds and probes (`ballot`), and the
-//! replicated log (`log`). What falls due by itself is in `upkeep`. Requests pass from one to the other here: asked
-//! on a session, forwarded to the leader, decided, answered.
+//! `session` and `queries` handle clients, `ballot` handles other seeds and probes, and `log` and `seed_set` handle
+//! Raft. `lease` grants leases, and `upkeep` does the periodic work. This file forwards requests to the leader and
+//! returns their answers.
 
 mod ballot;
 mod lease;
@@ -21,7 +21,7 @@ use super::forwarding::{Caller, PendingRequest};
 use super::request::RequestId;
 
 impl Seed {
-    /// One line for each input: what follows from it stands in the file that its door has.
+    /// Dispatches an input to its handler.
     pub(super) fn take(&mut self, input: Input) {
         match input {
             Input::Wake => {}
@@ -60,7 +60,7 @@ impl Seed {
         }
     }
 
-    // ---- requests, at the seed that was asked ----
+    // ---- requests, at the forwarding seed ----
 
     /// Sends a request to the leader, or keeps it until there is one.
     fn forward(&mut self, forwarded: ForwardedRequest, caller: Caller) {
@@ -76,7 +76,7 @@ impl Seed {
                     );
                     self.answer(PendingRequest { forwarded, caller }, Answer::Refused(refusal));
                 }
-                // A refusal would be taken for a verdict; who reports or leaves asks again by itself.
+                // The peer would mistake a rejection for a decision. It retries by itself.
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {
                     self.cx.count("requests_dropped");
                 }
@@ -86,8 +86,8 @@ impl Seed {
         self.send_to_leader(number, forwarded);
     }
 
-    /// Does nothing where there is no leader, or no cluster yet: it is sent at the next election, at the founding, or
-    /// within a second of either.
+    /// Sends a request to the leader. Does nothing if there is no leader or no cluster yet; the request is then resent
+    /// after the election or the bootstrap.
     fn send_to_leader(&mut self, number: u64, forwarded: ForwardedRequest) {
         match self.leadership.leader() {
             Some(leader) if self.leadership.is_ready(&self.registry) => {
@@ -97,12 +97,12 @@ impl Seed {
                     self.cx.tell_seed(leader, MeshMessage::Request { number, forwarded });
                 }
             }
-            // It is sent when there is one.
             Some(_) | None => {}
         }
     }
 
-    /// There is a leader to ask: what was not answered yet is asked again, now and with the next upkeep.
+    /// Resends the unanswered requests once a leader is reachable. One batch goes now, and the rest with the following
+    /// upkeeps. A new leader first handles the requests that it buffered.
     fn forward_again(&mut self) {
         if self.leadership.leads() && self.registry.cluster().is_some() {
             for (request, forwarded) in self.forwarding.take_early() {
@@ -119,8 +119,8 @@ impl Seed {
         }
     }
 
-    /// The leader has answered. Where the answer is about an entry, it waits until that is applied here: who asks a
-    /// seed is never told more than what that seed can show.
+    /// Handles the leader's answer. An answer about an entry waits until that entry is applied here, so that a client
+    /// never learns more than this seed's registry shows.
     fn on_answered(&mut self, number: u64, answer: Answer) {
         let index = match &answer {
             Answer::Admitted { index, .. } | Answer::Recorded { index } => *index,
@@ -130,7 +130,7 @@ impl Seed {
         self.deliver_answers();
     }
 
-    /// Passes on the answers whose entries are applied here.
+    /// Delivers the answers whose entries are applied here.
     fn deliver_answers(&mut self) {
         for (request, answer) in self.forwarding.due(self.registry.applied()) {
             self.answer(request, answer);
@@ -139,7 +139,7 @@ impl Seed {
 
     // ---- requests, at the leader ----
 
-    /// Tells the seed that forwarded a request what came of it.
+    /// Sends the answer to the seed that forwarded the request.
     fn reply(&mut self, request: RequestId, answer: Answer) {
         let RequestId { seed, number } = request;
         if seed == self.leadership.me() {

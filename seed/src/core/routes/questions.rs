@@ -1,7 +1,8 @@
-//! What is asked of a seed by whoever wants to know, or has a wish, and needs not be a member: an operator's tools, the
-//! library, a page.
+//! Routes for queries and commands from clients that need not be members, such as the CLI, the library and the web
+//! page.
 //!
-//! A seed that has not been led since it started tells nothing: its own disk may be old, and a view never goes back.
+//! A seed serves no view until it has seen a leader in this run, because its disk may be stale and a client's view must
+//! never go backwards.
 
 use std::collections::BTreeSet;
 
@@ -18,17 +19,18 @@ use crate::core::entry::DeathRecord;
 use crate::core::forwarding::Caller;
 use crate::core::leader::check_seed_change;
 
-/// Members covered by one message: it stays within the size limit even if each has the most links.
+/// The number of members per message. It keeps a message within the size limit even if every member has the maximum
+/// number of links.
 const TOLD_TOGETHER: usize = 1_000;
 
-/// Whoever asks for more changes than that may as well ask for all members.
+/// A request for the changes of more epochs than this is rate-limited like a request for the whole view.
 const FEW_CHANGES: u64 = 100;
 
-/// Why a seed tells nothing.
+/// The reason why a seed does not serve queries after a restart.
 const NOT_LED: &str = "this seed has not seen a leader since it started";
 
 impl Seed {
-    /// Why nothing can be told yet, if that is so.
+    /// Returns the reason why this seed cannot serve a view yet, if any.
     fn nothing_to_tell(&self) -> Option<&'static str> {
         match self.registry.cluster() {
             None => Some("the cluster has not bootstrapped yet"),
@@ -37,7 +39,7 @@ impl Seed {
         }
     }
 
-    /// A refusal closes the session, for whoever watches has nothing to do on it then, and tries again.
+    /// Sends an observer the view. A rejection closes the session, so that the observer retries.
     pub(super) fn on_observe(&mut self, id: SessionId, linearizable: bool) {
         if let Some(why) = self.nothing_to_tell() {
             return self.sessions.close(&mut self.cx, id, CloseReason::Refused(why.to_owned()));
@@ -77,9 +79,9 @@ impl Seed {
         }
     }
 
-    /// Hands words to any peer that holds a session here, which broadcasts them.
+    /// Passes a message to a peer with a session here, which broadcasts it.
     pub(super) fn on_say(&mut self, id: SessionId, content: bytes::Bytes, via: String) {
-        // Checked here: passed on, it might not fit a frame of gossip.
+        // Check the size here, because the message might not fit in a gossip frame.
         if content.len() > CONTENT_BYTES_MAX || via.len() > VIA_BYTES_MAX {
             let detail = format!("the message is too large: at most {CONTENT_BYTES_MAX} bytes");
             return self.sessions.send(&mut self.cx, id, SessionMessage::Said(Err(detail)));
@@ -89,7 +91,7 @@ impl Seed {
             return self.sessions.send(&mut self.cx, id, SessionMessage::Said(Err(detail)));
         }
         let said = match self.sessions.any_peer(&mut self.cx, &self.registry) {
-            // Handed over, not delivered: the address says to whom.
+            // The reply names the peer that got the message. It does not confirm delivery.
             Some((peer, address)) => {
                 self.sessions.send(&mut self.cx, peer, SessionMessage::Say { content, via });
                 Ok(address)
@@ -114,7 +116,7 @@ impl Seed {
         }
     }
 
-    /// An operator says of whom the cluster is to be rid. This seed passes it on as its own word, and no other's.
+    /// Handles an operator's revocation. This seed signs it in its own name and forwards it to the leader.
     pub(super) fn on_revoke(&mut self, id: SessionId, revoked: Revoked) {
         let is_there = match revoked {
             Revoked::Member(member) => self.registry.member(member).is_some(),
@@ -140,8 +142,8 @@ impl Seed {
         self.sessions.send(&mut self.cx, id, SessionMessage::Revocation(Err(refusal)));
     }
 
-    /// A member missed something; or one that was removed meanwhile, and asks to be registered next: so a question that
-    /// is one too many is dropped, and does not end the session.
+    /// Sends the changes since `epoch`. A request over the rate limit is dropped without closing the session, because a
+    /// removed member needs the session to register again.
     pub(super) fn on_changes_since(&mut self, id: SessionId, epoch: Epoch) {
         let has_missed_much = self.registry.epoch().0.saturating_sub(epoch.0) > FEW_CHANGES;
         let members = self.registry.members().len();
@@ -159,7 +161,7 @@ impl Seed {
         self.sessions.send(&mut self.cx, id, SessionMessage::Evidence(evidence));
     }
 
-    /// The links, in parts that fit a message however many each member has.
+    /// Sends the overlay's links in chunks, followed by an empty chunk.
     pub(super) fn on_overlay_request(&mut self, id: SessionId) {
         let links: Vec<_> = self.presence.links().collect();
         for part in links.chunks(TOLD_TOGETHER).chain([[].as_slice()]) {
@@ -167,7 +169,7 @@ impl Seed {
         }
     }
 
-    /// How far members are, in parts as well.
+    /// Sends the members' progress in chunks, followed by an empty chunk.
     pub(super) fn on_progress_request(&mut self, id: SessionId) {
         let progress: Vec<_> = self.sessions.progress().collect();
         for part in progress.chunks(TOLD_TOGETHER).chain([[].as_slice()]) {
@@ -175,7 +177,7 @@ impl Seed {
         }
     }
 
-    /// What is remembered of the epochs before. Tags are few enough for one message.
+    /// Sends the history of recent epochs in chunks, followed by an empty chunk. All retained tags fit in one message.
     pub(super) fn on_past_request(&mut self, id: SessionId) {
         if let Some(why) = self.nothing_to_tell() {
             return self.sessions.close(&mut self.cx, id, CloseReason::Refused(why.to_owned()));
@@ -191,7 +193,7 @@ impl Seed {
         self.sessions.send(&mut self.cx, id, status);
     }
 
-    /// How a death was found, while the registry remembers it.
+    /// Returns the evidence of a death, if the registry still has it.
     fn evidence(&self, dead: MemberId) -> Option<Evidence> {
         let death = self.registry.deaths().rev().find(|death| death.record.dead == dead)?;
         let DeathRecord { cause, reporter, jurors, ballot, votes, found, stages, .. } = death.record.clone();
@@ -223,7 +225,7 @@ impl Seed {
                 .map(|(id, seed)| (seed.address.clone(), registry.votes(*id)))
                 .collect(),
             available: leadership.available(now, registry, &registry.voters().into_iter().collect()) as u64,
-            // One that cannot be reached leads nobody here.
+            // Report no leader while it is unreachable.
             leader: leadership.leader().filter(|_| takes_part).map(|l| leadership.name(registry, l)),
             term: leadership.term(),
             applied: registry.applied(),

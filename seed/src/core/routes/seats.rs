@@ -1,4 +1,4 @@
-//! From the replicated log, too: who the seeds are, and which of them vote.
+//! Routes for committed changes to the seeds, their keys and the voter sets, and for revocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use crate::core::Seed;
 use crate::core::effect::Effect;
 use crate::core::entry::{Applied, Body};
 
-/// What a member is told that was revoked.
+/// The close reason that a revoked member receives.
 const REVOKED: &str = "revoked by the operators of this cluster";
 
 impl Seed {
-    /// An entry is applied that an operator has asked for.
+    /// Logs and answers an applied seed change or revocation.
     pub(super) fn on_seed_change_applied(&mut self, index: u64, body: &Body, applied: &Applied) {
         let answer = match applied {
             Applied::Refused(refusal) => Answer::Refused(refusal.clone()),
@@ -28,9 +28,9 @@ impl Seed {
             | Applied::Left
             | Applied::Updated
             | Applied::LeaseRecorded
-            | Applied::Died { .. } => panic!("a change of the seeds came to {applied:?}"),
+            | Applied::Died { .. } => panic!("unexpected outcome of a seed change: {applied:?}"),
         };
-        if let (true, Answer::Recorded { .. }) = (self.leadership.is_news(index), &answer) {
+        if self.leadership.is_news(index) && matches!(answer, Answer::Recorded { .. }) {
             let line = self.seed_change_line(body);
             self.cx.log(line);
         }
@@ -46,19 +46,19 @@ impl Seed {
         self.tell_shell_of_seeds();
     }
 
-    /// Seeds go by other keys, or have some from now on.
+    /// Handles an applied key rotation, or the switch to a secure cluster.
     pub(super) fn on_keys_applied(&mut self, index: u64, body: &Body, applied: &Applied) {
         if let Applied::Refused(_) = applied {
             return self.cx.count("keys_refused");
         }
-        // That it is closed lasts: a seed that was away when it was decided says so when it learns it.
+        // The switch is permanent, so a seed logs it even while catching up.
         let is_closed_unsaid = matches!(body, Body::Close(_)) && index > self.cx.config.printed;
         if self.leadership.is_news(index) || is_closed_unsaid {
             let line = self.seed_change_line(body);
             self.cx.log(line);
         }
         if let Body::SeedKey { seed, .. } = body {
-            // It may have voted by its new key before.
+            // The seed may already have voted with its new key, and those votes were ignored.
             self.ask_again(*seed);
         }
         self.tell_shell_of_seeds();
@@ -86,24 +86,24 @@ impl Seed {
                     Revoked::Token(token) => line.show("token", token),
                 }
             }
-            other => panic!("{other:?} changes no seed"),
+            other => panic!("{other:?} is not a seed change"),
         }
     }
 
-    /// The sets of voters have changed, by the log's own entry at `index`.
+    /// Applies Raft's membership entry at `index`.
     pub(super) fn on_voters(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
         if self.registry.seed_sets() != sets {
             self.voter.voters_changed(self.cx.now);
         }
         self.registry.set_seeds(index, sets);
         self.leader.voters_are(self.registry.seed_sets());
-        // Before the founding there are no seeds to tell of, but those of everybody's own list.
+        // Before bootstrap the registry has no seeds, and the shell uses the seed list.
         if self.registry.cluster().is_some() {
             self.tell_shell_of_seeds();
         }
     }
 
-    /// The seeds to be connected with: those that there are, and those that still have a vote.
+    /// Emits the seeds to stay connected to. A removed seed counts as gone only once it no longer votes.
     pub(super) fn tell_shell_of_seeds(&mut self) {
         self.leadership.learn_names(&self.registry);
         let seeds: BTreeMap<SeedId, String> =

@@ -1,8 +1,8 @@
-//! From sessions: what is asked on them, and what is answered.
+//! Routes for messages on sessions, and for the answers to them.
 //!
-//! What a session says is checked here as far as this seed can: who it is, how often it asks, whether it fits a frame.
-//! Whether it is right, the leader and the log decide. What comes too often is answered where somebody waits for the
-//! answer, and counted and dropped where it is asked again by itself.
+//! This seed checks the sender's identity, the rate limits and the message size. The leader and the registry validate
+//! the content. A request over a rate limit is rejected if the client waits for an answer, and is counted and dropped
+//! if the client retries by itself.
 
 use coterie_common::limits::{JURY_MAX, LINKS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{
@@ -47,14 +47,15 @@ impl Seed {
         }
     }
 
-    /// Ready means that it can have something decided, not merely that it listens.
+    /// Builds a pong. Its `ready` flag means that this seed can get a decision, not merely that it listens.
     fn pong(&self, nonce: u64) -> Message {
         let address = self.cx.config.address;
         let ready = self.takes_part();
         Message::Pong { nonce, address, life: None, incarnation: None, ready }
     }
 
-    /// Why a list or a view is not given now, if that was asked for: it is much work, and was asked for too often.
+    /// Applies the rate limits to a request for a list or a view, which is expensive. Returns the reason if a limit is
+    /// exceeded.
     fn asks_too_often(&mut self, id: SessionId, message: &SessionMessage) -> Option<String> {
         let asks_for_all = matches!(
             message,
@@ -98,7 +99,7 @@ impl Seed {
             SessionMessage::Confirm(member) => self.on_confirm(id, member),
             SessionMessage::ChangesSince(epoch) => self.on_changes_since(id, epoch),
             SessionMessage::Hint { suspect, cause } => self.on_hint(id, suspect, cause),
-            // Who reports or leaves asks again by itself.
+            // The peer retries these by itself.
             SessionMessage::Report(_) | SessionMessage::Own(_) if !self.may_ask(id) => {
                 self.cx.count("requests_dropped");
             }
@@ -114,7 +115,7 @@ impl Seed {
             SessionMessage::PastRequest => self.on_past_request(id),
             SessionMessage::Unwell(score) => self.sessions.unwell(id, score),
             SessionMessage::StatusRequest => self.on_status_request(id),
-            // The shell has looked at it, which knows from where it came.
+            // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Show(_) => {}
             SessionMessage::Registered(_)
             | SessionMessage::List(_)
@@ -148,14 +149,13 @@ impl Seed {
 
     fn on_register(&mut self, id: SessionId, joiner: Candidate) {
         self.cx.log(Line::new("REGISTER_REQUEST").with("peer", joiner.address));
-        let checked = match self.sessions.may_register(self.cx.now, id) {
-            true => check_tags(&joiner),
-            false => {
-                let most = REGISTRATIONS_PER_SECOND.get();
-                let detail =
-                    format!("rate limit exceeded: at most {most} registrations per second on one session");
-                Err(Refusal::new(Why::TooOften, detail))
-            }
+        let checked = if self.sessions.may_register(self.cx.now, id) {
+            check_tags(&joiner)
+        } else {
+            let most = REGISTRATIONS_PER_SECOND.get();
+            let detail =
+                format!("rate limit exceeded: at most {most} registrations per second on one session");
+            Err(Refusal::new(Why::TooOften, detail))
         };
         let forwarded = ForwardedRequest::Register(joiner);
         let caller = Caller::Session(id);
@@ -165,7 +165,7 @@ impl Seed {
         }
     }
 
-    /// A registration without a session, from within the process.
+    /// Handles a registration from within this process, without a session.
     pub(super) fn register_local(&mut self, request: u64, joiner: Candidate) {
         self.cx.log(Line::new("REGISTER_REQUEST").with("peer", joiner.address));
         self.forward(ForwardedRequest::Register(joiner), Caller::Local(request));
@@ -179,7 +179,8 @@ impl Seed {
         }
     }
 
-    /// From members alone, since each costs this seed a probe. Dropped, it is missed by nobody: the report follows.
+    /// Handles a hint. Only members may send one, because it costs a probe. Dropping a hint is harmless, because the
+    /// report follows.
     fn on_hint(&mut self, id: SessionId, suspect: MemberId, cause: Cause) {
         let is_allowed = self.sessions.may_hint(self.cx.now, id);
         let member = self.sessions.member_on(id);
@@ -195,14 +196,14 @@ impl Seed {
             let refusal = too_many_votes(&report);
             return self.sessions.send(&mut self.cx, id, SessionMessage::Rejected { dead, refusal });
         }
-        // A JSON program knows addresses only: it means the life that is there now.
+        // A JSON client knows only addresses, so it means the current member at this address.
         if report.dead.incarnation == Incarnation::NONE
             && let Some(member) = self.registry.at(report.dead.address)
         {
             report.dead = member.id;
         }
-        // One that was admitted elsewhere and not yet here may report: a seed that has just started would call
-        // everybody a stranger. The leader, which has every entry, asks again.
+        // Accept a reporter whose join is not applied here yet, or a seed that has just started would reject everyone.
+        // The leader checks again with its complete registry.
         let reporter = self.sessions.member_on(id).filter(|m| self.registry.may_be_member(*m));
         let Some(reporter) = reporter else {
             let dead = report.dead;
@@ -215,14 +216,16 @@ impl Seed {
         self.forward(ForwardedRequest::Report { report, reporter }, Caller::Session(id));
     }
 
-    /// On the member's own session, and signed by it: whoever reads the view knows its life, and could open one in its
-    /// name. No answer is sent: the change is pushed. Who is not applied here yet asks again.
+    /// Forwards a leave or tag change that arrives on the member's own session with its signature. The signature is
+    /// needed because anyone who reads the view could open a session in the member's name.
+    ///
+    /// The member sees the result in its view. If its join is not applied here yet, it retries.
     fn on_own_request(&mut self, id: SessionId, request: OwnRequest) {
         let member = request.member();
         if let OwnWish::Update(update) = &request.wish
             && tag_bytes(&update.tags) > TAG_BYTES_MAX
         {
-            // The peer looks after that itself.
+            // A correct peer checks the size before it sends.
             return self.cx.count("frames_out_of_place");
         }
         if self.sessions.member_on(id) != Some(member) {
@@ -246,9 +249,9 @@ impl Seed {
         }
     }
 
-    // ---- what is answered ----
+    // ---- answers ----
 
-    /// Passes an answer on to who asked. What it is about is applied here.
+    /// Delivers an answer to the client. The entry that it refers to is already applied here.
     pub(super) fn answer(&mut self, request: PendingRequest, answer: Answer) {
         let session = match request.caller {
             Caller::Local(request) => return self.cx.want(Effect::Reply { request, answer }),
@@ -269,7 +272,7 @@ impl Seed {
                 let dead = report.dead;
                 let has_ended = || self.registry.ended().rev().any(|ended| ended.id == dead);
                 if refusal.why == Why::NotMember && has_ended() {
-                    // It came late: others had reported the same. That is what was wanted, and nobody's trouble.
+                    // Other reports already removed the member. That is the desired outcome, so log no rejection.
                     self.cx.count("reports_late");
                     return self.sessions.send(
                         &mut self.cx,
@@ -295,7 +298,7 @@ impl Seed {
                 };
                 self.sessions.send(&mut self.cx, session, SessionMessage::Revocation(answer));
             }
-            // What is in the log is pushed to every session; nothing more is to be said.
+            // Committed changes are pushed to every session, so no separate answer is needed.
             (
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_),
                 Answer::Recorded { .. } | Answer::Admitted { .. },
@@ -314,18 +317,18 @@ impl Seed {
 
     fn answer_admitted(&mut self, id: SessionId, member: MemberId) {
         if !self.sessions.is_there(id) {
-            // It has ended meanwhile: who asked will ask again, and be known.
+            // The joiner will retry, and then be recognised as a member.
             return;
         }
         if self.registry.member(member).is_none() {
-            // It was admitted, and has ended since: it has to come as another life.
+            // The joiner was admitted and has been removed since. It must rejoin with a new run ID.
             let ended = SessionMessage::Registered(Registration::Refused(Why::Ended.into()));
             return self.sessions.send(&mut self.cx, id, ended);
         }
         self.sessions.admitted(&mut self.cx, &self.registry, &self.presence, (id, member));
     }
 
-    /// Tells a member to dial another one. Where its session has ended, nobody does.
+    /// Orders `member` to dial `dials`, to repair the overlay. Does nothing if the member has no session here.
     pub(super) fn mend(&mut self, member: MemberId, dials: Address) {
         if let Some(session) = self.sessions.of(member).first() {
             self.sessions.send(&mut self.cx, *session, SessionMessage::Dial(dials));

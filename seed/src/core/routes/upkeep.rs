@@ -1,6 +1,6 @@
-//! What falls due by itself: silence, absence, soft state, an overlay that came apart.
+//! Periodic work: silent sessions, absent members, soft state and overlay repair.
 //!
-//! None of it is urgent, so it is looked at ten times a second, in one place; but for requests whose time is over.
+//! None of it is urgent, so it runs every 100 ms. Only request timeouts are checked at every step.
 
 use std::time::Duration;
 
@@ -12,16 +12,15 @@ use coterie_common::{Refusal, Why};
 use crate::core::Seed;
 use crate::core::forwarding::Expired;
 
-/// How often everything is looked at.
+/// The upkeep interval.
 const EVERY: Knob<Duration> = Knob::new("seed/upkeep/EVERY", Duration::from_millis(100));
 
-/// How often what concerns each session and each member is looked at: the less often the more there are, so that an
-/// idle seed is idle. So much for each of them, which is some two hundred times what a look takes; once a second at
-/// least.
+/// The interval between scans of all sessions and members, per session and member, up to `SCAN_INTERVAL_MAX`. It is
+/// about 200 times the cost of scanning one, so an idle seed stays idle in a large cluster.
 const EVERY_FOR_EACH: Knob<Duration> = Knob::new("EVERY_FOR_EACH", Duration::from_micros(50));
 const ALL_AT_LEAST: Knob<Duration> = Knob::new("ALL_AT_LEAST", Duration::from_secs(1));
 
-/// What is wrong with a seed whose probes come to nothing.
+/// The health warning of a seed whose probes keep failing.
 const CANNOT_PROBE: &str = "this seed cannot probe or vote";
 
 impl Seed {
@@ -65,7 +64,7 @@ impl Seed {
         }
     }
 
-    /// What takes time for each session and each member.
+    /// Does the upkeep whose cost grows with the number of sessions and members.
     fn look_at_everybody(&mut self, conducts: bool) {
         self.presence.expire(self.cx.now);
         let quiet = self.sessions.silence().quiet(&self.cx);
@@ -89,7 +88,7 @@ impl Seed {
         for request in unknown {
             self.cx.count("answers_unknown_here");
             match request.forwarded {
-                // Nothing was refused: the view will tell what was decided.
+                // The request was not rejected, and the view will show the result.
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {}
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
@@ -109,7 +108,7 @@ impl Seed {
             }
             let detail = match request.forwarded {
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {
-                    // That nobody could decide is no verdict. Who reports or leaves asks again by itself.
+                    // A timeout is not a decision. The peer retries by itself.
                     self.cx.count("requests_undecided");
                     continue;
                 }
@@ -135,7 +134,7 @@ impl Seed {
 
     fn tell_soft_state(&mut self) {
         let Some(leader) = self.leadership.leader() else {
-            // There is nobody to tell: the next leader is told everything.
+            // The next leader gets the full state.
             return;
         };
         let held = self.sessions.held(&self.registry);
@@ -143,22 +142,23 @@ impl Seed {
         let term = self.leadership.term();
         let now = self.cx.wall(self.cx.now);
         for news in self.presence.news(held, means, (term, now)) {
-            match self.leadership.leads() {
-                true => self.presence.take_own(leader, news),
-                false => self.cx.tell_seed(leader, MeshMessage::Soft(news)),
+            if self.leadership.leads() {
+                self.presence.take_own(leader, news);
+            } else {
+                self.cx.tell_seed(leader, MeshMessage::Soft(news));
             }
         }
     }
 
-    /// Opens a ballot about each member that has been absent for too long, and gives up those about members that are
-    /// back.
+    /// Opens a ballot about each member that has been absent for too long, and cancels the queued ballots about members
+    /// that have reappeared.
     fn find_absent(&mut self) {
         let is_there = |seed| self.leadership.is_available(self.cx.now, &self.registry, seed);
         let absent = self.presence.absent(&self.cx, &self.registry, is_there);
         self.leader.withdraw_absences(&mut self.cx, |member, cause| match cause {
             Cause::Absent => self.presence.is_missed(member),
             Cause::Lapsing => self.voter.is_lapsing(member),
-            // Somebody else's doubt.
+            // A peer reported this one.
             _ => true,
         });
         for member in absent {
@@ -171,9 +171,9 @@ impl Seed {
         }
     }
 
-    /// Tells a member of each smaller piece of the overlay to dial into a larger one, by a seed that has its session.
-    /// Where that has ended within the last 200 ms, in a large cluster within the last second, the order is dropped,
-    /// and repeated after 2 s.
+    /// Orders a member of each smaller overlay component to dial into a larger one, through a seed that holds its
+    /// session. If that session ended within the last 200 ms (1 s in a large cluster), the order is lost and repeated
+    /// after 2 s.
     fn repair_overlay(&mut self) {
         let now = self.cx.now;
         let me = self.leadership.me();

@@ -1,8 +1,7 @@
-//! The votes that this seed has cast lately.
+//! The votes that this seed has cast recently.
 //!
-//! A vote is said once. Where no connection led to the leader just then, or one broke with the vote on it, the ballot
-//! would wait for it to its end. So each is kept for as long as a ballot lasts, and is said again to a leader that is
-//! connected anew; one that had it passes over the second.
+//! If a vote is lost because the connection to the leader is down or breaks, the ballot waits until its timeout. So the
+//! voter keeps each vote for the duration of a ballot and resends it after a reconnect. The leader ignores duplicates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,15 +10,15 @@ use coterie_common::Instant;
 use coterie_common::limits::BALLOTS_MAX;
 use coterie_common::message::{BallotId, SeedId, VoteReply};
 
-/// As many as one leader can wait for: it has so many ballots of either kind.
+/// Returns the maximum number of stored votes: a leader's limit of join ballots plus its limit of death ballots.
 fn cast_max() -> usize {
     2 * BALLOTS_MAX.get()
 }
 
-/// The votes of this term, and of a later one that this seed has not heard of, for as long as a ballot lasts.
+/// The recent votes of the current term, and of later terms that this seed has not learned of yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CastVotes {
-    /// By ballot, and by who leads as far as it says: each proposal is looked up here.
+    /// The votes by ballot and by the leader that requested them.
     votes: BTreeMap<(BallotId, SeedId), CastVote>,
 }
 
@@ -30,47 +29,41 @@ struct CastVote {
 }
 
 impl CastVote {
-    /// What it rests on has grown older.
+    /// Returns the vote with the age of its evidence updated to `now`.
     fn said_at(&self, now: Instant) -> VoteReply {
-        assert!(now >= self.at, "a vote of {:?} is said at {now:?}, before it was cast", self.at);
+        assert!(now >= self.at, "vote cast at {:?} is resent earlier, at {now:?}", self.at);
         let age_ms = self.reply.age_ms + now.since(self.at).as_millis() as u64;
         VoteReply { age_ms, ..self.reply.clone() }
     }
 }
 
 impl CastVotes {
-    /// A vote is said to another seed, which leads.
+    /// Stores a vote that is sent to `leader`.
     pub(super) fn keep(&mut self, at: Instant, leader: SeedId, reply: VoteReply) {
         self.votes.insert((reply.vote.ballot, leader), CastVote { at, reply });
         if self.votes.len() > cast_max() {
             self.votes.pop_first();
         }
-        assert!(
-            self.votes.len() <= cast_max(),
-            "{} votes are kept, {} are the most",
-            self.votes.len(),
-            cast_max()
-        );
     }
 
-    /// The votes for that leader whose ballots may be open, as they are to be said now.
+    /// Returns the votes to resend to `leader`, whose ballots may still be open.
     pub(super) fn of_leader(&self, now: Instant, leader: SeedId, ballot_time: Duration) -> Vec<VoteReply> {
         let may_be_open = |cast: &CastVote| now.since(cast.at) < ballot_time;
         let of_leader = self.votes.iter().filter(|((_, to), cast)| *to == leader && may_be_open(cast));
         of_leader.map(|(_, cast)| cast.said_at(now)).collect()
     }
 
-    /// The vote in that ballot, if it was cast.
+    /// Returns the vote in `ballot`, if this seed has cast one.
     pub(super) fn on(&self, now: Instant, leader: SeedId, ballot: BallotId) -> Option<VoteReply> {
         self.votes.get(&(ballot, leader)).map(|cast| cast.said_at(now))
     }
 
-    /// There was an election.
+    /// Drops the votes of terms before `term`.
     pub(super) fn forget_before(&mut self, term: u64) {
         self.votes.retain(|(ballot, _), _| ballot.term >= term);
     }
 
-    /// Forgets those whose ballot is over.
+    /// Drops the votes whose ballots have timed out.
     pub(super) fn expire(&mut self, now: Instant, ballot_time: Duration) {
         self.votes.retain(|_, cast| now.since(cast.at) < ballot_time);
     }

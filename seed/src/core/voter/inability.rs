@@ -1,38 +1,39 @@
-//! Whether this seed's probes have come to nothing for long: no descriptor, no port, no route.
+//! Detection of a lasting inability to probe, for lack of file descriptors, ports or a route.
 //!
-//! One that could not be made is an accident, and makes a ballot be held again. A seed that makes none for long casts
-//! no vote, and who counts on it should know.
+//! A single failure only causes a ballot to be retried. A seed whose probes keep failing cannot vote, so it reports
+//! that it is not ready.
 
 use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::knob::Knob;
 
-/// If all probes fail for this long, it is no accident. If none is tried for this long, nothing is known.
+/// How long all probes must fail for the failure to count as lasting. A gap this long without a probe resets the
+/// streak.
 const UNABLE_FOR: Knob<Duration> = Knob::new("UNABLE_FOR", Duration::from_secs(10));
 
-/// The first and the last of the probes that came to nothing one after the other.
+/// The times of the first and the last failure in the current streak of probes that could not be made.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Inability(Option<(Instant, Instant)>);
 
 impl Inability {
-    /// A probe could not be made.
+    /// Records a probe that could not be made.
     pub(super) fn failed(&mut self, now: Instant) {
         let row = self.0.filter(|(_, last)| now.since(*last) < UNABLE_FOR.get());
         self.0 = Some((row.map_or(now, |(first, _)| first), now));
     }
 
-    /// A probe was made, whatever it found.
+    /// Records a probe that was made, whatever its finding.
     pub(super) fn worked(&mut self) {
         self.0 = None;
     }
 
-    /// Whether none could be made for long.
+    /// Returns whether probes have been failing for at least `UNABLE_FOR`.
     pub(super) fn lasts(&self, now: Instant) -> bool {
         self.0.is_some_and(|(first, last)| {
             assert!(
                 first <= last && last <= now,
-                "probes failed from {first:?} to {last:?}, and it is {now:?}"
+                "probes failed from {first:?} to {last:?}, but now is {now:?}"
             );
             last.since(first) >= UNABLE_FOR.get() && now.since(last) < UNABLE_FOR.get()
         })
@@ -53,8 +54,8 @@ mod tests {
         }
         inability.failed(at(10));
         assert!(inability.lasts(at(10)));
-        assert!(!inability.lasts(at(20)), "nobody has tried since");
-        // Once in a while is no row.
+        assert!(!inability.lasts(at(20)), "no probe was tried since");
+        // A failure after a long gap starts a new streak.
         inability.failed(at(20));
         assert!(!inability.lasts(at(20)));
         for second in 21..=30 {

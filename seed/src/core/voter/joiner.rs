@@ -1,7 +1,7 @@
-//! The cheap checks of somebody who wants to be a member, before it is probed.
+//! The cheap checks of a joiner, which run before it is probed.
 //!
-//! Each seed checks by its own registry, which is at least as new as the leader's when it asked. These are limits and
-//! early answers: what all seeds must agree on is checked again by the registry.
+//! Each voter checks against its own registry, which is at least as new as the leader's was when it opened the ballot.
+//! These checks enforce limits and reject early. The registry repeats those on which all seeds must agree.
 
 use coterie_common::limits::{MEMBERS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{Candidate, RegisterProposal, Seat};
@@ -10,8 +10,8 @@ use coterie_common::{Incarnation, Refusal, Why, tag_bytes};
 use crate::core::context::Context;
 use crate::core::registry::Registry;
 
-/// Tags that are too long are refused where they come in: passed on, they might not fit a frame. Checked again by every
-/// voter.
+/// Checks the size of a joiner's tags. The receiving seed calls this before forwarding, because the request might not
+/// fit in a frame. Every voter checks again.
 pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
     match tag_bytes(&joiner.tags) {
         bytes if bytes > TAG_BYTES_MAX => Err(Refusal::new(
@@ -22,7 +22,7 @@ pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
     }
 }
 
-/// Whether a proposal to admit somebody makes sense, by this seed's registry.
+/// Validates a join proposal against this seed's registry.
 pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterProposal) -> Result<(), Refusal> {
     let joiner = &proposal.candidate;
     let me = cx.config.address;
@@ -35,8 +35,7 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
             ),
         ));
     }
-    // By the addresses that can be compared: a seed that the list names by a host name is not recognised, but for this
-    // one itself.
+    // Other seeds that are listed by host name are not recognised here.
     let is_seed = |seed: &Seat| seed.address.parse() == Ok(joiner.address);
     if joiner.address == me || registry.seeds().values().any(is_seed) {
         return Err(Refusal::new(
@@ -51,7 +50,7 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
         registry.check_token(joiner, cx.wall(cx.now))?;
     }
     check_tags(joiner)?;
-    // A life that takes another's place adds nobody.
+    // A joiner that replaces a member does not increase the count.
     if registry.at(joiner.address).is_none() && registry.members().len() >= MEMBERS_MAX {
         return Err(Refusal::new(
             Why::Limit,
@@ -59,15 +58,12 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
         ));
     }
     if !joiner.tags.is_empty() {
-        // The tags of a life that it would replace are counted with the others: a little too strict, and simple.
+        // The tags of the replaced member still count, which is slightly too strict but simple.
         registry.check_all_tags(tag_bytes(&joiner.tags))?;
     }
     if registry.is_ended(joiner.address, joiner.life) {
         return Err(Why::Ended.into());
     }
     let present = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
-    match present == proposal.replaces {
-        true => Ok(()),
-        false => Err(Why::Superseded.into()),
-    }
+    if present == proposal.replaces { Ok(()) } else { Err(Why::Superseded.into()) }
 }

@@ -1,4 +1,4 @@
-//! How a seed looks for itself: by whose wish it probes, and what follows from what it found.
+//! Starting a seed's probes, and turning their results into votes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,17 +18,17 @@ use crate::core::context::Context;
 use crate::core::effect::Effect;
 use crate::core::registry::Registry;
 
-/// How long somebody who was found alive after a break is not looked at for another: so long the neighbours take to
-/// report one and the same.
+/// How long a member that was found alive after a broken connection is not probed again for another break. Its
+/// neighbours report the same break within this time.
 const ANSWERS_BREAKS_FOR: Knob<Duration> = Knob::new("ANSWERS_BREAKS_FOR", Duration::from_millis(50));
 
 impl Voter {
-    // ---- hints, and looking after members ----
+    // ---- hints and liveness checks ----
 
-    /// Somebody began to suspect a member: this seed probes it while the jury does, unless it does so already or has
-    /// just found it dead.
+    /// Handles a hint by probing the suspect in parallel with the jury, unless a probe is running or a recent result
+    /// applies.
     pub(crate) fn hint(&mut self, cx: &mut Context, registry: &Registry, suspect: MemberId, cause: Cause) {
-        // It has ended, or is not admitted here yet: the ballot will tell.
+        // The suspect was removed, or its join is not applied here yet. A ballot will follow if needed.
         let Some(member) = registry.member(suspect) else { return cx.count("hints_dropped") };
         let target = target_of(member);
         let wire = member.wire;
@@ -41,20 +41,19 @@ impl Voter {
         }
     }
 
-    /// The lives that were hinted at and are still being probed.
+    /// Returns the hinted suspects that are still being probed.
     pub(crate) fn hinted(&self) -> &BTreeSet<ProbeTarget> {
         &self.hinted
     }
 
-    /// Looks after a member that has been quiet for long. A look, not a suspicion: nothing waits for it, and no death
-    /// follows from it.
+    /// Probes a member that has been quiet for long. This is not a suspicion, and it opens no ballot.
     pub(crate) fn look_after(&mut self, cx: &mut Context, registry: &Registry, member: &Member) {
-        // One that finds no place is looked after at the next time.
+        // If too many probes are running, the next check tries again.
         let _ = self.probe(cx, registry, target_of(member), (member.wire, false), ProbePurpose::Result);
     }
 
-    /// Probes `target` for somebody who waits, unless a probe of it runs. In that case it is told with the others what
-    /// that one finds. False: too many run.
+    /// Probes `target` for `purpose`, or shares the probe that is already running. Returns `false` if too many probes
+    /// are running.
     pub(super) fn probe(
         &mut self,
         cx: &mut Context,
@@ -63,8 +62,8 @@ impl Voter {
         (wire, broke): (Wire, bool),
         purpose: ProbePurpose,
     ) -> bool {
-        // Not stretched by losses of its own, as a peer's is: a seed measures none. But nothing is wrong with who takes
-        // long to join: it may be one of a crowd.
+        // Unlike a peer, a seed measures no packet loss and so does not extend the timeout for it. A joiner gets more
+        // time, because it may be one of many that start together.
         let is_joiner = matches!(purpose, ProbePurpose::Registration(..));
         let usual = cx.config.patience;
         let usual = if self.health.is_unwell(cx.now) { usual.careful() } else { usual };
@@ -100,7 +99,7 @@ impl Voter {
         }
     }
 
-    /// A probe has ended: what follows from it, in the order in which it was asked for.
+    /// Handles the end of a probe, and returns one outcome per waiting purpose, in request order.
     #[must_use]
     pub(crate) fn probed(
         &mut self,
@@ -111,9 +110,9 @@ impl Voter {
         heard: impl Fn(MemberId) -> Option<Instant>,
     ) -> Vec<ProbeOutcome> {
         let now = cx.now;
-        // Before the votes: with the last hint gone, what is carried need not wait for it any more.
+        // Remove the hint before voting, so that a ballot that passes does not wait for it.
         self.hinted.remove(&target);
-        // A member's address was reached when it joined; a stranger's may be one to which nobody here has a way.
+        // Only a failure to probe a member counts against this seed. A joiner's address may simply be unroutable.
         let is_member = registry.at(target.address).is_some();
         match finding {
             Finding::CannotProbe if is_member => {
@@ -127,7 +126,8 @@ impl Voter {
         }
         let is_own = self.health.silence_is_own(now);
         let (found, mut purposes) = self.probes.ended(now, target, (finding, host), is_own);
-        // Not after a late result, which counts as ended when it began: this seed stood still, and says so.
+        // A late result counts as having ended when it began. It is not retried, because this seed stalled and
+        // abstains.
         if found.finding == Finding::CannotProbe && finding == Finding::Silent && found.ended > found.began {
             purposes = self.look_again(cx, registry, target, purposes);
         }
@@ -144,7 +144,7 @@ impl Voter {
                 let found = found.unless_heard(self.sign_of_life(now, &proposal, &heard));
                 Some(ProbeOutcome::Vote { leader, reply: vote_on_death(now, me, &proposal, found) })
             }
-            // A look that could not tell changes nothing.
+            // An inconclusive probe changes nothing.
             ProbePurpose::Result => {
                 let is_gone = found.finding.is_dead()?;
                 Some(ProbeOutcome::Looked { target, is_gone })
@@ -153,8 +153,8 @@ impl Voter {
         purposes.into_iter().filter_map(outcome).collect()
     }
 
-    /// A probe had a single connection, for want of room, and that stayed silent. Ballots that wait for it have
-    /// priority, and get a new probe if there is room by now. Returns those that get none.
+    /// Repeats a probe that was limited to one connection and stayed silent, if a ballot waits for it and the budget
+    /// now allows a full probe. Returns the purposes that get no new probe.
     fn look_again(
         &mut self,
         cx: &mut Context,
@@ -168,7 +168,7 @@ impl Voter {
         let member = registry.at(target.address).filter(|member| member.life == target.life);
         let Some(wire) = member.map(|member| member.wire).filter(|_| may_look) else { return purposes };
         let is_ballot = |purpose: &ProbePurpose| matches!(purpose, ProbePurpose::Death(..));
-        assert!(!self.probes.is_running(target), "a probe of {target:?} runs, and another is wanted");
+        assert!(!self.probes.is_running(target), "a probe of {target:?} is still running");
         let (ballots, others): (Vec<_>, Vec<_>) = purposes.into_iter().partition(is_ballot);
         for purpose in ballots {
             self.probe(cx, registry, target, (wire, false), purpose);
@@ -177,11 +177,13 @@ impl Voter {
     }
 }
 
-/// Whether what was found answers a doubt. That somebody was alive speaks against silence; against a break only where
-/// the probe began after one, and for a moment: it may have died since, and the break that was looked into may have
-/// been a lie.
+/// Returns whether an earlier probe result answers a new suspicion.
+///
+/// A dead result always does, and an alive result answers a suspicion of silence. For a broken connection, an alive
+/// result applies only briefly, and only if its probe also followed a break. The earlier report may have been false,
+/// and the member may have died since.
 pub(super) fn serves(now: Instant, found: ProbeResult, broke: bool) -> bool {
-    assert!(found.ended <= now, "what is found at {now:?} ended at {:?}", found.ended);
+    assert!(found.ended <= now, "at {now:?}, a probe result is from {:?}", found.ended);
     match found.finding.is_dead() {
         Some(true) => true,
         Some(false) if broke => found.follows_a_break && now.since(found.ended) <= ANSWERS_BREAKS_FOR.get(),
@@ -190,11 +192,11 @@ pub(super) fn serves(now: Instant, found: ProbeResult, broke: bool) -> bool {
     }
 }
 
-/// Whether a ballot can rest on what was found, though another seed begins to look only now. Else the same findings
-/// come by turns, each too old for the others, and one ballot after the other comes to nothing.
-pub(super) fn lasts(now: Instant, patience: Patience, found: &ProbeResult) -> bool {
-    let others_need = patience.for_probe(0.0, false) + DEATH_GATHER_TIME.get();
-    now.since(found.ended) + others_need <= patience.scale(EVIDENCE_AGE_MAX.get())
+/// Returns whether a result will still be valid evidence when another seed finishes a probe that starts now. Without
+/// this check, the seeds' results could expire in turns, and every round would be undecided.
+pub(super) fn lasts(now: Instant, timeouts: Patience, found: &ProbeResult) -> bool {
+    let others_need = timeouts.for_probe(0.0, false) + DEATH_GATHER_TIME.get();
+    now.since(found.ended) + others_need <= timeouts.scale(EVIDENCE_AGE_MAX.get())
 }
 
 #[cfg(test)]
@@ -202,18 +204,18 @@ mod tests {
     use super::*;
     use crate::core::voter::vote::nothing_found;
 
-    /// A member lies that its neighbour's connection broke; the neighbour is found alive, and dies at once.
+    /// A member falsely reports a broken connection. The suspect is found alive, and then dies.
     #[test]
     fn a_break_that_was_looked_into_hides_no_later_one() {
         let alive =
             ProbeResult { finding: Finding::Alive, follows_a_break: true, ..nothing_found(Instant::START) };
         let later = Instant::START + 2 * ANSWERS_BREAKS_FOR.get();
-        assert!(serves(Instant::START, alive, true), "the same break, told by another neighbour");
+        assert!(serves(Instant::START, alive, true), "the same break, reported by another neighbour");
         assert!(!serves(later, alive, true), "another break");
         assert!(serves(later, alive, false), "silence");
     }
 
-    /// With a patience of 100 ms evidence counts for 250 ms, and probes served ballots for 500.
+    /// With a failure timeout of 100 ms, evidence is valid for 250 ms, although results are cached for 500 ms.
     #[test]
     fn what_was_found_serves_no_ballot_for_which_it_would_be_too_old() {
         const MS: Duration = Duration::from_millis(1);

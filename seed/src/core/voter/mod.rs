@@ -1,25 +1,20 @@
-//! What every seed does when it is asked: it checks a proposal, probes whom it is about, and votes.
+//! Every seed's part in a ballot: it checks the proposal, probes its subject and votes.
 //!
 //! ```text
 //! leader: proposal --> reached its index? --no--> waits until the registry has
 //!                        | yes
 //!                      cheap checks, then a probe of its own; or one that ended just now
 //!                        |
-//!                      vote, with what was found and how long ago
+//!                      vote, with the finding and its age
 //! ```
 //!
-//! *Owns.* This seed's probes, the hints whose probe has not ended, the proposals that its registry has not reached,
-//! the votes that it has cast lately, and how well this seed itself is: who hears hardly anybody, or has no place
-//! left to look, votes neither yes nor no.
+//! This module owns the seed's probes, the hints being probed, the proposals that wait for the registry, its recent
+//! votes, its lease grants and its local health. A seed abstains if it is cut off from most members or has no probe
+//! capacity left. The module does not count votes or track the leader: it answers the seed that sent the proposal.
 //!
-//! *May read.* The context, the registry, proposals, and the pace at which they come.
-//!
-//! *Never.* Counts votes, or knows who leads: it answers whoever asked.
-//!
-//! No seed votes by what another has found: a majority that has looked for itself is the point of asking.
-//!
-//! Where only silence speaks against a member, a frame from it counts as having looked: one of the last moment, and one
-//! that came while it was probed. Left out: a vote by the sessions that others hold, or that this seed holds none.
+//! A seed votes only on its own observations, because the ballot exists to get a majority of independent ones. If the
+//! member is suspected only of silence, a message from it just before or during the probe counts as finding it alive.
+//! The presence or absence of a session never decides a vote.
 
 mod cast;
 mod inability;
@@ -56,21 +51,22 @@ use crate::core::context::Context;
 use crate::core::effect::SessionId;
 use crate::core::registry::Registry;
 
-/// How long a leader goes slowly after most sessions fell silent: they are ended meanwhile, and their members missed.
-/// Less than the ten seconds within which all doubts are to be over: whoever waits is asked about then.
+/// How long a seed reports being cut off after most of its sessions went silent. During that time the sessions close
+/// and their members appear absent. It is below the 10 s within which every suspicion should be resolved, so that the
+/// queued ballots still start in time.
 const CUT_OFF_FOR: Knob<Duration> = Knob::new("CUT_OFF_FOR", Duration::from_secs(8));
 
-/// A frame that came so lately says that its sender lives.
+/// A message received within this time proves that its sender is alive.
 const HEARD_LATELY: Knob<Duration> = Knob::new("seed/voter/HEARD_LATELY", Duration::from_millis(100));
 
-/// This seed's part in every ballot.
+/// The state with which this seed votes and grants leases.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voter {
     probes: SeedProbes,
-    /// Hints whose probe by this seed has not ended: a death that is carried meanwhile waits for them a little.
+    /// The hinted suspects that are still being probed. A passed death ballot waits briefly for them.
     hinted: BTreeSet<ProbeTarget>,
-    /// Proposals that wait until this registry has reached the leader's, and who made them. Bounded, as the ballots of
-    /// a leader are.
+    /// The proposals that wait for this registry to reach the leader's index, by ballot and sender. At most
+    /// `BALLOTS_MAX`.
     ahead: BTreeMap<(BallotId, SeedId), Proposal>,
     cast: CastVotes,
     health: LocalHealth,
@@ -79,21 +75,22 @@ pub(crate) struct Voter {
     revocations: Revocations,
 }
 
-/// What follows from a probe that has ended.
+/// A consequence of a finished probe.
 #[derive(Debug)]
 pub(crate) enum ProbeOutcome {
-    /// A vote, for that leader.
+    /// A vote to send to `leader`.
     Vote { leader: SeedId, reply: VoteReply },
-    /// Somebody was looked after: whether it is gone. Of interest only for quiet JSON programs; after a hint the
-    /// finding is kept for the ballot.
+    /// The result of a liveness check or a hint. It matters only for quiet JSON members; a hint's finding is cached for
+    /// the ballot.
     Looked { target: ProbeTarget, is_gone: bool },
 }
 
 impl Voter {
-    /// There was an election. Votes never pass from one term to another. What the leader of this term asked in it
-    /// stays, and what was asked in a later one: a seed that has just started may be asked before it hears who leads.
-    /// Probes stay, too: what they find is this seed's own knowledge. A vote that waits for one goes to the leader of
-    /// before, where its ballot is gone.
+    /// Drops the proposals and votes of earlier terms and leaders after an election.
+    ///
+    /// Proposals of later terms stay, because a seed that has just started may receive one before it learns of the
+    /// leader. Probes stay too, because their findings do not depend on the term. A vote that waits for a probe goes to
+    /// the previous leader, which ignores it.
     pub(crate) fn begin_anew(&mut self, leader: Option<SeedId>, term: u64) {
         let is_of_leader = |from: SeedId| leader.is_none_or(|leader| leader == from);
         self.ahead.retain(|(ballot, from), _| match ballot.term.cmp(&term) {
@@ -107,9 +104,10 @@ impl Voter {
 
     // ---- proposals ----
 
-    /// Votes on a leader's proposal, at once or when a probe has ended; where this registry has not reached the
-    /// leader's, the proposal waits for that. Returns the vote if it can be cast now. None is no refusal: it comes
-    /// later, or, where too many wait, never, and the ballot does without.
+    /// Handles a proposal, and returns the vote if it can be cast now.
+    ///
+    /// `None` means that the vote follows when a probe ends or the registry reaches the leader's index. If too many
+    /// proposals wait, this seed does not vote.
     #[must_use]
     pub(crate) fn consider(
         &mut self,
@@ -119,7 +117,7 @@ impl Voter {
         (leader, proposal): (SeedId, Proposal),
         heard: impl Fn(MemberId) -> Option<Instant>,
     ) -> Option<VoteReply> {
-        // Asked again, by a leader that may not have heard it.
+        // The leader repeats a proposal if it may have missed the vote.
         if let Some(cast) = self.cast.on(cx.now, leader, proposal.ballot()) {
             return Some(cast);
         }
@@ -142,8 +140,8 @@ impl Voter {
         }
     }
 
-    /// The proposals that wait, to be considered again now that the registry has moved. Those that are still ahead come
-    /// back by `consider`.
+    /// Removes and returns the waiting proposals after the registry has advanced. `handle_proposal` queues those again
+    /// that are still ahead.
     pub(crate) fn take_ahead(&mut self) -> Vec<(SeedId, Proposal)> {
         let ahead = std::mem::take(&mut self.ahead);
         ahead.into_iter().map(|((_, from), proposal)| (from, proposal)).collect()
@@ -158,7 +156,7 @@ impl Voter {
         proposal: RegisterProposal,
     ) -> Option<VoteReply> {
         assert_reached(registry, proposal.commit);
-        // A no that needs no probe is cast at once: it spares the joiner a connection and the leader the wait.
+        // Reject without a probe, which saves the joiner a connection and the leader the wait.
         if let Err(refusal) = joiner::check(cx, registry, &proposal) {
             let nothing = nothing_found(cx.now);
             return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(refusal)));
@@ -178,7 +176,7 @@ impl Voter {
         heard: Option<Instant>,
     ) -> Option<VoteReply> {
         assert_reached(registry, proposal.commit);
-        // It has ended already. Its ballot, where one is open, ends when the leader applies that entry.
+        // The member is already removed. The leader closes the ballot when it applies that entry.
         let Some(member) = registry.member(proposal.dead) else {
             let subject = Subject::Death(proposal.dead);
             let refusal = Some(Why::NotMember.into());
@@ -194,8 +192,7 @@ impl Voter {
         let found =
             self.probes.recent(cx.now, target).filter(|found| lasts(cx.now, cx.config.patience, found));
         match found.map(|found| found.unless_heard(heard)) {
-            // A probe that could not be made is made anew: what was lacking, a port or a descriptor, may be there by
-            // now.
+            // A probe that could not be made is repeated, because a port or file descriptor may be free by now.
             Some(found) if serves(cx.now, found, proposal.cause.is_break()) => {
                 Some(vote_on_death(cx.now, me, &proposal, found))
             }
@@ -209,8 +206,8 @@ impl Voter {
         }
     }
 
-    /// When the member last spoke to this seed, if that can answer the doubt: only silence speaks against the member,
-    /// and this seed is well. After a standstill a frame may have waited here for long.
+    /// Returns when this seed last received a message from the suspect, if that can refute the suspicion. It can if the
+    /// cause is silence and this seed is not degraded. After a stall, a message may have been queued for long.
     fn sign_of_life(
         &self,
         now: Instant,
@@ -218,16 +215,16 @@ impl Voter {
         heard: impl Fn(MemberId) -> Option<Instant>,
     ) -> Option<Instant> {
         let heard = heard(proposal.dead);
-        assert!(heard <= Some(now), "{} was heard at {heard:?}, and it is {now:?}", proposal.dead);
+        assert!(heard <= Some(now), "{} was heard at {heard:?}, after {now:?}", proposal.dead);
         heard.filter(|_| proposal.cause.is_silence() && !self.health.is_unwell(now))
     }
 
-    /// A vote is said to another seed. It is kept, for it may be lost on the way.
+    /// Stores a vote that is sent to another seed, in case it must be resent.
     pub(crate) fn keep_vote(&mut self, now: Instant, leader: SeedId, reply: VoteReply) {
         self.cast.keep(now, leader, reply);
     }
 
-    /// The votes that a leader may still wait for: on nothing that is decided here.
+    /// Returns the votes to resend to `leader`, omitting those whose outcome is already applied here.
     pub(crate) fn votes_for(&self, cx: &Context, registry: &Registry, leader: SeedId) -> Vec<VoteReply> {
         let is_open = |reply: &VoteReply| match reply.vote.subject {
             Subject::Death(dead) => registry.member(dead).is_some(),
@@ -239,29 +236,29 @@ impl Voter {
         votes.into_iter().filter(is_open).collect()
     }
 
-    // ---- what it has promised ----
+    // ---- leases ----
 
-    /// Promises that life a lease; or returns the number of the question that the leader has to answer first.
+    /// Grants `member` a lease, or returns the number of the query that the leader must answer first.
     pub(crate) fn promise(&mut self, cx: &Context, lease: Duration, member: MemberId) -> Result<(), u64> {
         self.promises.promise(cx.now, lease, member, cx.config.requests_from)
     }
 
-    /// The leader of that term has answered: no vote of this seed can end that life any more.
+    /// Records the answer of the leader of `term` that no vote of this seed can still remove the member.
     pub(crate) fn may_promise(&mut self, now: Instant, question: (MemberId, u64), term: u64) {
         self.promises.may_promise(now, question, term);
     }
 
-    /// Whether `member` may still hold a grant from this seed.
+    /// Returns whether `member` may still hold a grant from this seed.
     pub(crate) fn is_bound(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
         self.promises.binds(now, member, longest)
     }
 
-    /// The lives that have not renewed their promise for so long.
+    /// Returns the members that have not renewed their grant for `time`, each once per grant.
     pub(crate) fn lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
         self.promises.lapsing(now, time)
     }
 
-    /// Whether that life was named so, and is still.
+    /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
     pub(crate) fn is_lapsing(&self, member: MemberId) -> bool {
         self.promises.is_lapsing(member)
     }
@@ -271,7 +268,7 @@ impl Voter {
         self.revocations.insert(member);
     }
 
-    /// Whether an operator has asked this seed to revoke `member`.
+    /// Returns whether an operator has asked this seed to revoke `member`.
     pub(crate) fn is_revoking(&self, member: MemberId) -> bool {
         self.revocations.contains(member)
     }
@@ -286,7 +283,7 @@ impl Voter {
         self.revocations.withhold(member, session, is_open);
     }
 
-    /// The members whose revocation is withheld.
+    /// Returns the members whose revocation is withheld.
     pub(crate) fn withheld_revocations(&self) -> Vec<MemberId> {
         self.revocations.withheld()
     }
@@ -296,26 +293,26 @@ impl Voter {
         self.revocations.release(member)
     }
 
-    /// This seed votes for the removal of `member`, or would but for its grant.
+    /// Records that this seed votes for the removal of `member`, or would but for its grant.
     pub(crate) fn spoke_against(&mut self, member: MemberId, ballot: BallotId) {
         self.promises.spoke_against(member, ballot);
     }
 
-    /// The voters are others from now on.
+    /// Records that the voter sets have changed.
     pub(crate) fn voters_changed(&mut self, now: Instant) {
         self.promises.voters_changed(now);
     }
 
-    /// That life is over.
+    /// Drops the grant and the revocation of a removed member.
     pub(crate) fn life_ended(&mut self, member: MemberId) {
         self.promises.forget(member);
         self.revocations.forget(member);
     }
 
-    // ---- this seed itself ----
+    // ---- local health ----
 
-    /// The loop wished to run at `deadline` and runs now. If it was late, what waits in the sockets counts before what
-    /// was not heard meanwhile; returns for how long it stood still.
+    /// Records that a step due at `deadline` runs now. If the seed stalled, returns the duration, so that the caller
+    /// does not mistake unread messages for silence.
     pub(crate) fn woke(&mut self, cx: &mut Context, deadline: Instant) -> Option<Duration> {
         let late = cx.now.since(deadline);
         let was_late = self.health.woke(cx.now, deadline);
@@ -329,8 +326,8 @@ impl Voter {
         was_late.then_some(late)
     }
 
-    /// So many of this seed's sessions with members are quiet. Where that is most of them at once, this seed doubts
-    /// itself first.
+    /// Records that `quiet` of this seed's `sessions` with members are quiet. If most went quiet at once, this seed
+    /// raises its own health score.
     pub(crate) fn saw_quiet(&mut self, cx: &mut Context, (quiet, sessions): (usize, usize)) {
         let borne = cx.config.patience.for_probe(0.0, false);
         if self.health.saw_silence(cx.now, quiet, sessions, borne) {
@@ -338,51 +335,46 @@ impl Voter {
         }
     }
 
-    /// What this seed can do about doubts.
+    /// Returns this seed's probe capacity, and whether it is cut off.
     pub(crate) fn means(&self, cx: &Context, registry: &Registry) -> Means {
         let allowance = probes::allowance(registry.members().len(), self.health.score(cx.now));
         let probes = u32::try_from(allowance.probes).unwrap_or(u32::MAX);
         Means { probes, is_cut_off: self.health.heard_hardly_anybody(cx.now, CUT_OFF_FOR.get()) }
     }
 
-    /// Whether its probes have come to nothing for long, for want of its own means. It judges nobody then.
+    /// Returns whether this seed has long been unable to probe for lack of local resources, and so cannot vote.
     pub(crate) fn cannot_probe(&self, now: Instant) -> bool {
         self.inability.lasts(now)
     }
 
-    /// How many probes take from the budget of its doubts.
+    /// Returns the number of running probes that count against the budget.
     pub(crate) fn probes_under_way(&self) -> usize {
         self.probes.under_way()
     }
 
-    /// Where those are that it probes because somebody doubts them.
+    /// Returns the addresses of the suspects being probed.
     pub(crate) fn doubted(&self) -> impl Iterator<Item = Address> {
         self.probes.doubted()
     }
 
-    /// How unwell this seed is: from 1, well, to 8.
+    /// Returns the health score, from 1 (healthy) to 8.
     pub(crate) fn health(&self, now: Instant) -> u32 {
         self.health.score(now)
     }
 
-    // ---- probes ----
-
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(crate) fn verify(&self, registry: &Registry) {
         self.probes.verify();
         self.promises.verify();
         let unprobed = self.hinted.iter().find(|target| !self.probes.is_running(**target));
-        assert!(unprobed.is_none(), "{unprobed:?} was hinted at, and no probe of it runs");
+        assert!(unprobed.is_none(), "{unprobed:?} is hinted but not being probed");
         let ahead = self.ahead.len();
-        assert!(ahead <= BALLOTS_MAX.get(), "{ahead} proposals wait, {BALLOTS_MAX} are the most");
+        assert!(ahead <= BALLOTS_MAX.get(), "{ahead} proposals wait, limit {BALLOTS_MAX}");
         let reached = self.ahead.values().find(|proposal| proposal.commit() <= registry.applied());
-        assert!(reached.is_none(), "a proposal waits that the registry has reached: {reached:?}");
+        assert!(reached.is_none(), "proposal still waits although its index is applied: {reached:?}");
     }
 
-    /// Forgets what serves no longer. Called at each upkeep; what is asked is held against the time anyway.
+    /// Frees expired probe results, votes and hints. Readers check ages themselves, so the timing is not critical.
     pub(crate) fn expire(&mut self, cx: &Context) {
         self.probes.expire(cx.now);
         self.cast.expire(cx.now, cx.config.patience.scale(BALLOT_TIME_MAX.get()));
@@ -391,9 +383,13 @@ impl Voter {
     }
 }
 
-/// Nobody votes by a registry that is older than that by which the leader asks.
+/// Panics if the registry is behind the index at which the leader made its proposal.
 fn assert_reached(registry: &Registry, commit: u64) {
-    assert!(commit <= registry.applied(), "a vote at {} on a proposal of {commit}", registry.applied());
+    assert!(
+        commit <= registry.applied(),
+        "voting at index {} on a proposal from {commit}",
+        registry.applied()
+    );
 }
 
 fn target_of(member: &Member) -> ProbeTarget {
@@ -406,7 +402,7 @@ mod tests {
     use coterie_common::{Address, Life};
 
     #[test]
-    #[should_panic(expected = "was hinted at, and no probe of it runs")]
+    #[should_panic(expected = "is hinted but not being probed")]
     fn a_hint_without_a_probe_is_found() {
         let mut voter = Voter::default();
         voter.verify(&Registry::default());

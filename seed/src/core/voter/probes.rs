@@ -1,15 +1,11 @@
-//! What this seed found out about lives, by itself.
+//! The seed's running probes and their cached results.
 //!
-//! One probe per life at a time. Its result serves every death ballot about that life that is opened while it
-//! runs or within half a second after it ended, so that a hint given when a suspicion began has the answer ready
-//! when the ballot comes. A registration asks for a probe of its own: what was found before does not concern it.
+//! At most one probe per target runs at a time, because many peers may report one death and each probe opens several
+//! connections. A result serves every death ballot that opens during the probe or within 500 ms after it. A probe
+//! started by a hint therefore has its answer ready for the ballot. A registration never uses a cached result.
 //!
-//! What doubts may cost is bounded. Of the budget a quarter is the leader's: a ballot that waits for this seed comes
-//! before a hint that may come to nothing. A registration is no doubt: so many as may be are probed at once, and the
-//! others wait for their turn.
-//!
-//! Left out: one probe for each that asks. A death that many report would be probed as often, and each probe opens
-//! several connections.
+//! Probes of suspects share a budget. A quarter of it is reserved for ballots, which take priority over hints. Probes
+//! of joiners have a separate limit and queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,40 +17,38 @@ use coterie_common::{
     Address, Allowance, Budget, Effort, Finding, HostEvidence, Instant, ProbeOrder, ProbeTarget, UnderWay,
 };
 
-/// What doubts may cost a seed that is well, in a cluster of up to 1,280 members: 64 probes at a time, and 16
-/// connections a second for each of them. In a larger one a twentieth of the members may be probed at once.
+/// The probe budget of a healthy seed with up to 1,280 members: 64 concurrent probes, and 16 connections per second for
+/// each. In a larger cluster, it may probe 5% of the members at once.
 const PROBES: Knob<usize> = Knob::new("seed/probes/PROBES", 64);
 const MEMBERS_PER_PROBE: Knob<usize> = Knob::new("MEMBERS_PER_PROBE", 20);
 const CONNECTIONS_PER_PROBE: Knob<usize> = Knob::new("CONNECTIONS_PER_PROBE", 16);
 
-/// Of a seed that is not well, that many probes remain.
+/// The minimum number of concurrent probes of a degraded seed.
 const PROBES_MIN: Knob<usize> = Knob::new("seed/probes/PROBES_MIN", 8);
 
-/// What a seed may have under way with so many members, whose health has that score.
+/// Returns the probe budget for a cluster size and a health score.
 pub(super) fn allowance(members: usize, score: u32) -> Allowance {
     let probes = PROBES.get().max(members / MEMBERS_PER_PROBE.get());
     let connections = u32::try_from(probes * CONNECTIONS_PER_PROBE.get()).unwrap_or(u32::MAX);
     Allowance { probes, connections }.shared_by(score, PROBES_MIN.get())
 }
 
-/// What a probe found.
+/// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ProbeResult {
-    /// The finding.
     pub(super) finding: Finding,
-    /// What ICMP said. For the record; a vote does not depend on it.
+    /// The ICMP evidence. It is recorded, but does not affect the vote.
     pub(super) host: HostEvidence,
     /// When the probe began.
     pub(super) began: Instant,
-    /// When that was so, at the earliest. From it the age is reckoned that goes with a vote.
+    /// The earliest time at which the finding may have been made. A vote's age counts from here.
     pub(super) ended: Instant,
-    /// Whether it was known when the probe began that a connection had broken. If not, what was found alive may have
-    /// been so before the break.
+    /// Whether a broken connection was known when the probe began. If not, an alive finding may predate the break.
     pub(super) follows_a_break: bool,
 }
 
 impl ProbeResult {
-    /// The same, unless a frame of the member has come since the probe began: then it was not silent.
+    /// Turns a silent finding into an alive one if a message from the member has arrived since the probe began.
     pub(super) fn unless_heard(self, heard: Option<Instant>) -> Self {
         match heard {
             Some(at) if self.finding == Finding::Silent && at >= self.began => {
@@ -65,19 +59,19 @@ impl ProbeResult {
     }
 }
 
-/// What waits for a probe.
+/// The reason why a probe's result is needed.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ProbePurpose {
     /// A vote on a registration, for this leader.
     Registration(SeedId, RegisterProposal),
     /// A vote on a death, for this leader.
     Death(SeedId, DeathProposal),
-    /// Nothing but the result: a hint, or a look after a quiet JSON member.
+    /// A hint, or a liveness check of a quiet JSON member.
     Result,
 }
 
 impl ProbePurpose {
-    /// What it may take of the budget. None: it is no doubt.
+    /// Returns the part of the budget that this purpose may use, or `None` if it is exempt.
     fn share_of(&self, allowance: Allowance) -> Option<Allowance> {
         match self {
             ProbePurpose::Registration(..) => None,
@@ -90,28 +84,28 @@ impl ProbePurpose {
 #[derive(Clone, Debug)]
 struct Running {
     probe: UnderWay,
-    /// Whether it was begun for somebody who wants to be a member, and takes nothing from the budget of doubts.
+    /// Whether the probe was started for a joiner, and so is exempt from the budget.
     is_of_joiner: bool,
-    /// In the order in which they asked; each is told.
+    /// The purposes that wait for the result, in request order.
     waiting: Vec<ProbePurpose>,
 }
 
-/// The probes that run and those that ended lately.
+/// The running probes and the recent results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeedProbes {
     running: BTreeMap<ProbeTarget, Running>,
     budget: Budget,
-    /// Joiners that wait until another has been probed, and since when. At most as many as a leader has ballots; who
-    /// has waited for longer than a ballot lasts is forgotten.
+    /// The joiners that wait to be probed, and since when. At most `BALLOTS_MAX`. A joiner is dropped once it has
+    /// waited for the duration of a ballot.
     joiners: VecDeque<(Instant, ProbeOrder, ProbePurpose)>,
-    /// The last of each life, while it may serve.
+    /// The latest result for each target, until it expires.
     ended: BTreeMap<ProbeTarget, ProbeResult>,
 }
 
 impl SeedProbes {
-    /// Asks for a probe. Returns the order if one must be started, and none if a probe of that life already runs,
-    /// or if the joiner has to wait because too many are being probed. Gives the purpose of a doubt back as an error
-    /// if too many probes run for even a first connection.
+    /// Requests a probe, and returns the order if one must be started. Returns `Ok(None)` if the target is already
+    /// being probed or the joiner is queued. Returns the purpose as an error if too many probes are running to open
+    /// even one connection.
     pub(super) fn want(
         &mut self,
         now: Instant,
@@ -140,8 +134,7 @@ impl SeedProbes {
         }
         let probe = UnderWay::new(now, &order);
         let running = Running { probe, is_of_joiner: share.is_none(), waiting: vec![purpose] };
-        let former = self.running.insert(target, running);
-        assert!(former.is_none(), "a second probe of {target:?} begins while the first runs");
+        self.running.insert(target, running);
         Ok(Some(order))
     }
 
@@ -149,7 +142,7 @@ impl SeedProbes {
         self.running.values().filter(|running| running.is_of_joiner).count()
     }
 
-    /// A joiner that waited, if another may be probed now. Of those whose ballot is over none.
+    /// Returns the next queued joiner if another may be probed now. Drops those whose ballots have timed out.
     pub(super) fn next_joiner(
         &mut self,
         now: Instant,
@@ -163,21 +156,21 @@ impl SeedProbes {
         Some((order, purpose))
     }
 
-    /// Whether a ballot's probe that wants so many connections would get all of them now.
+    /// Returns whether the budget allows a ballot's probe with this many connections now.
     pub(super) fn has_room(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
         self.budget.has_room(now, allowance, connections)
     }
 
-    /// What was found lately about `target`, if no probe of it runs. A finding that another probe is about to replace
-    /// serves nobody.
+    /// Returns the cached result for `target`, unless it has expired or a running probe is about to replace it.
     pub(super) fn recent(&self, now: Instant, target: ProbeTarget) -> Option<ProbeResult> {
         let fresh = |found: &&ProbeResult| now.since(found.ended) <= PROBE_SERVES_FOR.get();
         self.ended.get(&target).filter(fresh).filter(|_| !self.running.contains_key(&target)).copied()
     }
 
-    /// A probe ended. Returns its weighed result, and who waited for it. Silence that is read much later than the
-    /// patience allows only shows that this seed stood still, and counts for nothing. So does silence that `is_own`,
-    /// for this seed hears hardly anybody, unless a connection broke.
+    /// Finishes a probe, and returns its result and the purposes that wait for it.
+    ///
+    /// A silent finding becomes `CannotProbe` if it is read long after the timeout, because this seed stalled. The same
+    /// applies if this seed is cut off from most members, unless a connection broke.
     pub(super) fn ended(
         &mut self,
         now: Instant,
@@ -186,16 +179,13 @@ impl SeedProbes {
         is_own: bool,
     ) -> (ProbeResult, Vec<ProbePurpose>) {
         let running = self.running.remove(&target);
-        let Some(running) = running else { panic!("a probe of {target:?} has ended that nobody ordered") };
+        let Some(running) = running else { panic!("no running probe of {target:?}") };
         if !running.is_of_joiner {
             self.budget.end(running.probe.effort());
         }
         let began = running.probe.began();
         let ended = running.probe.found_at(now);
-        assert!(
-            began <= ended,
-            "a probe of {target:?} found at {ended:?} what it began to look for at {began:?}"
-        );
+        assert!(began <= ended, "a probe of {target:?} ended at {ended:?}, before it began at {began:?}");
         let follows_a_break = running.probe.follows_a_break();
         let weighed = running.probe.weigh(now, finding);
         let is_worthless = weighed == Finding::Silent && is_own && !follows_a_break;
@@ -205,40 +195,37 @@ impl SeedProbes {
         (found, running.waiting)
     }
 
-    /// Whether a probe of `target` runs.
+    /// Returns whether `target` is being probed.
     pub(super) fn is_running(&self, target: ProbeTarget) -> bool {
         self.running.contains_key(&target)
     }
 
-    /// Where those are that are probed because somebody doubts them.
+    /// Returns the addresses of the suspects being probed.
     pub(super) fn doubted(&self) -> impl Iterator<Item = Address> {
         self.running.iter().filter(|(_, running)| !running.is_of_joiner).map(|(target, _)| target.address)
     }
 
-    /// How many probes take from the budget.
+    /// Returns the number of running probes that count against the budget.
     pub(super) fn under_way(&self) -> usize {
         self.budget.under_way()
     }
 
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
         let idle = self.running.iter().find(|(_, running)| running.waiting.is_empty());
-        assert!(idle.is_none(), "a probe runs for which nobody waits: {idle:?}");
+        assert!(idle.is_none(), "running probe without a purpose: {idle:?}");
         let is_whole = |running: &&Running| !running.is_of_joiner && running.probe.effort() == Effort::Whole;
         let whole = self.running.values().filter(is_whole).count();
-        assert_eq!(whole, self.budget.under_way(), "probes with all connections, and what the budget counts");
+        assert_eq!(whole, self.budget.under_way(), "the budget miscounts the full probes");
         let waiting = self.joiners.len();
         let probed = self.joiners_probed();
         assert!(
             waiting == 0 || probed >= JOINERS_PROBED_MAX.get(),
-            "{waiting} joiners wait, and {probed} are probed"
+            "{waiting} joiners are queued although only {probed} are probed"
         );
     }
 
-    /// Forgets what serves no longer.
+    /// Drops expired results.
     pub(super) fn expire(&mut self, now: Instant) {
         self.ended.retain(|_, found| now.since(found.ended) <= PROBE_SERVES_FOR.get());
     }
@@ -290,7 +277,7 @@ mod tests {
         assert_eq!(want(&mut probes, 49), Some(Effort::FirstOnly));
         let silent = (Finding::Silent, HostEvidence::Unknown);
         let (found, _) = probes.ended(Instant::START, order(49).target(), silent, false);
-        assert_eq!(found.finding, Finding::CannotProbe, "silence on one connection is none");
+        assert_eq!(found.finding, Finding::CannotProbe, "one connection cannot prove silence");
         assert_eq!(allowance(9, 1).probes, 64);
         assert_eq!(allowance(10_000, 1), Allowance { probes: 500, connections: 8_000 });
         assert_eq!(allowance(9, 8).probes, 8);

@@ -1,4 +1,4 @@
-//! The leases that this seed has granted. A grant is a promise not to vote for the member's removal until it ends.
+//! The leases that this seed has granted. Until a grant ends, the seed does not vote for the member's removal.
 //!
 //! A member is active while it holds grants from a majority of the voters, and a removal takes the votes of a majority.
 //! The two majorities share a seed, so two rules suffice:
@@ -17,39 +17,40 @@ use coterie_common::knob::Knob;
 use coterie_common::message::BallotId;
 use coterie_common::{Instant, MemberId};
 
-/// For so much of a lease, in percent, a seed that may have forgotten its grants votes for no removal.
-/// All of it is what it takes; a knob, so that a world without it shows what it is for.
+/// The percentage of a lease for which a seed that may have forgotten its grants votes for no removal. Safety requires
+/// 100. It is a knob so that a simulation can show the failure without it.
 const FORGOTTEN_FOR: Knob<u32> = Knob::new("FORGOTTEN_FOR", 100).at_least(100);
 
-/// By life.
+/// This seed's lease grants, and its open queries to the leader.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Promises {
-    /// What each life was promised last.
+    /// The latest grant to each member.
     made: BTreeMap<MemberId, Promise>,
-    /// The last question to the leader about a life, while it counts.
+    /// The number of the open query to the leader about each member.
     asked: BTreeMap<MemberId, u64>,
     questions: u64,
-    /// The latest term in which it has voted for a death.
+    /// The latest term in which this seed voted for a removal.
     voted_in: u64,
-    /// When it started, or the voters changed last.
+    /// When this seed started, or when the voters last changed.
     counts_since: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    /// When the grant ends. Kept when it may not be renewed.
+    /// When the grant ends. It stays valid even if it may not be renewed.
     until: Instant,
-    /// Whether no vote of this seed can end that life any more, as the leader has said since the last.
+    /// Whether the leader has confirmed, since this seed's last vote against the member, that no such vote can take
+    /// effect.
     may_renew: bool,
-    /// When it was renewed last.
+    /// When the grant was last renewed.
     renewed: Instant,
-    /// Whether it was named as one that is about to be over.
+    /// Whether the grant was already reported as lapsing.
     is_lapsing: bool,
 }
 
 impl Promises {
-    /// Promises a life a lease; or returns the number of the question that the leader has to answer first. Numbers
-    /// begin at `first`, which each run of a seed draws anew: an answer to the one before is none to this.
+    /// Grants `member` a lease, or returns the number of the query that the leader must answer first. Numbers start
+    /// after `first`, which is random for each run, so that an answer to an earlier run does not match.
     pub(super) fn promise(
         &mut self,
         now: Instant,
@@ -57,21 +58,21 @@ impl Promises {
         member: MemberId,
         first: u64,
     ) -> Result<(), u64> {
-        assert!(!lease.is_zero(), "{member} is promised nothing");
+        assert!(!lease.is_zero(), "zero lease granted to {member}");
         if let Some(promise) = self.made.get_mut(&member).filter(|promise| promise.may_renew) {
             let until = promise.until.max(now + lease);
             *promise = Promise { until, may_renew: true, renewed: now, is_lapsing: false };
             return Ok(());
         }
-        // The same as long as it counts: the answer may take longer than the time between two pings.
+        // Reuse the number of an open query, because its answer may take longer than the ping interval.
         let next = self.questions.max(first) + 1;
         let number = *self.asked.entry(member).or_insert(next);
         self.questions = self.questions.max(number);
         Err(number)
     }
 
-    /// The leader of that term says that no vote of this seed can end that life any more. Not if it was asked before
-    /// the last such vote, nor if it is a former leader, who knows nothing of what the next was told.
+    /// Records the answer of the leader of `term` that no vote of this seed can still remove `member`. Ignores the
+    /// answer if the query predates the last such vote, or if that vote went to a later leader.
     pub(super) fn may_promise(&mut self, now: Instant, (member, number): (MemberId, u64), term: u64) {
         if term >= self.voted_in && self.asked.get(&member) == Some(&number) {
             self.asked.remove(&member);
@@ -81,10 +82,9 @@ impl Promises {
         }
     }
 
-    /// The lives that have not renewed their promise for so long, for their pings stay away. Each is named once, until
-    /// it is promised another.
+    /// Returns the members that have not renewed their grant for `time`, each once per grant.
     pub(super) fn lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
-        assert!(!time.is_zero(), "each promise is about to be over as soon as it is made");
+        assert!(!time.is_zero(), "a zero lapse time makes every grant lapse");
         let is_due = |promise: &Promise| !promise.is_lapsing && now.since(promise.renewed) >= time;
         let due = self.made.iter_mut().filter(|(_, promise)| is_due(promise));
         due.map(|(member, promise)| {
@@ -94,29 +94,30 @@ impl Promises {
         .collect()
     }
 
-    /// Whether that life was named so, and is still.
+    /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
     pub(super) fn is_lapsing(&self, member: MemberId) -> bool {
         self.made.get(&member).is_some_and(|promise| promise.is_lapsing)
     }
 
-    /// This seed stood still for so long: the pings of that time wait in its sockets.
+    /// Credits each member with a stall of this seed, during which its pings waited in the socket.
     pub(super) fn stood_still(&mut self, now: Instant, time: Duration) {
         for promise in self.made.values_mut() {
-            assert!(promise.renewed <= now, "a promise of {:?} is renewed at {now:?}", promise.renewed);
+            assert!(promise.renewed <= now, "grant renewed at {:?}, after {now:?}", promise.renewed);
             promise.renewed = (promise.renewed + time).min(now);
         }
     }
 
-    /// Whether this seed must not vote for the member's removal yet. `longest`: the longest lease
-    /// that it, or another in its place, may have promised.
+    /// Returns whether this seed must not vote for the removal of `member` yet. `longest` is the longest lease that
+    /// this seed or a former voter may have granted.
     pub(super) fn binds(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
         let forgotten_for = longest * FORGOTTEN_FOR.get() / 100;
         let is_promised = self.made.get(&member).is_some_and(|promise| now < promise.until);
         now < self.counts_since + forgotten_for || is_promised
     }
 
-    /// This seed votes for the removal of that member, or would but for its promise. That is not renewed until the leader
-    /// says that the doubt is over: else a member that pings, and that nobody else reaches, would be a member for ever.
+    /// Records that this seed votes for the removal of `member`, or would but for its grant. The grant is not renewed
+    /// until the leader confirms that no removal is pending. Otherwise a member that can ping but cannot be reached
+    /// would never be removed.
     pub(super) fn spoke_against(&mut self, member: MemberId, ballot: BallotId) {
         if let Some(promise) = self.made.get_mut(&member) {
             promise.may_renew = false;
@@ -125,25 +126,22 @@ impl Promises {
         self.voted_in = self.voted_in.max(ballot.term);
     }
 
-    /// The voters are others from now on: members may still count the promises of those before.
+    /// Restarts the wait of one lease, because members may still count the grants of the former voters.
     pub(super) fn voters_changed(&mut self, now: Instant) {
         self.counts_since = now;
     }
 
-    /// That life is over.
+    /// Drops the state of a removed member.
     pub(super) fn forget(&mut self, member: MemberId) {
         self.made.remove(&member);
         self.asked.remove(&member);
     }
 
-    /// Checks what must hold between steps.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
         let is_asked = |member: &&MemberId| self.asked.contains_key(member) && self.made[member].may_renew;
         let both = self.made.keys().find(is_asked);
-        assert!(both.is_none(), "{both:?} may be promised a lease, and the leader is asked whether");
+        assert!(both.is_none(), "{both:?} has a renewable grant and an open query");
     }
 }
 
@@ -166,7 +164,7 @@ mod tests {
         BallotId { term, number: 1 }
     }
 
-    /// A promise, or the number of the question.
+    /// Returns `Ok` for a grant, or the number of the query to the leader.
     fn ping(promises: &mut Promises, millis: u64) -> Result<(), u64> {
         promises.promise(at(millis), LEASE, member(), 100)
     }
@@ -180,15 +178,15 @@ mod tests {
     fn the_leader_is_asked_before_the_first_promise_and_after_each_vote() {
         let mut promises = Promises::default();
         assert_eq!(ping(&mut promises, 1_000), Err(101));
-        assert_eq!(ping(&mut promises, 1_000), Err(101), "the same question");
+        assert_eq!(ping(&mut promises, 1_000), Err(101), "the same query");
         may_promise(&mut promises, 101, 3);
         assert_eq!(ping(&mut promises, 1_100), Ok(()));
         assert!(promises.binds(at(1_599), member(), LEASE) && !promises.binds(at(1_600), member(), LEASE));
         promises.spoke_against(member(), ballot(3));
-        assert!(promises.binds(at(1_599), member(), LEASE), "what is promised stands");
+        assert!(promises.binds(at(1_599), member(), LEASE), "the grant stays valid");
         assert_eq!(ping(&mut promises, 1_200), Err(102));
         may_promise(&mut promises, 101, 3);
-        assert_eq!(ping(&mut promises, 1_700), Err(102), "that was before the vote");
+        assert_eq!(ping(&mut promises, 1_700), Err(102), "that query predates the vote");
         may_promise(&mut promises, 102, 3);
         assert_eq!(ping(&mut promises, 1_700), Ok(()));
     }
@@ -203,7 +201,7 @@ mod tests {
         promises.stood_still(at(1_400), 100 * LEASE / 500);
         assert_eq!(promises.lapsing(at(1_474), 3 * LEASE / 4), []);
         assert_eq!(promises.lapsing(at(1_475), 3 * LEASE / 4), [member()]);
-        assert_eq!(promises.lapsing(at(1_476), 3 * LEASE / 4), [], "it is known by now");
+        assert_eq!(promises.lapsing(at(1_476), 3 * LEASE / 4), [], "already reported");
         assert!(promises.is_lapsing(member()));
         assert_eq!(ping(&mut promises, 1_500), Ok(()));
         assert!(!promises.is_lapsing(member()));

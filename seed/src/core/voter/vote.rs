@@ -1,11 +1,12 @@
-//! What this seed answers a proposal, by what it has found.
+//! Construction of votes from probe results.
 
 use coterie_common::message::{BallotId, DeathProposal, RegisterProposal, SeedId, Subject, Vote, VoteReply};
 use coterie_common::{Finding, HostEvidence, Instant, Refusal, Why};
 
 use super::probes::ProbeResult;
 
-/// What is said of one who was not probed. It must go with a refusal: a yes needs a finding.
+/// Returns the placeholder result for a target that was not probed. It must accompany a rejection, because a yes vote
+/// needs a finding.
 pub(super) fn nothing_found(now: Instant) -> ProbeResult {
     ProbeResult {
         finding: Finding::CannotProbe,
@@ -16,7 +17,8 @@ pub(super) fn nothing_found(now: Instant) -> ProbeResult {
     }
 }
 
-/// A joiner must answer as the life that it says it is: who cannot be reached would be found dead at once.
+/// Returns the vote on a join. The joiner must answer with its own run ID, because an unreachable member would be
+/// declared dead immediately.
 pub(super) fn vote_on_joiner(
     now: Instant,
     me: SeedId,
@@ -28,7 +30,7 @@ pub(super) fn vote_on_joiner(
     let refusal = refusal.or_else(|| match found.finding {
         Finding::Alive => None,
         Finding::OtherLife(_) => Some(Why::AddressInUse.into()),
-        // Not which of them: else whoever asks could look through the seeds at ports that it cannot reach itself.
+        // Do not reveal which, or a client could use the seeds to scan ports that it cannot reach itself.
         Finding::Refused | Finding::Silent => Some(Refusal::new(
             Why::NotAnswering,
             format!(
@@ -42,12 +44,12 @@ pub(super) fn vote_on_joiner(
     vote(now, me, (proposal.ballot, subject), found, refusal)
 }
 
-/// No probe could be made.
+/// Returns an abstention on a death, for when no probe could be made.
 pub(super) fn cannot_tell(now: Instant, me: SeedId, proposal: &DeathProposal) -> VoteReply {
     vote_on_death(now, me, proposal, nothing_found(now))
 }
 
-/// A seed that could not probe votes neither yes nor no: the refusal says so.
+/// Returns the vote on a death. An inconclusive finding becomes an abstention.
 pub(super) fn vote_on_death(
     now: Instant,
     me: SeedId,
@@ -62,7 +64,7 @@ pub(super) fn vote_on_death(
     vote(now, me, (proposal.ballot, Subject::Death(proposal.dead)), found, refusal)
 }
 
-/// The leader holds no clock of another against its own, so a voter sends how old its finding is.
+/// Builds a vote. It carries the age of the finding rather than a time, because clocks are never compared.
 pub(super) fn vote(
     now: Instant,
     me: SeedId,
@@ -70,10 +72,7 @@ pub(super) fn vote(
     found: ProbeResult,
     refusal: Option<Refusal>,
 ) -> VoteReply {
-    assert!(
-        refusal.is_some() || found.finding.is_dead().is_some(),
-        "a yes that rests on nothing: {ballot:?}"
-    );
+    assert!(refusal.is_some() || found.finding.is_dead().is_some(), "yes vote without a finding: {ballot:?}");
     let vote = Vote { seed: me, ballot, subject, finding: found.finding, host: found.host, signature: None };
     VoteReply { vote, refusal, age_ms: now.since(found.ended).as_millis() as u64 }
 }
