@@ -1,8 +1,8 @@
-//! Trying again, less and less often.
+//! Exponential backoff for retries.
 
 use std::time::Duration;
 
-/// A pause that doubles from `first` to `most`.
+/// A retry delay that doubles from `first` up to `max`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
@@ -11,30 +11,30 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Pauses of `first`, twice `first`, and so on up to `most`.
+    /// Creates a backoff whose delays are `first`, twice `first`, and so on up to `max`.
     pub const fn new(first: Duration, most: Duration) -> Self {
         Backoff { first, most, next: first }
     }
 
-    /// Whether no pause was made yet, since it was made or reset.
+    /// Returns whether the next delay is still the initial one.
     pub fn is_fresh(&self) -> bool {
         self.next == self.first
     }
 
-    /// The pause before the next try.
+    /// Returns the delay before the next retry, and doubles the following one.
     pub fn pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.most);
         pause
     }
 
-    /// As [`pause`](Self::pause), between half and the whole of it, so that many that failed together do not
-    /// come back together. `chance` is between 0 and 1.
+    /// Returns between half and all of [`next_delay`](Self::next_delay), so that nodes that failed together do not
+    /// retry together. `sample` is a random number between 0 and 1.
     pub fn pause_with_jitter(&mut self, chance: f64) -> Duration {
         self.pause().mul_f64(0.5 + chance / 2.0)
     }
 
-    /// It worked: begin again at the first pause.
+    /// Restarts from the initial delay. Call this after a success.
     pub fn reset(&mut self) {
         self.next = self.first;
     }

@@ -1,32 +1,32 @@
-//! What the doubts of one node may cost.
+//! Limits the probe work that suspicions cause on one node.
 //!
-//! A doubt makes probes, probes make work, and work makes a machine slow, which looks dead to others. So that this
-//! comes to an end, everything that a doubt makes a node do is drawn from one budget, whoever has the doubt. What finds
-//! no place is not decided: it waits, or somebody else looks.
+//! Probes add load, and a loaded machine looks dead to others, which causes more probes. To break this loop, a node
+//! charges the probes for all suspicions to one budget, whichever node raised them. A suspicion that exceeds the budget
+//! stays undecided: it waits, or another node probes.
 //!
-//! The first connection of a probe is free, for it may bring proof, and the quickest deaths are those that are proved.
-//! A probe takes what it needs beyond that when it begins, and all of it: silence on a part of its connections says
-//! nothing.
+//! A probe's first connection is free, because it may prove a death, and proven deaths are detected fastest. A probe
+//! reserves all of its other connections when it begins, or none, because silence on only some of them is inconclusive.
 
 use std::time::Duration;
 
 use crate::knob::Quantity;
 use crate::{Effort, Instant};
 
-/// How much a node may have under way.
+/// The limits on one node's concurrent probe work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub struct Allowance {
-    /// Probes with more than one connection at a time.
+    /// The maximum number of concurrent probes with more than one connection.
     pub probes: usize,
-    /// Connections beyond the first of each probe, a second. So many may be opened at once, too.
+    /// The connections per second, not counting each probe's first. This is also the burst size.
     pub connections: u32,
 }
 
 impl Allowance {
-    /// A part of it, for a node that is not well.
+    /// Returns the allowance divided by `parts`, for a degraded node. The division does not take `probes` below
+    /// `probes_min`.
     #[must_use]
     pub fn shared_by(self, parts: u32, probes_min: usize) -> Self {
-        assert!(parts > 0, "an allowance is divided by nothing");
+        assert!(parts > 0, "cannot divide an allowance by zero");
         let probes = (self.probes / parts as usize).max(probes_min).min(self.probes);
         Allowance { probes, connections: self.connections / parts }
     }
@@ -38,17 +38,17 @@ impl Quantity for Allowance {
     }
 }
 
-/// What is spent of an allowance.
+/// The used part of an `Allowance`.
 #[derive(Clone, Debug, Default)]
 pub struct Budget {
-    /// Probes under way that took more than their first connection.
+    /// The number of probes in flight that reserved more than their first connection.
     whole: usize,
-    /// When what was opened is paid off at the allowed rate. If that is a second away, nothing is left.
+    /// When the reserved connections are paid off at the allowed rate. The budget is empty if this is a second away.
     spent_until: Instant,
 }
 
 impl Budget {
-    /// A probe begins, which wants so many connections. Returns whether it may open all of them, or its first alone.
+    /// Starts a probe that needs `connections`, and returns whether it may open all of them or only the first.
     pub fn begin(&mut self, now: Instant, allowance: Allowance, connections: usize) -> Effort {
         let further = u32::try_from(connections.saturating_sub(1)).unwrap_or(u32::MAX);
         let cost = Duration::from_secs(1) * further / allowance.connections.max(1);
@@ -61,20 +61,20 @@ impl Budget {
         Effort::Whole
     }
 
-    /// Whether a probe that wants so many connections would get all of them now.
+    /// Returns whether a probe that needs `connections` would get all of them now.
     pub fn has_room(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
         self.clone().begin(now, allowance, connections) == Effort::Whole
     }
 
-    /// A probe has ended that began with that effort.
+    /// Releases the reservation of a probe that began with `effort`.
     pub fn end(&mut self, effort: Effort) {
         if effort == Effort::Whole {
-            assert!(self.whole > 0, "a probe has ended that took nothing from the budget");
+            assert!(self.whole > 0, "a probe ended without a reservation");
             self.whole -= 1;
         }
     }
 
-    /// How many probes under way took more than their first connection.
+    /// Returns the number of probes in flight that reserved more than their first connection.
     pub fn under_way(&self) -> usize {
         self.whole
     }
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!([begin(&mut budget), begin(&mut budget)], [Effort::Whole, Effort::Whole]);
         assert_eq!(begin(&mut budget), Effort::FirstOnly);
         budget.end(Effort::FirstOnly);
-        assert_eq!(budget.under_way(), 2, "who took nothing gives nothing back");
+        assert_eq!(budget.under_way(), 2, "a first-only probe releases nothing");
         budget.end(Effort::Whole);
         assert_eq!(budget.begin(at(1_000), ALLOWANCE, 5), Effort::Whole);
     }

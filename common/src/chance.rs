@@ -1,24 +1,26 @@
-//! What a core leaves to chance is drawn from here, so that one seed fixes a run.
+//! The random number generator of the cores. One RNG seed reproduces a run.
 
 use std::convert::Infallible;
 
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng, TryRng};
 
-/// A generator of random numbers. The algorithm is named, not the default of the library: a run must stay the same when
-/// the library changes its mind.
+/// A deterministic random number generator.
+///
+/// It names its algorithm, ChaCha8, so that runs stay reproducible if `rand` changes its default.
 #[derive(Debug)]
 pub struct Chance(ChaCha8Rng);
 
 impl Chance {
-    /// The generator that this seed stands for.
+    /// Creates a generator from `seed`.
     pub fn new(seed: [u8; 32]) -> Self {
         Chance(ChaCha8Rng::from_seed(seed))
     }
 }
 
-/// The library lets nobody clone its generator, for two nodes that draw the same numbers by mistake give secrets away.
-/// Whoever looks at nodes keeps copies of them that never take a step.
+/// Copies the generator's state, for read-only copies of a node that never take a step.
+///
+/// `rand` omits `Clone` because two generators that accidentally produce the same numbers can leak secrets.
 impl Clone for Chance {
     fn clone(&self) -> Self {
         Chance(ChaCha8Rng::deserialize_state(&self.0.serialize_state()))

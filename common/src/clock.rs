@@ -227,7 +227,7 @@ mod system {
         ENTROPY.with_borrow_mut(rand::RngExt::random)
     }
 
-    /// Initializes the generator behind [`entropy`] on this thread with `number`.
+    /// Initializes the generator behind [`entropy`] on this thread with `rng_seed`.
     #[cfg(coterie_simulated)]
     pub fn draw_entropy_from(number: u64) {
         ENTROPY.set(rand::SeedableRng::seed_from_u64(number));

@@ -1,7 +1,7 @@
-//! Messages to payloads and back.
+//! Encodes and decodes messages.
 //!
-//! A payload that begins with `{` is JSON; one that begins with [`VERSION`] is bincode, as our own nodes speak
-//! to each other. A node answers in the encoding it was spoken to. This is the only module that names bincode.
+//! A payload that begins with `{` is JSON. A payload that begins with [`VERSION`] is bincode, which native nodes use. A
+//! node replies in the encoding of the request. No other module names bincode.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
@@ -11,36 +11,36 @@ use crate::json::{self, JsonError};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::{Address, Message, Wire};
 
-/// The version of the binary protocol, its first byte. A payload with another version is refused by name.
+/// The version of the binary protocol, and the first byte of each payload. Other versions are rejected.
 pub const VERSION: u8 = 5;
 
-/// Why a payload is no message. The connection it came on cannot be understood any further.
+/// An error in decoding a payload. The connection cannot be read any further.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// Nothing in it.
+    /// The payload is empty.
     #[error("empty payload")]
     Empty,
-    /// Neither JSON nor a version of ours.
+    /// The payload is neither JSON nor a supported protocol version.
     #[error("unsupported protocol version {0}; this node supports version {VERSION}")]
     Version(u8),
-    /// The binary message is broken.
+    /// The binary message is malformed.
     #[error("malformed message: {0}")]
     Broken(String),
-    /// The JSON message is broken.
+    /// The JSON message is malformed.
     #[error("{0}")]
     Json(#[from] JsonError),
 }
 
-/// A payload, understood.
+/// A decoded payload.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded {
-    /// How it was said.
+    /// The payload's encoding.
     pub wire: Wire,
-    /// What was said; `None` where a JSON program said something that is none of our business.
+    /// The message, or `None` for a JSON message of a type that nodes ignore.
     pub message: Option<Message>,
 }
 
-/// What `payload` says.
+/// Decodes the payload of one frame.
 pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     match payload.first() {
         None => Err(CodecError::Empty),
@@ -50,8 +50,9 @@ pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     }
 }
 
-/// The frames that say `message` in the encoding `wire`, each with its length, as `me` says it. Nothing, where
-/// JSON has no word for it.
+/// Encodes `message` from the sender `me` as length-prefixed frames.
+///
+/// The result is empty if `wire` is JSON and the message has no JSON form.
 pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
     let mut out = BytesMut::new();
     match wire {
@@ -60,7 +61,7 @@ pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
             out.put_u8(VERSION);
             let mut writer = out.writer();
             let result = bincode::serde::encode_into_std_write(message, &mut writer, CONFIG);
-            assert!(result.is_ok(), "a message of ours does not serialise: {result:?}");
+            assert!(result.is_ok(), "cannot serialize a message: {result:?}");
             out = writer.into_inner();
             let length = out.len() - 4;
             out[..4].copy_from_slice(&(length as u32).to_be_bytes());
@@ -75,9 +76,10 @@ pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
     out.freeze()
 }
 
-/// The limit of bincode's own count of a message's bytes. It counts numbers by their size in memory, up to eight
-/// for one of the message: with the limit of the message itself, a view of twenty thousand members was sent but
-/// never read. It bounds what a false length makes bincode reserve.
+/// The limit on bincode's own byte count, which bounds the memory that a false length can make it reserve.
+///
+/// bincode counts integers at their size in memory, up to eight bytes per encoded byte. With a limit of
+/// `MESSAGE_BYTES_MAX`, a view of 20,000 members could be sent but not decoded.
 const COUNTED_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 
 const CONFIG: bincode::config::Configuration<
@@ -86,24 +88,25 @@ const CONFIG: bincode::config::Configuration<
     bincode::config::Limit<COUNTED_MAX>,
 > = bincode::config::standard().with_limit::<COUNTED_MAX>();
 
-/// The binary form of something that is kept or carried whole: log entries, snapshots, openraft's messages.
+/// Serializes a value in binary form, such as a log entry, a snapshot or an openraft message.
 ///
 /// # Panics
-/// If the type does not serialise, which is our own mistake.
+///
+/// Panics if the value cannot be serialized, which is a bug in its type.
 pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
     let result = bincode::serde::encode_to_vec(value, bincode::config::standard());
     match result {
         Ok(bytes) => bytes,
-        Err(error) => panic!("a type of ours does not serialise: {error}"),
+        Err(error) => panic!("cannot serialize a value: {error}"),
     }
 }
 
-/// The value whose binary form `bytes` is, all of them.
+/// Deserializes a value from untrusted `bytes`. Trailing bytes are an error.
 pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG))
 }
 
-/// As [`from_bytes`], for what this node wrote itself and what may be larger than a frame.
+/// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.
 pub fn from_own_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     finish(bytes, bincode::serde::decode_from_slice(bytes, bincode::config::standard()))
 }

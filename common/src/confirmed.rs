@@ -1,20 +1,20 @@
-//! When this node was told of each death: so that people see how far the news had come at which moment.
+//! Records when this node learned of each death, so that operators can see how the news spread.
 //!
-//! Nothing is decided by it.
+//! No protocol decision depends on these times.
 
 use std::collections::VecDeque;
 
 use crate::limits::DEATHS_KEPT;
 use crate::{MemberId, Timestamp};
 
-/// The deaths that were confirmed here lately, the last one last.
+/// The deaths that this node learned of most recently, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct ConfirmedDeaths {
     latest: VecDeque<(MemberId, Timestamp)>,
 }
 
 impl ConfirmedDeaths {
-    /// This node is told now that this one is dead.
+    /// Records that this node learned of the death of `dead` at `now`.
     pub fn note(&mut self, dead: MemberId, now: Timestamp) {
         if self.latest.len() == DEATHS_KEPT {
             self.latest.pop_front();
@@ -22,7 +22,7 @@ impl ConfirmedDeaths {
         self.latest.push_back((dead, now));
     }
 
-    /// When it was told of that death.
+    /// Returns when this node learned of the death of `dead`, if the record is still kept.
     pub fn when(&self, dead: MemberId) -> Option<Timestamp> {
         self.latest.iter().rev().find(|(id, _)| *id == dead).map(|(_, at)| *at)
     }

@@ -1,49 +1,48 @@
-//! A byte stream cut into frames: a length of four bytes, big-endian, then so many bytes of payload.
+//! Splits a byte stream into frames: a four-byte big-endian length, then the payload.
 //!
-//! Pure: bytes go in as they arrive, payloads come out when they are whole. Memory grows with what has
-//! arrived, never with what a length promises.
+//! The decoder does no I/O. Its memory grows with the bytes received, never with the length that a header announces.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::limits::FRAME_BYTES_MAX;
 
-/// The length in front of a payload, in bytes.
+/// The size of the length prefix, in bytes.
 const HEADER: usize = 4;
 
-/// Why a stream cannot be cut any further.
+/// An error that prevents reading further frames from a stream.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// TLS, where nothing but plain frames is spoken.
+    /// The remote end started a TLS handshake on a plain connection.
     #[error("started a TLS handshake, but this cluster is insecure (its seed list has no keys)")]
     Tls,
-    /// The answer of a web server, or of a proxy.
+    /// The remote end replied in HTTP. It is probably a web server or a proxy.
     #[error("replied in HTTP, not in the Coterie protocol")]
     Http,
-    /// The length is over the limit, or no length at all.
+    /// The length exceeds the limit, or the bytes are not a length prefix.
     #[error("announced a frame of {0} bytes; the limit is {FRAME_BYTES_MAX} bytes")]
     TooLong(u32),
 }
 
-/// What has arrived of a stream and is not yet taken.
+/// A frame decoder, which buffers the bytes that were received and not yet returned.
 #[derive(Debug, Default)]
 pub struct Frames {
     buffer: BytesMut,
 }
 
 impl Frames {
-    /// Where the next bytes of the stream go.
+    /// Returns the buffer to which the caller appends received bytes.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// Whether a frame has begun and not ended.
+    /// Returns whether the buffer holds bytes of a frame that has not been returned.
     pub fn is_inside_frame(&self) -> bool {
         !self.buffer.is_empty()
     }
 
-    /// The payload of the next whole frame; `None` until it has arrived.
+    /// Returns the payload of the next frame, or `None` if the frame is incomplete.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
-        // The first byte alone gives away what is no frame, so nobody waits for the other three.
+        // The first byte identifies most foreign protocols, so do not wait for the other three.
         match self.buffer.first() {
             None | Some(0) => {}
             Some(0x16) => return Err(FrameError::Tls),

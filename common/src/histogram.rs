@@ -1,17 +1,19 @@
-//! How long something took, each time, without a list of all times.
+//! A histogram of durations with fixed buckets.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest times of all buckets but the last, in microseconds. A loopback round trip takes some tens, a good disk's
-/// write hundreds; what takes more than ten seconds is given up everywhere.
+/// The inclusive upper bounds of all buckets but the last, in microseconds.
+///
+/// A loopback round trip takes tens of microseconds and a fast disk write takes hundreds. The measured operations time
+/// out after at most ten seconds.
 const BOUNDS: [u64; 17] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
 
-/// How often something took how long, by the buckets of [`buckets`](Self::buckets).
+/// Counts of durations, grouped into the [`buckets`](Self::buckets).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram {
     counts: [u64; BOUNDS.len() + 1],
@@ -19,19 +21,18 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// It took so long once more.
+    /// Records one duration.
     pub fn record(&mut self, took: Duration) {
         self.counts[BOUNDS.partition_point(|bound| u128::from(*bound) < took.as_micros())] += 1;
         self.sum += took;
     }
 
-    /// All times together.
+    /// Returns the sum of all recorded durations.
     pub fn sum(&self) -> Duration {
         self.sum
     }
 
-    /// The longest time of each bucket, and how many of the times belong there but to none before it. The last has no
-    /// longest time.
+    /// Returns each bucket's upper bound and its count, which is not cumulative. The last bucket has no bound.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<Duration>, u64)> + '_ {
         let bounds = BOUNDS.iter().map(|bound| Some(Duration::from_micros(*bound))).chain([None]);
         bounds.zip(self.counts.iter().copied())

@@ -1,6 +1,7 @@
-//! Who a node is beyond doubt: a key, and what is signed with it.
+//! Ed25519 keys and signatures, which authenticate nodes.
 //!
-//! Ed25519. Each signature is over a text of its own kind, so that none means anything elsewhere (`message/ballot`).
+//! Each kind of signed data begins with its own label, so a signature cannot be reused for another purpose. See
+//! `message/ballot.rs` for an example.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -13,53 +14,53 @@ use sha2::{Digest, Sha256};
 use crate::line::{hex, unhex};
 use crate::{Address, Life};
 
-/// What everybody may know of a node's key. Written as 64 hexadecimal digits.
+/// A node's public key, written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublicKey([u8; 32]);
 
-/// A node's key, which nobody else knows.
+/// A node's secret key.
 #[derive(Clone)]
 pub struct SecretKey(SigningKey);
 
-/// What a key has signed.
+/// An Ed25519 signature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Signature([[u8; 32]; 2]);
 
 impl SecretKey {
-    /// The key that these bytes are. Whoever draws them draws a key.
+    /// Creates a key from its bytes. Any 32 random bytes are a valid key.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         SecretKey(SigningKey::from_bytes(&bytes))
     }
 
-    /// The key that a life goes by, from what it has drawn: so much chance is enough.
+    /// Derives the key for one run of a peer from 128 random bits.
     pub fn drawn(chance: [u8; 16]) -> Self {
         SecretKey::from_bytes(Sha256::digest(chance).into())
     }
 
-    /// Its public half.
+    /// Returns the public key.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
-    /// Signs a text.
+    /// Signs `text`.
     pub fn sign(&self, text: &[u8]) -> Signature {
         let signature = self.0.sign(text);
         Signature([*signature.r_bytes(), *signature.s_bytes()])
     }
 
-    /// As it is kept in a file.
+    /// Returns the key in hexadecimal, as a key file stores it.
     pub fn to_text(&self) -> String {
         hex(self.0.as_bytes())
     }
 }
 
 impl Signature {
-    /// As it is written.
+    /// Returns the signature's 64 bytes.
     pub fn to_bytes(&self) -> [u8; 64] {
         std::array::from_fn(|place| self.0[place / 32][place % 32])
     }
 
-    /// As it was written, if it can be one.
+    /// Creates a signature from `bytes`, or returns `None` if there are not exactly 64.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         let (halves, []) = bytes.as_chunks() else { return None };
         halves.try_into().ok().map(Signature)
@@ -67,20 +68,22 @@ impl Signature {
 }
 
 impl PublicKey {
-    /// As it is written.
+    /// Returns the key's 32 bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// As it was written; none, if nobody can have it.
+    /// Creates a key from `bytes`, or returns `None` if they are an invalid or weak key.
     pub fn from_bytes(bytes: [u8; 32]) -> Option<Self> {
         let key = VerifyingKey::from_bytes(&bytes).ok().filter(|key| !key.is_weak());
         key.map(|_| PublicKey(bytes))
     }
 
-    /// The life that goes by this key at that address. Everybody may know it, for it stands in the view and every probe
-    /// asks for it; who proves its key is that life itself. To find another key with that hash takes 2^64 attempts, for
-    /// each address anew. Never [`Life::NONE`], which is that of programs that have none.
+    /// Returns the run ID of the peer that uses this key at `address`.
+    ///
+    /// The run ID is public, because views and probes contain it. A peer proves that it owns the run ID by proving that
+    /// it holds the key. Finding another key with the same hash takes 2^64 attempts per address. The result is never
+    /// [`RunId::NONE`].
     pub fn life(self, address: Address) -> Life {
         let hash: [u8; 32] =
             Sha256::new().chain_update(self.0).chain_update(address.to_string()).finalize().into();
@@ -88,8 +91,9 @@ impl PublicKey {
         Life(first.unwrap_or_default().max(1))
     }
 
-    /// Whether it has signed that text. Strictly: of one text there is one signature, which nobody can turn into
-    /// another.
+    /// Returns whether `signature` is this key's signature of `text`.
+    ///
+    /// Verification is strict, so a third party cannot turn a valid signature into a different valid one.
     pub fn has_signed(self, text: &[u8], signature: &Signature) -> bool {
         let name = Sha256::new().chain_update(self.0).chain_update(signature.to_bytes()).chain_update(text);
         let name: [u8; 32] = name.finalize().into();
@@ -109,8 +113,10 @@ impl PublicKey {
 }
 
 thread_local! {
-    /// Signatures that were found genuine on this thread, by a hash of key, signature and text. To check one takes
-    /// fifty times as long, and many come again: a message from each neighbour, a vote once more in the log.
+    /// A cache of the signatures that this thread has verified, as hashes of key, signature and text.
+    ///
+    /// Verification takes 50 times as long as a lookup, and signatures repeat: each neighbour forwards the same rumor,
+    /// and a vote appears again in the log.
     static GENUINE: RefCell<[[u8; 32]; 256]> = const { RefCell::new([[0; 32]; 256]) };
 }
 
@@ -131,7 +137,7 @@ impl FromStr for PublicKey {
 impl FromStr for SecretKey {
     type Err = ();
 
-    /// The text is not repeated in the error: it may be a key with one digit too many.
+    /// Parses a key. The error omits the text, because it may be a real key with a typo.
     fn from_str(text: &str) -> Result<Self, ()> {
         bytes_of(text).map(SecretKey::from_bytes).ok_or(())
     }
@@ -165,7 +171,7 @@ impl fmt::Debug for Signature {
 mod tests {
     use super::*;
 
-    /// The first vector of RFC 8032.
+    /// Checks the first test vector of RFC 8032.
     #[test]
     fn keys_and_signatures_are_those_of_the_standard() {
         let secret = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60";
@@ -199,7 +205,7 @@ mod tests {
             );
             assert!(text.parse::<SecretKey>().is_err());
         }
-        // Whatever is signed by it, anybody could have signed.
+        // The all-zero key is weak: anyone can forge its signatures.
         assert!("0".repeat(64).parse::<PublicKey>().unwrap_err().ends_with("a valid Ed25519 public key"));
     }
 }

@@ -1,7 +1,7 @@
-//! One key of a seed in place of another.
+//! Rotation of a seed's key.
 //!
-//! The former key signs the next one. So whoever knew the seed by any of its keys knows it again by that alone: a seed
-//! that was away while the key was exchanged, or a peer whose list is old.
+//! The old key signs the new one. A node that knows an earlier key of the seed can therefore verify the current one.
+//! Examples are a seed that was down during the rotation and a peer with an old seed list.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,44 +13,43 @@ use crate::limits::KEY_CHANGES_KEPT;
 use crate::line::{hex, unhex};
 use crate::{PublicKey, SecretKey, Signature};
 
-/// A seed goes by another key from now on. Written as hexadecimal digits.
+/// A signed record of one key rotation, written in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
-    /// The key that it has gone by.
+    /// The old key.
     pub former: PublicKey,
-    /// The one in its place.
+    /// The new key.
     pub key: PublicKey,
-    /// That one, signed by the former.
+    /// The old key's signature of the new key.
     pub signature: Signature,
 }
 
-/// The key of a seed, and how it came by it.
+/// A seed's secret key and its rotation history.
 #[derive(Clone, Debug)]
 pub struct SeedKey {
-    /// The key.
+    /// The current key.
     pub secret: SecretKey,
-    /// The changes that have led to it, the oldest first.
+    /// The rotations that led to the current key, oldest first.
     pub changes: Vec<KeyChange>,
 }
 
 impl KeyChange {
-    /// Whether the former key has signed it.
+    /// Returns whether the old key signed this rotation.
     pub fn is_genuine(&self) -> bool {
         self.former.has_signed(&text(self.key), &self.signature)
     }
 
-    /// The key to which these changes lead, the oldest first, from one that is known.
+    /// Follows the valid `changes`, oldest first, from the key `known`, and returns the resulting key.
     pub fn latest(known: PublicKey, changes: &[KeyChange]) -> PublicKey {
-        let follow = |key, change: &KeyChange| match change.former == key && change.is_genuine() {
-            true => change.key,
-            false => key,
+        let follow = |key, change: &KeyChange| {
+            if change.former == key && change.is_genuine() { change.key } else { key }
         };
         changes.iter().take(KEY_CHANGES_KEPT).fold(known, follow)
     }
 }
 
 impl SeedKey {
-    /// This one exchanged for another.
+    /// Returns this key rotated to `secret`.
     #[must_use]
     pub fn exchanged(&self, secret: SecretKey) -> Self {
         let former = self.secret.public();
@@ -62,7 +61,7 @@ impl SeedKey {
         SeedKey { secret, changes: changes.split_off(forgotten) }
     }
 
-    /// Whether it is that key, or has come in its place.
+    /// Returns whether the current key is `known` or a successor of it.
     pub fn follows(&self, known: PublicKey) -> bool {
         KeyChange::latest(known, &self.changes) == self.secret.public()
     }
@@ -106,7 +105,7 @@ mod tests {
         let third = first.exchanged(key(2)).exchanged(key(3));
         assert!([1, 2, 3].into_iter().all(|known| third.follows(key(known).public())));
         assert!(!third.follows(key(4).public()) && !first.follows(key(3).public()));
-        // Nobody else can say that it is the next.
+        // A rotation is invalid unless the old key signed it.
         let mut forged = first.exchanged(key(4));
         forged.changes[0].former = key(2).public();
         assert!(!forged.follows(key(2).public()));

@@ -1,29 +1,28 @@
-//! Constants that simulated worlds draw.
+//! Constants that the simulator randomizes.
 //!
-//! A time-out or a limit is a guess that happens to work with all the other guesses. So each that a core waits for or
-//! counts up to is a knob: the program always has its default, and a simulated world may have anything from a quarter
-//! of it to four times as much, each knob by itself. What breaks then is a relation between two constants that nobody
-//! has written down. (FoundationDB's knobs; its simulator found by them what no fixed set of times would have shown.)
+//! A timeout or limit may work only in combination with the other defaults. Each one that a core uses is therefore a
+//! *knob*, as in FoundationDB. A real node always uses the default. A simulation may scale each knob independently by
+//! 0.25 to 4, which exposes undocumented dependencies between constants.
 //!
-//! Knobs are the one thing that a core reads without being handed it: the same for all nodes of a world, and fixed
-//! before its first step. Constants on which the meaning of the log or the wire rests are no knobs: they must be
-//! the same at every seed, in every version of the program.
+//! Knobs are the only input that a core reads implicitly. They are equal on all nodes of a simulation, and fixed before
+//! its first step. A constant that affects the meaning of the log or the wire must not be a knob, because it has to be
+//! equal on every seed and in every release.
 
 use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
-/// What a drawn knob is multiplied by. All of them are exact in binary, so that each machine draws the same.
+/// The factors by which a simulation scales a knob. Each is exact in binary, so all machines get the same values.
 const FACTORS: [f64; 9] = [0.25, 0.375, 0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0];
 
 thread_local! {
-    /// The number of the world that this thread simulates, if it draws its knobs.
+    /// The RNG seed of this thread's simulation, if the simulation randomizes knobs.
     static WORLD: Cell<Option<u64>> = const { Cell::new(None) };
-    /// What some knobs are multiplied by in that world, whatever is drawn: a mechanism that is switched off.
+    /// Fixed factors by knob name, which override the random ones. A simulation uses them to disable a mechanism.
     static FORCED: Cell<&'static [(&'static str, f64)]> = const { Cell::new(&[]) };
 }
 
-/// While this is there, what its thread does is part of a world.
+/// A guard that restores this thread's previous knob settings when it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping this value restores the knobs"]
 pub struct KnobsTurned {
@@ -37,49 +36,50 @@ impl Drop for KnobsTurned {
     }
 }
 
-/// Draws the knobs of this thread for the world of that number; leaves them as they are for none. But those that are
-/// `forced` are so many times their defaults.
+/// Randomizes this thread's knobs from `rng_seed`, or uses the defaults if it is `None`.
+///
+/// Each knob named in `forced` is its default times the given factor.
 pub fn turn_knobs(world: Option<u64>, forced: &'static [(&'static str, f64)]) -> KnobsTurned {
     KnobsTurned { before: (WORLD.replace(world), FORCED.replace(forced)) }
 }
 
-/// The most that a knob of this default may be in a world, for whoever waits until a node must have acted.
+/// Returns the largest value that a knob with this `default` can have on this thread. Tests use it for deadlines.
 pub fn at_longest(default: Duration) -> Duration {
     WORLD.get().map_or(default, |_| default * 4)
 }
 
-/// A constant with a name, by which a world draws it.
+/// A named constant that the simulator may scale.
 #[derive(Clone, Copy, Debug)]
 pub struct Knob<T> {
     name: &'static str,
-    /// By which worlds tell it from others.
+    /// The hash of `name`. Together with the RNG seed, it selects the factor.
     hash: u64,
     default: T,
-    /// No world has less: another constant rests on it.
+    /// A lower bound on the randomized value, if another constant depends on one.
     least: Option<T>,
 }
 
-/// What a knob can be.
+/// A type that a knob can hold.
 pub trait Quantity: Copy + PartialOrd {
-    /// So many times as much.
+    /// Returns the value multiplied by `factor`.
     #[must_use]
     fn times(self, factor: f64) -> Self;
 }
 
 impl<T: Quantity> Knob<T> {
-    /// A constant of that value.
+    /// Creates a knob. Changing `name` changes the knob's value in every simulation.
     pub const fn new(name: &'static str, default: T) -> Self {
         Knob { name, hash: hash(name), default, least: None }
     }
 
-    /// The same, of which no world has less than that: what it must be longer or more than.
+    /// Sets a lower bound on the randomized value.
     #[must_use]
     pub const fn at_least(mut self, least: T) -> Self {
         self.least = Some(least);
         self
     }
 
-    /// Its value: the default, but in a world that draws.
+    /// Returns the value, which is the default unless a simulation overrides it.
     pub fn get(&self) -> T {
         if let Some((_, factor)) = FORCED.get().iter().find(|(name, _)| *name == self.name) {
             return self.default.times(*factor);
@@ -89,9 +89,9 @@ impl<T: Quantity> Knob<T> {
         self.least.filter(|least| drawn < *least).unwrap_or(drawn)
     }
 
-    /// By what a world multiplies it. In one half of them it stays, so that a few changes are seen by themselves.
+    /// Returns the factor for `rng_seed`. Half of the knobs get none, so that few changes are also tested in isolation.
     fn factor(&self, world: u64) -> Option<f64> {
-        // The finish of SplitMix64: worlds differ in a bit.
+        // Apply the SplitMix64 finalizer, because RNG seeds may differ in only one bit.
         let mixed = self.hash ^ world.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -100,7 +100,7 @@ impl<T: Quantity> Knob<T> {
     }
 }
 
-/// FNV-1a.
+/// Returns the FNV-1a hash of `name`.
 const fn hash(name: &str) -> u64 {
     let bytes = name.as_bytes();
     let mut hash = 0xcbf2_9ce4_8422_2325;
@@ -131,7 +131,7 @@ impl Quantity for (Duration, Duration) {
 }
 
 impl Quantity for usize {
-    /// At least one: nothing at all is no limit but a thing that is switched off.
+    /// Returns at least 1, because a limit of zero would disable the mechanism.
     fn times(self, factor: f64) -> Self {
         ((self as f64 * factor) as usize).max(1)
     }
@@ -171,6 +171,6 @@ mod tests {
             (Some(1), Some(8))
         );
         let unlike = worlds.iter().filter(|(wait, most)| *wait > Duration::from_secs(1) && *most < 2).count();
-        assert!(unlike > 20, "knobs are drawn together: {unlike}");
+        assert!(unlike > 20, "the knobs are correlated: {unlike}");
     }
 }

@@ -1,7 +1,13 @@
-//! Words and rules that seeds and peers share. Decides nothing.
+//! The types, wire formats, limits and networking that seeds and peers share.
 //!
-//! The cores of both programs depend on what is here without the feature `net`; everything that touches the
-//! operating system is behind it.
+//! The crate has two halves:
+//!
+//! - The top-level modules hold identities, views, messages, codecs, keys, limits and small state machines. They do no
+//!   I/O, so the deterministic cores can use them.
+//! - `net` holds sockets, TLS and process setup: connections, probes, authentication, the event log, command-line
+//!   options and signals. Only the shells and tools use it.
+//!
+//! Everything that touches the operating system, including the system clock in `clock`, requires the `net` feature.
 
 pub mod address;
 pub mod backoff;

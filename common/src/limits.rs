@@ -1,279 +1,288 @@
-//! Every limit and time-out that is not an option, with its unit and its reason.
+//! The shared limits and timeouts that are not options, each with its unit and its reason.
 //!
-//! What overflows one of them is refused with an error that names it, counted, and tested. Numbers marked
-//! *a guess* have no better foundation than judgement; the others say where they come from.
+//! A request that exceeds a limit is counted and rejected with an error that names the limit. A value marked as an
+//! estimate is based on judgement, not on measurement.
 
 use std::time::Duration;
 
 use crate::knob::Knob;
 
-/// Longest payload of one frame, in bytes. Twice the longest gossip message, so that its envelope fits; and
-/// below 2^24, so that the first byte of a connection tells a length (0x00) from TLS (0x16).
+/// The maximum payload of one frame, in bytes.
+///
+/// It is twice the largest gossip content, so that the envelope fits. It is below 2^24, so that the first byte of a
+/// connection distinguishes a length (0x00) from TLS (0x16).
 pub const FRAME_BYTES_MAX: usize = 2 << 20;
 
-/// Longest message that our own nodes say to each other, in bytes. It goes in pieces, each of which is a frame: room
-/// for the view of as many members as there may be.
+/// The maximum size of a binary message, in bytes. It fits the largest view. Long messages are sent in fragments.
 pub const MESSAGE_BYTES_MAX: usize = 3 << 20;
 
-/// Longest content of one gossip message, in bytes.
+/// The maximum content of one gossip message, in bytes.
 pub const CONTENT_BYTES_MAX: usize = 1 << 20;
 
-/// Longest name on whose behalf something is said, in bytes: a host name of 253 and a port.
+/// The maximum length of a broadcast's `via` name, in bytes: a 253-byte host name and a port.
 pub const VIA_BYTES_MAX: usize = 259;
 
-/// Members in the peer list that a JSON program is given; more become a random sample of so many.
+/// The maximum number of members in a JSON client's peer list. A larger cluster is sampled at random.
 pub const JSON_PEER_LIST_MAX: usize = 5_000;
 
-/// Tags of one member, in bytes of keys and values together: every member holds everybody's.
+/// The maximum size of one member's tags, in bytes. Every member stores the tags of all members.
 pub const TAG_BYTES_MAX: usize = 16 << 10;
 
-/// Tags of all members together, in bytes: every new member is sent them all in one frame.
+/// The maximum size of all members' tags together, in bytes. A new member receives them in one message.
 pub const ALL_TAGS_BYTES_MAX: usize = 512 << 10;
 
-/// Seeds of a cluster: every entry waits for a majority of them, and each of them makes every probe. A guess; three or
-/// five are usual.
+/// The maximum number of seeds (an estimate; three or five are usual). Every entry waits for a majority of the seeds,
+/// and every seed runs every probe.
 pub const SEEDS_MAX: usize = 64;
 
-/// How long a lease may be. At least four of the shortest times between two pings; at most a guess: for so long a seed
-/// that has just started says of nobody that silence is death.
+/// The allowed lease durations.
+///
+/// The minimum is four times the shortest ping interval. The maximum is an estimate: a seed that has just started does
+/// not vote for a silent member's death for one lease.
 pub const LEASES: std::ops::RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(60);
 
-/// How often a member that has a lease pings within it: all but one may be lost.
+/// The number of pings that a member sends per lease. The lease survives the loss of all but one.
 pub const PINGS_PER_LEASE: u32 = 4;
 
-/// Members of a cluster. Up to 55 bytes each in the message that brings a new member the whole view, which must stay
-/// below [`MESSAGE_BYTES_MAX`] together with all tags and ended lives.
+/// The maximum number of members.
+///
+/// Each takes up to 55 bytes in a whole view, which must fit in [`MESSAGE_BYTES_MAX`] with all tags and tombstones.
 pub const MEMBERS_MAX: usize = 25_000;
 
-/// Deaths in one entry of the log: so many votes and jurors still fit a frame.
+/// The maximum number of deaths in one log entry, so that their votes and jurors fit in a frame.
 pub const DEATHS_PER_ENTRY_MAX: usize = 256;
 
-/// Links of a peer, whoever dialled. Only JSON programs and repairs of the overlay bring more than `--max-neighbours`.
+/// The maximum number of a peer's links. Only JSON clients and overlay repairs exceed `--max-neighbours`.
 pub const LINKS_MAX: usize = 256;
 
-/// Connections that a node keeps at once, where the process may open enough: a session for each member that there may
-/// be, for of three seeds one may be down, and some thousands of others.
+/// The maximum number of a node's connections, if the descriptor limit allows it.
+///
+/// It covers a session with every member, which is needed when one of three seeds is down, and 5,000 others.
 pub const CONNECTIONS_MAX: usize = 30_000;
 
-/// Descriptors without which no process of ours begins: what it opens before it does anything, with a little room.
+/// The lowest descriptor limit at which a process starts. It covers the descriptors opened at startup, with a margin.
 pub const DESCRIPTORS_MIN: u64 = 32;
 
-/// Descriptors that no accepted connection takes, beside a quarter of all: files and timers, connections with the other
-/// seeds, probes, and who asks how the node is.
+/// The descriptors that accepted connections may not use, in addition to a quarter of the limit. They are reserved for
+/// files, timers, the mesh, probes and status requests.
 pub const DESCRIPTORS_SET_ASIDE: u64 = 16;
 
-/// Connections beyond those that a node may keep, each taken in until a newer one comes, so that a node that has all it
-/// may still answers who asks whether it lives. They are of the descriptors that are set aside.
+/// The number of overflow connections that a node accepts at its connection limit, so that it still answers probes.
+/// Each new one evicts the oldest. They use reserved descriptors.
 pub const GUESTS_MAX: usize = 8;
 
-/// Bytes that wait to be written to one connection. A reader slower than that is cut off rather than waited
-/// for: room for the frame that carries the largest view, several times over.
+/// The maximum bytes queued on one connection. It fits the largest view several times. A slower reader is disconnected.
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
 
-/// Bytes that wait on one link before it is sent no more gossip: half of the gossip that a peer remembers, so that most
-/// of what was left out can still be asked for when the link has caught up.
+/// The bytes queued on a link at which the peer stops sending gossip on it.
+///
+/// It is half of the rumor cache, so the neighbour can still request most skipped rumors after it catches up.
 pub const GOSSIP_WAITS_MAX: usize = 8 << 20;
 
-/// Bytes that wait on a link while this peer's own messages wait for it. A guess: two of the longest.
+/// The bytes queued on a link at which the peer holds back its own broadcasts. An estimate: two of the largest.
 pub const SPEAKS_BELOW: usize = 2 << 20;
 
-/// Frames that wait to be written to one connection: a guess.
+/// The maximum number of frames queued on one connection (an estimate).
 pub const OUTBOX_FRAMES_MAX: usize = 16_384;
 
-/// Inbound frames of all connections that wait for the core; the sockets' own windows hold back the rest.
+/// The maximum number of inbound frames queued for the core, over all connections. TCP applies backpressure beyond it.
 pub const INBOX_FRAMES_MAX: usize = 1_024;
 
-/// Longest time from the first to the last byte of one frame: 1 MiB at 1 Mbit/s takes 8 s.
+/// The maximum time from the first to the last byte of a frame. 1 MiB takes 8 s at 1 Mbit/s.
 pub const FRAME_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Longest time for which a remote may take nothing of what waits to be written to it.
+/// The maximum time that one write to a connection may block.
 pub const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Connections of a closed cluster that agree at a time on how they are encrypted: each costs half a millisecond of a
-/// core, and for whoever comes beyond them the oldest is given up.
+/// The maximum number of concurrent TLS handshakes. Each costs 0.5 ms of CPU. A further one evicts an old one.
 pub const HANDSHAKES_MAX: usize = 256;
 
-/// Longest time that may take: three round trips over a link that loses packets.
+/// The maximum duration of a TLS handshake: three round trips on a lossy link.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Longest time a new connection may say nothing before it is closed. JSON programs connect and close at
-/// once to probe; nobody opens a connection to be silent on it.
+/// The maximum time before a new connection must send its first frame. Legitimate clients send at once, or close at
+/// once if they are JSON clients that probe.
 pub const FIRST_FRAME_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Suspicions that one peer pursues at once; a mass death beyond that is left to the seeds' absence check.
+/// The maximum number of one peer's concurrent suspicions. The seeds' absence check detects any further deaths.
 pub const SUSPICIONS_MAX: Knob<usize> = Knob::new("SUSPICIONS_MAX", 256);
 
-/// Probes that a peer carries out at once; what more it is asked to judge, others have to.
+/// The maximum number of one peer's concurrent probes. Further vote requests are left to other jurors.
 pub const PROBES_MAX: Knob<usize> = Knob::new("PROBES_MAX", 256);
 
-/// Probes that a seed carries out at once, those with one connection among them: as many as ballots may be open.
+/// The maximum number of one seed's concurrent probes, including single-connection ones. It equals the ballot limit.
 pub const PROBES_OF_A_SEED_MAX: Knob<usize> = Knob::new("PROBES_OF_A_SEED_MAX", 4_096);
 
-/// Joiners that a seed probes at once, and about whom a leader asks at once; more wait for their turn. On a local
-/// network that is several thousand in a second, over round trips of 100 ms about two hundred. With 256, two thousand
-/// that came together on one machine were each probed while it was busy with the others, and none was admitted.
+/// The maximum number of joiners that a seed probes at once, and on which a leader holds ballots at once. Others wait.
+///
+/// This admits thousands per second on a LAN, and about 200 per second at 100 ms round trips. With a limit of 256,
+/// 2,000 joiners on one machine were too busy to answer their probes, and none was admitted.
 pub const JOINERS_PROBED_MAX: Knob<usize> = Knob::new("JOINERS_PROBED_MAX", 64);
 
-/// What sessions asked of one seed and the leader has not decided yet: twice what the leader conducts.
+/// The maximum number of one seed's forwarded requests that await the leader's answer: twice the ballot limit.
 pub const FORWARDED_MAX: Knob<usize> = Knob::new("FORWARDED_MAX", 8_192);
 
-/// Ballots that are open at the leader at once: 64 registrations in flight from each of 64 seeds.
+/// The maximum number of open ballots at the leader: 64 registrations from each of 64 seeds.
 pub const BALLOTS_MAX: Knob<usize> = Knob::new("BALLOTS_MAX", 4_096);
 
-/// Death evidence kept in the registry, in deaths.
+/// The number of deaths whose evidence the registry keeps.
 pub const DEATHS_KEPT: usize = 1_000;
 
-/// Things that are wrong with a node at a time, of which it keeps account: enough for each seed of a list, and its own.
+/// The maximum number of health warnings that a node tracks: about one per seed, and the node's own.
 pub const TROUBLES_MAX: usize = 64;
 
-/// Clusters that a cluster goes on for, by an operator's word: so many of their names are kept.
+/// The number of predecessor cluster IDs that a cluster keeps after recoveries with `--force-new-cluster`.
 pub const PREDECESSORS_KEPT: usize = 16;
 
-/// How far the log jumps where a cluster goes on as another one: what the lost seeds may have decided and numbered
-/// stays far below.
+/// How far the log index jumps at a recovery with `--force-new-cluster`. Any index that the lost seeds may have used is
+/// far lower.
 pub const SUCCESSOR_INDEX_GAP: u64 = 1_000_000;
 
-/// Addresses of which the registry keeps the token that let them in: twice as many as there may be members. Beyond that
-/// those of the token are forgotten whose time is over first.
+/// The number of addresses for which the registry keeps the admitting token: twice the member limit. Beyond it, the
+/// registry drops the addresses of the token that expires first.
 pub const LET_IN_KEPT: usize = 2 * MEMBERS_MAX;
 
-/// Exchanges of its key that a seed shows to whoever knows it by a former one: enough for years, and 1 KiB in a
-/// handshake.
+/// The number of key rotations that a seed presents in a handshake. They cover years and take 1 KiB.
 pub const KEY_CHANGES_KEPT: usize = 8;
 
-/// Revocations of which a seed was told, and not yet a majority. Beyond that its oldest is forgotten, and has to be
-/// asked for again.
+/// The number of one seed's pending revocations, which lack a majority. Beyond it, the oldest is dropped and has to be
+/// requested again.
 pub const REVOCATIONS_KEPT: usize = 64;
 
-/// Ended lives kept in the registry, so that a life that is over cannot be registered again.
+/// The number of tombstones in the registry. They prevent a removed run ID from registering again.
 pub const ENDED_KEPT: usize = 10_000;
 
-/// Bytes of tags that ended lives keep, so that people know them again. A guess: small beside those of the members.
+/// The maximum bytes of tags in tombstones, by which operators recognise departed members (an estimate).
 pub const ENDED_TAGS_BYTES_MAX: usize = 128 << 10;
 
-/// Epochs of which the registry knows when they were made.
+/// The number of epochs whose creation time the registry keeps.
 pub const EPOCHS_KEPT: usize = 10_000;
 
-/// Bytes of changes that a seed keeps, their members' tags included: all of them must fit one frame.
+/// The maximum bytes of the changes that a seed keeps, including tags. All of them must fit in one frame.
 pub const CHANGES_BYTES_MAX: usize = 1 << 20;
 
-/// Changes that a seed keeps to bring a lagging session up to date without the whole view.
+/// The number of changes that a seed keeps, to update a lagging session without the whole view.
 pub const CHANGES_KEPT: Knob<usize> = Knob::new("CHANGES_KEPT", 10_000);
 
-/// Gossip identities that a peer remembers, in messages.
+/// The number of rumor IDs that a peer remembers.
 pub const RUMORS_MAX: Knob<usize> = Knob::new("RUMORS_MAX", 20_000);
 
-/// Gossip payloads that a peer keeps to pass on to a late neighbour, in bytes.
+/// The bytes of rumors that a peer keeps for neighbours that missed them.
 pub const RUMOR_BYTES_MAX: Knob<usize> = Knob::new("RUMOR_BYTES_MAX", 16 << 20);
 
-/// How long a gossip message is remembered at most: where very many come, the oldest are forgotten sooner.
+/// The maximum time that a peer remembers a rumor. Under heavy gossip, the oldest rumors are evicted sooner.
 pub const RUMOR_AGE_MAX: Knob<Duration> = Knob::new("RUMOR_AGE_MAX", Duration::from_secs(120));
 
-/// Messages of a closed cluster whose origin is no member here yet: they wait until this peer has heard who it is. So
-/// many wait, and an eighth of them for one neighbour, who could otherwise take the place of all others' words.
+/// The number of rumors that a peer in a secure cluster holds until their origin appears in its view.
+///
+/// One neighbour may use an eighth of them, so that it cannot displace the rumors from the others.
 pub const EARLY_RUMORS_MAX: usize = 256;
 
-/// Lives that ended lately, whose words are still told from those of others.
+/// The number of departed members whose run IDs a peer keeps to verify their rumors.
 pub const FORMER_LIVES_KEPT: usize = 1_024;
 
-/// Origins whose sequence numbers a peer keeps.
+/// The number of origins whose sequence numbers a peer keeps.
 pub const ORIGINS_MAX: Knob<usize> = Knob::new("ORIGINS_MAX", 20_000);
 
-/// Identities in one exchange of recent gossip: 32 bytes each, well inside a frame.
+/// The maximum number of rumor IDs in one exchange of recent gossip. At 32 bytes each, they fit in a frame.
 pub const RECENT_MAX: Knob<usize> = Knob::new("RECENT_MAX", 10_000);
 
-/// A registration, from the request at a seed to its answer.
+/// The maximum duration of a registration, from the request at a seed to its answer.
 pub const REGISTRATION_TIME_MAX: Knob<Duration> = Knob::new("REGISTRATION_TIME_MAX", Duration::from_secs(10));
 
-/// A ballot, from its proposal; scaled by `--patience`. The longest probe takes 1.5 s, and its result has to come back:
-/// with less, no ballot about silence could ever be decided.
+/// The maximum duration of a ballot, scaled by `--failure-timeout`.
+///
+/// It must cover the longest probe (1.5 s) and the reply, or no ballot on a silent member could finish.
 pub const BALLOT_TIME_MAX: Knob<Duration> =
     Knob::new("BALLOT_TIME_MAX", Duration::from_secs(2)).at_least(Duration::from_millis(1_750));
 
-/// A jury, from the suspicion; scaled by `--patience`.
+/// The maximum time from a suspicion to the jury's decision, scaled by `--failure-timeout`.
 pub const JURY_TIME_MAX: Knob<Duration> = Knob::new("JURY_TIME_MAX", Duration::from_secs(2));
 
-/// How old the oldest probe behind a carried death may be when it is proposed; scaled by `--patience`. One seed finds
-/// a broken connection at once, while another waits for 1.5 s: with less, what they found could never be put together.
+/// The maximum age of a probe result when the leader proposes the death, scaled by `--failure-timeout`.
+///
+/// One seed may finish its probe at once while another takes 1.5 s. A lower limit could not combine their results.
 pub const EVIDENCE_AGE_MAX: Knob<Duration> =
     Knob::new("EVIDENCE_AGE_MAX", Duration::from_secs(2)).at_least(Duration::from_millis(1_750));
 
-/// How long a carried death waits for others that are under way, to share one entry with them.
+/// How long a passed death ballot waits for other open ones, so that they share a log entry.
 pub const DEATH_GATHER_TIME: Knob<Duration> = Knob::new("DEATH_GATHER_TIME", Duration::from_millis(30));
 
-/// How long a probe's result serves the ballots that ask for it after it ended.
+/// How long after a probe has finished a ballot may reuse its result.
 pub const PROBE_SERVES_FOR: Knob<Duration> = Knob::new("PROBE_SERVES_FOR", Duration::from_millis(500));
 
-/// An orderly departure, from SIGTERM to the end of the process.
+/// The maximum duration of a graceful leave, from SIGTERM to the exit of the process.
 pub const LEAVE_TIME_MAX: Knob<Duration> = Knob::new("LEAVE_TIME_MAX", Duration::from_secs(2));
 
-/// Silence that ends a native session, at either end; scaled by `--patience`.
+/// The silence after which either end closes a native session, scaled by `--failure-timeout`.
 pub const SESSION_SILENCE_MAX: Knob<Duration> = Knob::new("SESSION_SILENCE_MAX", Duration::from_secs(3));
 
-/// How long no seed may hold a session of a member before the seeds ask whether it lives; scaled by
-/// `--patience`.
+/// How long a member may have no session with any seed before the seeds probe it, scaled by `--failure-timeout`.
 pub const ABSENCE_TIME: Knob<Duration> = Knob::new("ABSENCE_TIME", Duration::from_secs(2));
 
-/// The same after a seed's start or an election, while sessions are being opened again.
+/// The replacement for `ABSENCE_TIME` after a seed's start or an election, while members reopen their sessions.
 pub const ABSENCE_GRACE: Knob<Duration> = Knob::new("ABSENCE_GRACE", Duration::from_secs(10));
 
-/// Silence of a JSON member's session, and the pause between the probes that follow it.
+/// The silence after which a seed probes a JSON member, and the interval between further probes.
 pub const JSON_PROBE_EVERY: Knob<Duration> = Knob::new("JSON_PROBE_EVERY", Duration::from_secs(10));
 
-/// How often soft state (sessions held, neighbours) is told to the leader at most.
+/// The minimum interval between a seed's soft-state updates (sessions and links) to the leader.
 pub const SOFT_STATE_EVERY: Knob<Duration> = Knob::new("SOFT_STATE_EVERY", Duration::from_millis(200));
 
-/// How often a seed tells the others what it has on disk at most, when that changes.
+/// The minimum interval between a seed's announcements of its changed directory state.
 pub const DIRECTORY_TOLD_EVERY: Knob<Duration> =
     Knob::new("DIRECTORY_TOLD_EVERY", Duration::from_millis(100));
 
-/// How often at least: it is the sign that it lives. No knob of its own, which a world could draw longer than the
-/// silence that is borne.
+/// Returns the maximum interval between a seed's directory announcements, which also serve as heartbeats.
+///
+/// This is not a separate knob, because a simulation could make it exceed `SEED_SILENCE_MAX`.
 pub fn directory_told_at_least() -> Duration {
     SEED_SILENCE_MAX.get() / 3
 }
 
-/// Silence after which a connected seed counts as away, for readiness and for changes of seeds: three signs missed.
+/// The silence after which a connected seed counts as unavailable for readiness and seed changes: three heartbeats.
 pub const SEED_SILENCE_MAX: Knob<Duration> = Knob::new("SEED_SILENCE_MAX", Duration::from_secs(3));
 
-/// How long a seed may lack what its leader has committed and still be ready.
+/// How long a seed may lag behind the leader's commit index and still be ready.
 pub const BEHIND_TIME_MAX: Knob<Duration> = Knob::new("BEHIND_TIME_MAX", Duration::from_secs(1));
 
-/// How long an older run of a data directory is waited for, when another one comes: who answers within it is alive.
+/// How long a seed waits for the older of two processes with the same data directory to answer and prove it is alive.
 pub const OLDER_RUN_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// How long it counts that it answered: longer than the longest pause before another seed dials again.
+/// How long such an answer stays valid. It exceeds the longest delay before a seed dials again.
 pub const OLDER_RUN_ANSWER_HOLDS: Duration = Duration::from_secs(3);
 
-/// Hints of suspicion that a seed takes from one reporter a second.
+/// The hints per second that a seed accepts from one reporter.
 pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
 
-/// Reports, departures and linearizable reads that a seed takes on one session a second: a peer that lost as many
-/// neighbours as it may suspect at once can report them all.
+/// The reports, leaves and linearizable reads per second that a seed accepts on one session. It lets a peer report
+/// `SUSPICIONS_MAX` members at once.
 pub const REQUESTS_PER_SECOND: Knob<u32> = Knob::new("REQUESTS_PER_SECOND", 256);
 
-/// How long a HELLO from an address that is not in the view yet is kept.
+/// How long a peer keeps a `Hello` from an address that is not in its view yet.
 pub const HELLO_WAITS: Knob<Duration> = Knob::new("HELLO_WAITS", Duration::from_secs(2));
 
-/// Messages kept for one connection that waits so: a guess.
+/// The number of messages that a peer holds for one connection with a pending `Hello` (an estimate).
 pub const HELD_MAX: Knob<usize> = Knob::new("HELD_MAX", 64);
 
-/// Bytes kept for all of them together: a few messages of the longest kind.
+/// The bytes that a peer holds for all connections with a pending `Hello`: a few of the largest messages.
 pub const HELD_BYTES_MAX: Knob<usize> = Knob::new("HELD_BYTES_MAX", 8 << 20);
 
-/// How long a peer waits for the last of its seeds before it counts as joined with those it has.
+/// How long a new member waits for its remaining seed sessions before it counts as joined.
 pub const JOIN_SETTLES: Knob<Duration> = Knob::new("JOIN_SETTLES", Duration::from_secs(5));
 
-/// Jurors of one suspicion, the suspecting peer counted.
+/// The maximum size of a jury, including the suspecting peer.
 pub const JURY_MAX: Knob<usize> = Knob::new("JURY_MAX", 7);
 
-/// How much later than its patience allows a probe may end and still be evidence of a death. A guess: many times the
-/// worst scheduling delay, and a quarter of what evidence may age. A node that is later than that stood still itself.
+/// How long after its timeout a probe may finish and still be evidence of a death. A later result means that the prober
+/// stalled.
+///
+/// The value is an estimate: many times the worst scheduling delay, and a quarter of `EVIDENCE_AGE_MAX`.
 pub const PROBE_LATE_MAX: Knob<Duration> = Knob::new("PROBE_LATE_MAX", Duration::from_millis(500));
 
-/// Bytes of an append that one seed sends another: above it openraft's entries are split, because an append
-/// with the evidence of many deaths would outgrow the frame and stop replication.
+/// The maximum bytes of one Raft append. Larger batches are split, because an append with the evidence of many deaths
+/// would exceed the frame limit and stop replication.
 pub const APPEND_BYTES_MAX: usize = 256 << 10;
 
-/// Bytes of a snapshot in one frame.
+/// The bytes of a snapshot that are sent in one frame.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;

@@ -1,26 +1,26 @@
-//! One event as a line of the log.
+//! One event of the event log, and its text and JSON formats.
 //!
-//! The words and keys are a contract that outside scripts rely on; what each event carries is listed in the
-//! README. A line is built where the event happens and written elsewhere, by the journal.
+//! External scripts depend on the event names and keys, which `docs/reference/log-events.md` lists. A core builds the
+//! line, and the shell's `EventLog` writes it.
 
 use std::fmt::{self, Write};
 
 use crate::{Address, Epoch, Incarnation, Timestamp};
 
-/// Longest `content` that a line shows, in bytes.
+/// The maximum number of bytes of `content` that a line shows.
 const CONTENT_SHOWN_MAX: usize = 200;
 
-/// Which kind of node writes.
+/// The kind of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Keeps the registry.
+    /// A node that stores the Raft log and votes on joins and deaths.
     Seed,
-    /// Is kept in it.
+    /// A node that joins the cluster as a member.
     Peer,
 }
 
 impl Role {
-    /// As in file names and at the head of an error: `seed` or `peer`.
+    /// Returns `seed` or `peer`, as used in file names and error prefixes.
     pub fn lower(self) -> &'static str {
         match self {
             Role::Seed => "seed",
@@ -36,18 +36,18 @@ impl Role {
     }
 }
 
-/// The value of one key.
+/// The value of one field of an event.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Words, quoted where they need it.
+    /// Text, which is quoted if necessary.
     Text(String),
-    /// A count, an epoch, an incarnation, a term.
+    /// A number, such as a count, an epoch, an incarnation or a term.
     Number(u64),
     /// `true` or `false`.
     Flag(bool),
 }
 
-/// One event: its name, and its keys in the order in which they are shown.
+/// One event: its name and its fields, in display order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
     event: &'static str,
@@ -55,34 +55,35 @@ pub struct Line {
 }
 
 impl Line {
-    /// An event without keys yet.
+    /// Creates an event without fields.
     pub fn new(event: &'static str) -> Self {
         Line { event, fields: Vec::new() }
     }
 
-    /// The name of the event.
+    /// Returns the name of the event.
     pub fn event(&self) -> &'static str {
         self.event
     }
 
-    /// The line with one key more.
+    /// Appends a field.
     pub fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.fields.push((key, value.into()));
         self
     }
 
-    /// The line with a key whose value is shown by `Display`.
+    /// Appends a field whose value is formatted with `Display`.
     pub fn show(self, key: &'static str, value: impl fmt::Display) -> Self {
         self.with(key, value.to_string())
     }
 
-    /// The line with a list, joined by commas.
+    /// Appends a field with the `values` joined by commas.
     pub fn list<T: fmt::Display>(self, key: &'static str, values: impl IntoIterator<Item = T>) -> Self {
         let shown: Vec<String> = values.into_iter().map(|v| v.to_string()).collect();
         self.with(key, shown.join(","))
     }
 
-    /// The line with the `content` of a message: cut at 200 bytes, in hex with its length when it is not text.
+    /// Appends a message's `content`, truncated to 200 bytes. Content that is not UTF-8 appears in hexadecimal, with
+    /// its length.
     pub fn content(self, content: &[u8]) -> Self {
         match std::str::from_utf8(content) {
             Ok(text) => self.with("content", text[..floor_char_boundary(text, CONTENT_SHOWN_MAX)].to_owned()),
@@ -92,12 +93,12 @@ impl Line {
         }
     }
 
-    /// The value of `key`, for those who read lines rather than write them.
+    /// Returns the value of the field `key`.
     pub fn get(&self, key: &str) -> Option<&Value> {
         self.fields.iter().find(|(k, _)| *k == key).map(|(_, v)| v)
     }
 
-    /// The event and its keys as text, without the head.
+    /// Formats the event name and fields, without the time, role and node.
     pub fn body(&self) -> String {
         let mut out = String::with_capacity(128);
         self.write_body(&mut out);
@@ -111,7 +112,7 @@ impl Line {
         }
     }
 
-    /// The whole line as text, with its line feed.
+    /// Formats the whole line as text, including the line feed.
     pub fn to_text(&self, time: Timestamp, role: Role, own: &str) -> String {
         let mut out = String::with_capacity(192);
         let _ = write!(out, "{time} {} {own} ", role.upper());
@@ -120,7 +121,7 @@ impl Line {
         out
     }
 
-    /// The whole line as one JSON object, with its line feed.
+    /// Formats the whole line as a JSON object, including the line feed.
     pub fn to_json(&self, time: Timestamp, role: Role, own: &str) -> String {
         let mut object = serde_json::Map::new();
         object.insert("time".into(), time.to_string().into());
@@ -152,8 +153,9 @@ impl fmt::Display for Value {
     }
 }
 
-/// The text as a JSON string, which any language reads. All control characters are escaped, and not only those that
-/// JSON demands: a terminal that shows a log obeys the others, too.
+/// Quotes `text` as a JSON string.
+///
+/// It escapes all control characters, not only those that JSON requires, because a terminal interprets the others too.
 fn quoted(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     json.chars().fold(String::with_capacity(json.len()), |mut out, c| {
@@ -166,12 +168,12 @@ fn needs_quotes(text: &str) -> bool {
     text.is_empty() || text.chars().any(|c| c == ' ' || c == '"' || c == '\\' || c.is_control())
 }
 
-/// The greatest boundary between characters at or before `at`.
+/// Returns the last character boundary at or before `at`.
 fn floor_char_boundary(text: &str, at: usize) -> usize {
     (0..=at.min(text.len())).rev().find(|&i| text.is_char_boundary(i)).unwrap_or(0)
 }
 
-/// Lower-case hexadecimal.
+/// Encodes `bytes` in lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut out, byte| {
         let _ = write!(out, "{byte:02x}");
@@ -179,7 +181,7 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The bytes that such digits stand for.
+/// Decodes hexadecimal digits, or returns `None` if `text` is malformed.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
     let digit = |digit: u8| char::from(digit).to_digit(16);

@@ -1,67 +1,66 @@
-//! Whether this node itself is the one that is slow or cut off.
+//! Detects whether this node itself is slow or cut off.
 //!
-//! Most false suspicions come from the one that suspects (Lifeguard; Dadgar, Phillips, Currey 2018): its loop
-//! stood still, or its own cable is out. So a node keeps a score of its own troubles, from 1 (well) to 8. Silence is
-//! borne that many times longer, and it takes on less work that doubts make. That never delays what needs no patience:
-//! a broken connection, a refused connect.
+//! Most false suspicions are caused by the suspecting node, which stalled or lost its network (Lifeguard; Dadgar,
+//! Phillips and Currey 2018). Each node therefore keeps a health score from 1 (healthy) to 8. A degraded node tolerates
+//! silence for longer and takes on fewer probes. The score never delays the reaction to a broken or refused connection.
 //!
-//! As there, each trouble counts one and the score goes back by itself. What Lifeguard adds up is what others tell of
-//! one's probes; here it is what a node measures of itself.
+//! As in Lifeguard, each problem raises the score. Lifeguard counts feedback from other nodes, whereas this score
+//! counts the node's own measurements and decays with time.
 
 use std::time::Duration;
 
 use crate::Instant;
 use crate::knob::Knob;
 
-/// A loop that wakes so much later than it wished was standing still. Ten times the worst scheduling delay seen
-/// on two busy cores.
+/// The wake-up delay at which the event loop counts as stalled. It is ten times the worst scheduling delay measured on
+/// two busy cores.
 const LATE: Knob<Duration> = Knob::new("common/local_health/LATE", Duration::from_millis(100));
 
-/// A loop that is so late was stopped: what follows from it is worth several troubles.
+/// The wake-up delay at which the process counts as paused, which raises the score by 3 instead of 1.
 const STOPPED: Knob<Duration> = Knob::new("common/local_health/STOPPED", Duration::from_secs(1));
 
-/// So many links must be silent together, at least, before that may be this node's own doing: of one alone either end
-/// may be the one.
+/// The minimum number of silent links from which a node may blame itself. With one link, either end may be at fault.
 const TOGETHER: Knob<usize> = Knob::new("common/local_health/TOGETHER", 2).at_least(2);
 
-/// How long one step of the score lasts: the longest that the consequences of one pause arrive.
+/// The time in which the score decays by 1. The effects of one pause arrive within this time.
 const LASTS: Knob<Duration> = Knob::new("common/local_health/LASTS", Duration::from_secs(2));
 
-/// Troubles within [`LASTS`] divided by this count as one, as each cause has many (a guess). Only a part of it, so
-/// that the score does not recover while they go on.
+/// Penalties within [`DECAY_INTERVAL`] divided by this value count once, because one cause has many symptoms.
+///
+/// The window is an estimate. It is shorter than the interval, so the score does not decay while penalties continue.
 const TOGETHER_PART: u32 = 4;
 
-/// In so long a time half of a measured lateness is forgotten.
+/// The half-life of the measured lateness.
 const LATENESS_HALVED: Knob<Duration> =
     Knob::new("common/local_health/LATENESS_HALVED", Duration::from_secs(1));
 
-/// From that share of repeated pings on, another one is a trouble of its own: one bad neighbour of four has less.
+/// The ping loss rate at which each further retry is penalized. One bad neighbour out of four stays below it.
 const LOSS_OF_OWN: f64 = 0.25;
 
-/// How well this node itself is, and its recent experience with pings.
+/// A node's health score, with its recent lateness and ping loss.
 #[derive(Clone, Debug, Default)]
 pub struct LocalHealth {
-    /// Troubles, and when the last one counted; none: there never was one.
+    /// The penalty points, and when they last increased. `None` if there has never been a penalty.
     troubles: Option<(u32, Instant)>,
-    /// How late the loop was, at worst, and when.
+    /// The worst recent wake-up delay, and when it occurred.
     late: Option<(Duration, Instant)>,
-    /// The last 64 rounds of pings, a bit each: set when the ping had to be repeated.
+    /// One bit for each of the last 64 ping rounds, set if the round needed a retry.
     repeats: u64,
-    /// Whether most links are silent, and when that was so last.
+    /// Whether most links are silent now. `cut_off_at` is the last time that this was true.
     is_cut_off: bool,
     cut_off_at: Option<Instant>,
-    /// Silence speaks against nobody before: most links fell silent at once.
+    /// Until this time, silence is not evidence against others, because most links fell silent at once.
     silence_judged_from: Instant,
 }
 
 impl LocalHealth {
-    /// The score of a node that has no trouble.
+    /// The score of a healthy node.
     pub const WELL: u32 = 1;
 
-    /// That of one that has as many as count.
+    /// The worst score.
     pub const WORST: u32 = 8;
 
-    /// The loop wished to wake at `deadline` and woke `now`. Returns whether it was late.
+    /// Records that the event loop woke at `now` for `deadline`. Returns whether it had stalled.
     pub fn woke(&mut self, now: Instant, deadline: Instant) -> bool {
         let late = now.since(deadline);
         if late > self.lateness(now) {
@@ -73,9 +72,11 @@ impl LocalHealth {
         late >= LATE.get()
     }
 
-    /// Of `links`, `silent` miss an answer. Most of several at once: that is its own doing, and it doubts itself
-    /// for as long as silence is `borne`. After that it judges, for they may have died together. Returns whether this
-    /// begins now.
+    /// Records that `silent` of `links` links are waiting for an answer. Returns whether the node has just been cut
+    /// off.
+    ///
+    /// If most of several links are silent, the node blames itself for the `grace` period. After that, the silence
+    /// counts again, because the neighbours may have died together.
     pub fn saw_silence(&mut self, now: Instant, silent: usize, links: usize, borne: Duration) -> bool {
         assert!(silent <= links, "{silent} of {links} links are silent");
         let own = silent >= TOGETHER.get() && silent * 2 > links;
@@ -91,22 +92,22 @@ impl LocalHealth {
         begins
     }
 
-    /// Whether the silence of others is more likely its own.
+    /// Returns whether silence is currently more likely to be this node's fault.
     pub fn silence_is_own(&self, now: Instant) -> bool {
         now < self.silence_judged_from
     }
 
-    /// Whether most of several have been silent together within that time.
+    /// Returns whether most links were silent together within the last `within`.
     pub fn heard_hardly_anybody(&self, now: Instant, within: Duration) -> bool {
         self.cut_off_at.is_some_and(|at| now.since(at) <= within)
     }
 
-    /// From when on it speaks against others.
+    /// Returns the time from which silence counts as evidence against others again.
     pub fn silence_judged_from(&self) -> Instant {
         self.silence_judged_from
     }
 
-    /// A round of pings was answered, the first or a repeated one.
+    /// Records an answered ping round. `repeated` is whether the round needed a retry.
     pub fn saw_answer(&mut self, now: Instant, repeated: bool) {
         self.repeats = self.repeats << 1 | u64::from(repeated);
         if repeated && self.loss() >= LOSS_OF_OWN {
@@ -114,7 +115,7 @@ impl LocalHealth {
         }
     }
 
-    /// A probe of its own came to nothing for want of means or time of its own.
+    /// Records that a probe failed because this node lacked resources or stalled.
     pub fn could_not_probe(&mut self, now: Instant) {
         self.trouble(now, 1);
     }
@@ -124,30 +125,29 @@ impl LocalHealth {
         if is_another {
             self.troubles = Some(((self.score(now) - 1 + steps).min(LocalHealth::WORST - 1), now));
         }
-        assert!(self.score(now) > 1, "a trouble of {now:?} does not count");
+        assert!(self.score(now) > 1, "the penalty at {now:?} did not raise the score");
     }
 
-    /// From 1, well, to 8. It goes back by time alone: nothing shows for certain that a trouble is over.
+    /// Returns the health score, from 1 (healthy) to 8. Only time lowers it, because no event proves a recovery.
     pub fn score(&self, now: Instant) -> u32 {
         let (troubles, last) = self.troubles.unwrap_or_default();
         let over = now.since(last).as_nanos() / LASTS.get().as_nanos();
         1 + troubles.saturating_sub(u32::try_from(over).unwrap_or(u32::MAX))
     }
 
-    /// Whether it is unwell.
+    /// Returns whether the score is above 1.
     pub fn is_unwell(&self, now: Instant) -> bool {
         self.score(now) > 1
     }
 
-    /// How late the loop has been lately.
+    /// Returns the worst recent wake-up delay, decayed by its age.
     pub fn lateness(&self, now: Instant) -> Duration {
         let Some((late, at)) = self.late else { return Duration::ZERO };
         let halvings = now.since(at).as_nanos() / LATENESS_HALVED.get().as_nanos();
         late / 2_u32.pow(u32::try_from(halvings).unwrap_or(u32::MAX).min(31))
     }
 
-    /// The share of the last 64 rounds of pings that needed a repeat. Before there were so many, those that are
-    /// missing count as answered at once.
+    /// Returns the share of the last 64 ping rounds that needed a retry. Rounds before the first count as lossless.
     pub fn loss(&self) -> f64 {
         f64::from(self.repeats.count_ones()) / 64.0
     }
@@ -178,7 +178,7 @@ mod tests {
         assert!(health.woke(after(1_000), NOON));
         assert_eq!(health.score(after(1_000)), 4);
         health.could_not_probe(after(1_499));
-        assert_eq!(health.score(after(1_499)), 4, "it comes of the same cause");
+        assert_eq!(health.score(after(1_499)), 4, "penalties close together count once");
         (0..10).for_each(|i| health.could_not_probe(after(1_500 + 500 * i)));
         assert_eq!(health.score(after(6_000)), 8);
         assert_eq!((health.score(after(18_000)), health.score(after(20_000))), (2, 1));
@@ -199,15 +199,15 @@ mod tests {
     fn the_silence_of_most_is_ones_own_for_as_long_as_silence_is_borne() {
         const BORNE: Duration = Duration::from_millis(800);
         let mut health = LocalHealth::default();
-        assert!(!health.saw_silence(NOON, 1, 1, BORNE), "either end may be the one");
+        assert!(!health.saw_silence(NOON, 1, 1, BORNE), "with one link, either end may be at fault");
         assert!(!health.saw_silence(NOON, 2, 4, BORNE));
         assert!(!health.is_unwell(NOON) && !health.silence_is_own(NOON));
         assert!(health.saw_silence(NOON, 3, 4, BORNE));
         assert!(health.is_unwell(NOON) && health.silence_is_own(after(799)));
-        assert!(!health.saw_silence(after(700), 4, 4, BORNE), "it goes on");
-        assert!(!health.silence_is_own(after(800)), "and is judged: they may have died together");
+        assert!(!health.saw_silence(after(700), 4, 4, BORNE), "the node is already cut off");
+        assert!(!health.silence_is_own(after(800)), "silence counts after the grace period");
         assert!(!health.saw_silence(after(900), 1, 4, BORNE));
-        assert!(health.saw_silence(after(5_000), 3, 4, BORNE), "another time");
+        assert!(health.saw_silence(after(5_000), 3, 4, BORNE), "the node is cut off again");
     }
 
     #[test]

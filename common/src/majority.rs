@@ -1,9 +1,8 @@
-//! How many are enough: floor(n/2)+1.
+//! The size of a quorum: floor(n/2)+1.
 //!
-//! Any two groups of that size share a node, so two of them never decide against each other. The sum stands
-//! alone because everything else leans on it.
+//! Any two groups of this size share a node, so they cannot make conflicting decisions.
 
-/// The least number of `n` that is more than half of them; 1 for none.
+/// Returns the smallest number that is more than half of `n`. This is 1 if `n` is 0.
 pub const fn majority(n: usize) -> usize {
     n / 2 + 1
 }
@@ -12,11 +11,11 @@ pub const fn majority(n: usize) -> usize {
 mod tests {
     use super::majority;
 
-    /// For every n to 9: any two groups of `majority(n)` overlap, and any smaller size has two that do not.
+    /// For every `n` up to 9, any two groups of `majority(n)` overlap, and each smaller size has two that do not.
     #[test]
     fn any_two_majorities_overlap_and_no_smaller_size_does() {
         for n in 1..=9_usize {
-            assert!(majority(n) <= n, "the whole of {n} is a majority");
+            assert!(majority(n) <= n, "a majority of {n} must not exceed {n}");
             for size in 1..=n {
                 let groups: Vec<u32> = (0..1_u32 << n).filter(|g| g.count_ones() as usize == size).collect();
                 let all_overlap = groups.iter().all(|a| groups.iter().all(|b| a & b != 0));

@@ -13,7 +13,7 @@ use crate::line::Value;
 /// A peer generates a new run ID at every start and every rejoin, by hashing a new key and its address. Probes use it
 /// to distinguish successive processes at one address. A JSON client that sends no run ID has [`NONE`](Self::NONE).
 ///
-/// The `coterie` crate exports this type as `RunId`, and also under its original name `Life`.
+/// The `coterie` crate also exports this type under its original name, `Life`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Life(pub u64);
 

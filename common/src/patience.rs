@@ -1,50 +1,52 @@
-//! How long silence is borne.
+//! Failure-detection timeouts, all scaled from one base value.
 //!
-//! One option, `--patience`, scales every time-out that waits for silence to end. The time between two heartbeats of
-//! the seeds' log grows with it, too, for each has to be answered before the next. Pings, retries and limits on work
-//! keep their own clocks. So a cluster on a slow network is given time in one place, and a test takes time away in one
-//! place.
+//! `--failure-timeout` scales every timeout that waits for a silent node. It also scales the Raft heartbeat interval,
+//! because each heartbeat must be answered before the next. Ping intervals, retries and work limits do not scale. One
+//! setting therefore adapts a cluster to a slow network, or speeds up a test.
 
 use std::time::Duration;
 
 use crate::knob::Knob;
 
-/// The default of `--patience`: eight round trips of 100 ms, the slowest link between two continents on
-/// which a membership service is still of use (a guess). Seeds that are so far apart need a longer `--patience`.
+/// The default of `--failure-timeout`.
+///
+/// It is an estimate: eight round trips on a 100 ms link between continents. Seeds that are this far apart need a
+/// longer timeout.
 pub const DEFAULT: Duration = Duration::from_millis(800);
 
-/// The default, as a world may draw it: not less, for the slow links of the worlds are as slow as it bears.
+/// The default as a knob. Simulations do not lower it, because their slowest links need all of it.
 const BORNE: Knob<Duration> = Knob::new("patience", DEFAULT).at_least(DEFAULT);
 
-/// The limits of `--patience`: below, a busy machine's scheduler looks like death; above, the detection of a
-/// paused peer takes minutes.
+/// The allowed values of `--failure-timeout`. Below this range, scheduling delays look like deaths. Above it, detecting
+/// a paused peer takes minutes.
 pub const RANGE: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(60);
 
-/// How long a connection may take to open, for a prober that has reason to think the suspect's host gone: a
-/// connection to it broke. Four round trips of 50 ms, or one of 200 ms.
+/// The connect timeout of a probe after a connection to the suspect broke, which suggests that its host is gone. It
+/// covers four round trips of 50 ms, or one of 200 ms.
 const AFTER_A_BREAK: Duration = Duration::from_millis(200);
 
-/// The longest patience of one probe, however much is lost on the way.
+/// The maximum probe timeout before scaling, whatever the packet loss.
 const LONGEST: Duration = Duration::from_millis(1500);
 
-/// How long a probe waits while nothing speaks for more: its prober is well, and has lost nothing lately. Six round
-/// trips of 100 ms. Where each fifth packet is lost, one probe in a thousand finds nobody in that time, as in 800 ms.
-/// With 600, simulated peers that had no time to read were removed more often.
+/// The probe timeout of a healthy prober without recent packet loss: six round trips of 100 ms.
+///
+/// At 20% packet loss, one probe in 1,000 gets no answer in this time, as with 800 ms. With 600 ms, simulations removed
+/// overloaded peers more often.
 const WHILE_WELL: Duration = Duration::from_millis(650);
 
-/// Of that, half is how long the pings of one link go unanswered, at least, before it counts as silent; never longer
-/// than where packets are lost. With a quarter, simulated peers that heard nothing for a second opened more
-/// connections.
+/// The healthy probe timeout divided by this value is the minimum time without a `Pong` before a link counts as silent.
+/// That time never exceeds the one used under packet loss. With 4, simulated peers that received nothing for a second
+/// opened more connections.
 const SILENT_PART: u32 = 2;
 
-/// How far a probe is stretched where there is a reason to be lenient: a node that is unwell, a joiner in a crowd.
+/// The factor that extends a lenient probe, such as one by a degraded node or of one of many joiners.
 const LENIENT_FACTOR: f64 = 1.5;
 
-/// The value of `--patience`, from which the others follow.
+/// The failure-detection timeouts that follow from `--failure-timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
     silence: Duration,
-    /// Where `silence` is the default.
+    /// The probe timeout of a healthy prober, before scaling.
     while_well: Duration,
 }
 
@@ -55,54 +57,54 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// Patience of `silence` with a suspect that nothing else speaks against.
+    /// Creates the timeouts for the failure timeout `base`.
     pub fn new(silence: Duration) -> Self {
         Patience { silence, while_well: WHILE_WELL }
     }
 
-    /// The same, but a probe waits no longer than that while nothing speaks for more.
+    /// Sets the probe timeout of a healthy prober without packet loss, before scaling.
     pub fn while_well(self, time: Duration) -> Self {
         Patience { while_well: time, ..self }
     }
 
-    /// The same for who is not well.
+    /// Returns the timeouts for a degraded node, which does not shorten its probes.
     pub fn careful(self) -> Self {
         self.while_well(DEFAULT)
     }
 
-    /// `time`, scaled as `--patience` is to its default.
+    /// Scales `time` by the ratio of the failure timeout to its default.
     pub fn scale(self, time: Duration) -> Duration {
         time.mul_f64(self.silence.as_secs_f64() / DEFAULT.as_secs_f64())
     }
 
-    /// How long a juror may take beyond its own patience before another is asked.
+    /// Returns how long after its probe timeout a juror may answer before the requester asks another.
     pub fn juror_grace(self) -> Duration {
         self.scale(Duration::from_millis(200))
     }
 
-    /// How long one probe waits: longer by the share of this node's own pings that needed a repeat (`loss`, 0 to 1),
-    /// and where it is to be `lenient`.
+    /// Returns the full probe timeout. It grows with this node's ping `loss` (0 to 1), and if the probe is `lenient`.
     pub fn for_probe(self, loss: f64, lenient: bool) -> Duration {
         self.stretched(DEFAULT, loss, lenient)
     }
 
-    /// How long it waits for a connection to open: shorter when a connection to the suspect `broke`.
+    /// Returns a probe's connect timeout, which is shorter if a connection to the suspect `broke`.
     pub fn for_opening(self, broke: bool, loss: f64, lenient: bool) -> Duration {
         self.stretched(if broke { AFTER_A_BREAK } else { DEFAULT }, loss, lenient)
     }
 
-    /// How long a probe waits for an answer, and how long for a connection to open.
+    /// Returns a probe's answer timeout and connect timeout. Both are capped if there is no loss and no leniency.
     pub fn of_probe(self, broke: bool, loss: f64, lenient: bool) -> (Duration, Duration) {
         let whole = self.for_probe(loss, lenient);
         let opening = self.for_opening(broke, loss, lenient);
         let while_well = self.scale(self.while_well);
-        match loss > 0.0 || lenient {
-            true => (whole, opening),
-            false => (whole.min(while_well), opening.min(while_well)),
+        if loss > 0.0 || lenient {
+            (whole, opening)
+        } else {
+            (whole.min(while_well), opening.min(while_well))
         }
     }
 
-    /// How long pings go unanswered, at least, until a link counts as silent, for who is well and has lost nothing.
+    /// Returns the minimum time without a `Pong` before a link counts as silent, for a healthy node without loss.
     pub fn of_link(self) -> Duration {
         self.scale(self.while_well) / SILENT_PART
     }

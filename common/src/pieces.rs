@@ -1,9 +1,8 @@
-//! A long message in several frames.
+//! Fragmentation of long messages.
 //!
-//! A whole view, a snapshot or a message of the longest kind would keep a connection busy for as long as it takes to
-//! cross the network, and what keeps its end from being taken for dead would wait. So our own nodes say it in pieces,
-//! between which something else may be said. JSON programs know of no pieces: what they say and hear is one frame a
-//! message.
+//! A whole view, a snapshot or a large broadcast would block its connection and delay the pings that show that the
+//! sender is alive. Native nodes therefore send long messages in fragments, and may send other frames between them.
+//! JSON messages are never fragmented.
 //!
 //! ```text
 //! length | MORE | bytes       length | 1 | a PING       length | LAST | bytes
@@ -14,35 +13,35 @@ use bytes::{Bytes, BytesMut};
 use crate::codec::VERSION;
 use crate::limits::MESSAGE_BYTES_MAX;
 
-/// The longest piece, in bytes: some 5 ms of 100 Mbit/s.
+/// The maximum data in one fragment, in bytes. It takes about 5 ms at 100 Mbit/s.
 pub const PIECE_BYTES: usize = 64 << 10;
 
-/// The first byte of a payload that is a piece, after which more of the message come.
+/// The first payload byte of every fragment but the last.
 const MORE: u8 = 0xfe;
 
-/// The same of the last piece.
+/// The first payload byte of the last fragment.
 const LAST: u8 = 0xff;
 
-/// The length of a frame, in bytes.
+/// The size of a frame's length prefix, in bytes.
 const LENGTH: usize = 4;
 
-/// A piece as it is written: its length and what it is, then a part of the message.
+/// One fragment of a message, ready to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// In front of it.
+    /// The length prefix, followed by the `MORE` or `LAST` marker.
     pub head: [u8; LENGTH + 1],
-    /// A part of the message's payload.
+    /// A slice of the message's payload.
     pub part: Bytes,
 }
 
 impl Piece {
-    /// So many bytes it takes.
+    /// Returns the fragment's size on the wire.
     pub fn bytes(&self) -> usize {
         self.head.len() + self.part.len()
     }
 }
 
-/// The pieces of a frame of ours. None, if it is to go as it is: it is short, or another program's.
+/// Splits a long binary frame into fragments. Returns `None` if the frame is short or JSON.
 pub fn cut(frame: &Bytes) -> Option<Vec<Piece>> {
     if frame.len() <= LENGTH + PIECE_BYTES || frame[LENGTH] != VERSION {
         return None;
@@ -57,22 +56,22 @@ pub fn cut(frame: &Bytes) -> Option<Vec<Piece>> {
     Some((0..count).map(piece).collect())
 }
 
-/// More was said in pieces than a message may have.
+/// The error for a fragmented message that exceeds the size limit.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("fragmented message exceeds the limit of {MESSAGE_BYTES_MAX} bytes")]
 pub struct TooLong;
 
-/// Puts them together again.
+/// Reassembles fragmented messages.
 #[derive(Debug, Default)]
 pub struct Pieces(BytesMut);
 
 impl Pieces {
-    /// Whether a message has begun and not ended.
+    /// Returns whether a message is partly reassembled.
     pub fn is_inside_message(&self) -> bool {
         !self.0.is_empty()
     }
 
-    /// A payload came: the whole message, once it is there. One that is no piece is a message by itself.
+    /// Adds a frame's payload, and returns the message if it is complete. An unfragmented payload is returned as it is.
     pub fn take(&mut self, payload: Bytes) -> Result<Option<Bytes>, TooLong> {
         let is_last = match payload.first() {
             Some(&MORE) => false,
@@ -91,7 +90,7 @@ impl Pieces {
 mod tests {
     use super::*;
 
-    /// A frame of ours with so long a payload.
+    /// Returns a binary frame with a payload of `length` bytes.
     fn frame(length: usize) -> Bytes {
         let payload = (0..length).map(|place| if place == 0 { VERSION } else { place as u8 });
         (length as u32).to_be_bytes().into_iter().chain(payload).collect()

@@ -1,4 +1,4 @@
-//! The order to probe one life at one address.
+//! The parameters of a probe, and the rules by which a core evaluates its result.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,33 +6,33 @@ use std::time::Duration;
 use crate::limits::PROBE_LATE_MAX;
 use crate::{Address, Finding, Instant, Life, Wire};
 
-/// A probe: is this life there? The rules of how it is carried out stand with [`crate::net::probe`].
+/// A core's order to check that a run ID answers at an address. [`crate::net::probe`] executes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeOrder {
-    /// Where.
+    /// The address to probe.
     pub address: Address,
-    /// The life that must answer; [`Life::NONE`] is any program that names no life.
+    /// The run ID that must answer. [`RunId::NONE`] matches any client that sends no run ID.
     pub life: Life,
-    /// How it speaks.
+    /// The target's wire protocol.
     pub wire: Wire,
-    /// How long silence is borne.
+    /// How long to wait for an answer.
     pub patience: Duration,
-    /// How long it may take until a connection opens: no longer than the patience, and less where a connection to the
-    /// suspect broke. A host that accepts connections is not gone, so whoever listens there is then given time.
+    /// How long to wait for a connection to open: at most `timeout`, and less if a connection to the suspect broke. If
+    /// a connection opens, the host is up, so the process gets the full `timeout`.
     pub open_within: Duration,
-    /// What was learnt of the way there: no connection is opened sooner than that after the one before it, for the one
-    /// before may merely be on its way.
+    /// The estimated round-trip time. Connections start at least this far apart, because the previous one may still be
+    /// in flight.
     pub round_trip: Duration,
-    /// How many connections it may open.
+    /// How many connections the probe may open.
     pub effort: Effort,
 }
 
-/// What a probe may cost.
+/// The number of connections that a probe may open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// One connection. It can bring proof of a death, or of life; its silence says nothing, for it may have been lost.
+    /// One connection. It can prove that the target is dead or alive, but its silence may be packet loss.
     FirstOnly,
-    /// As many as its patience allows.
+    /// As many connections as the schedule allows.
     Whole,
 }
 
@@ -45,26 +45,28 @@ impl fmt::Display for Effort {
     }
 }
 
-/// When the connections of a probe are opened, in parts of its time: soon at first, for a lost packet is the
-/// commonest reason, and then less and less often. Where each fifth packet is lost, one connection in three does not
-/// open at once, so of eight none does in three of ten thousand probes; with five it was six of a thousand, and
-/// simulated seeds removed the living. After a break there is a quarter of the time, and they follow each other as
-/// closely as they may.
+/// The start times of a probe's connections, as fractions of its connect timeout.
+///
+/// The first retries come early, because packet loss is the most common cause of silence. At 20% loss, one connection
+/// in three does not open at once. All eight then fail in 3 of 10,000 probes. Five would all fail in 6 of 1,000, which
+/// removed live members in simulations. After a break the timeout is a quarter as long, so the connections are evenly
+/// and closely spaced.
 const AFTER_SILENCE: [f64; 8] = [0.0, 0.03, 0.07, 0.12, 0.19, 0.28, 0.40, 0.53];
 const AFTER_A_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72, 0.84];
 
-/// While this many of its connections are open and silent, a probe opens no other: the kernel repeats what is lost
-/// on them, after 200 ms and again after 400, and a suspect that is only busy must not get more to do. If one
-/// packet in five is lost, three open ones stay silent throughout in about one of ten thousand probes. A probe
-/// that ends before the second repetition may open all of its connections.
+/// The number of open, silent connections at which a probe stops opening more.
+///
+/// The kernel retransmits on them after 200 ms and again after 400 ms, and a busy suspect should not get more load. At
+/// 20% loss, three open connections all stay silent in about 1 of 10,000 probes. A probe that ends before the second
+/// retransmission may open all of its connections.
 const OPEN_AT_ONCE: usize = 3;
 const REPEATED_TWICE: Duration = Duration::from_millis(600);
 
-/// What a probe opens that may open all.
+/// The maximum number of connections of one probe.
 pub const PROBE_CONNECTIONS: usize = AFTER_SILENCE.len();
 
 impl ProbeOrder {
-    /// When each of its connections is to be opened, from its start on.
+    /// Returns the start time of each connection, relative to the start of the probe.
     pub fn opens_at(&self) -> Vec<Duration> {
         let parts = if self.open_within < self.patience { AFTER_A_BREAK } else { AFTER_SILENCE };
         let parts = match self.effort {
@@ -79,27 +81,27 @@ impl ProbeOrder {
         times
     }
 
-    /// How many of its connections may be open and silent before it opens no other.
+    /// Returns the number of open, silent connections at which the probe stops opening more.
     pub fn open_at_once(&self) -> usize {
         if self.patience > REPEATED_TWICE { OPEN_AT_ONCE } else { PROBE_CONNECTIONS }
     }
 
-    /// Whom it is about.
+    /// Returns the probe's target.
     pub fn target(&self) -> ProbeTarget {
         ProbeTarget { address: self.address, life: self.life }
     }
 }
 
-/// Whom a probe is about: one life at one address.
+/// The target of a probe: one run ID at one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProbeTarget {
-    /// Where.
+    /// The address to probe.
     pub address: Address,
-    /// The life that must answer.
+    /// The run ID that must answer.
     pub life: Life,
 }
 
-/// A probe under way, as the core that ordered it sees it.
+/// A core's record of a probe in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnderWay {
     began: Instant,
@@ -109,45 +111,46 @@ pub struct UnderWay {
 }
 
 impl UnderWay {
-    /// It begins `now`.
+    /// Creates the record of a probe that starts at `now`.
     pub fn new(now: Instant, order: &ProbeOrder) -> Self {
         let until = now + order.patience;
         let follows_a_break = order.open_within < order.patience;
         UnderWay { began: now, until, effort: order.effort, follows_a_break }
     }
 
-    /// Whether a connection to that life had broken when it began.
+    /// Returns whether the probe was started because a connection to the target broke.
     pub fn follows_a_break(self) -> bool {
         self.follows_a_break
     }
 
-    /// When it began. What was asked before tells of a time before.
+    /// Returns when the probe started. Its result may describe any time since then.
     pub fn began(self) -> Instant {
         self.began
     }
 
-    /// When its finding was true, for a result that is read `now`: at the latest when its patience ended. A late result
-    /// may be as old as the probe: a node that stood still finds it waiting in its socket.
+    /// Returns the time to which a result read at `now` applies, which is at most the probe's deadline.
+    ///
+    /// A late result counts from the start of the probe, because it may have waited in a socket while this node
+    /// stalled.
     pub fn found_at(self, now: Instant) -> Instant {
         if self.is_late(now) { self.began } else { now.min(self.until) }
     }
 
-    /// Whether a result that is read `now` comes so late that this node must have stood still.
+    /// Returns whether a result read at `now` is so late that this node must have stalled.
     fn is_late(self, now: Instant) -> bool {
         now > self.until + PROBE_LATE_MAX.get()
     }
 
-    /// What it may cost.
+    /// Returns how many connections the probe may open.
     pub fn effort(self) -> Effort {
         self.effort
     }
 
-    /// What a result is worth that is looked at `now`.
+    /// Returns `finding`, or `CannotProbe` if it is a silence that is not evidence of a death.
     ///
-    /// A result that comes much later than the patience allows speaks of this node: it stood still, or was starved,
-    /// and neither asked while the suspect could have answered nor looked when it did. That is no evidence of a
-    /// death. Nor is silence on the only connection that it was allowed. What was proved stays proved, however late
-    /// it is read.
+    /// Silence does not count if the result arrives long after the timeout, because this node stalled and may not have
+    /// sent the ping or read the answer. It also does not count if the probe had only one connection. Other findings
+    /// are proof, however late they are read.
     pub fn weigh(self, now: Instant, finding: Finding) -> Finding {
         match finding {
             Finding::Silent if self.is_late(now) || self.effort == Effort::FirstOnly => Finding::CannotProbe,

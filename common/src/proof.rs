@@ -1,4 +1,4 @@
-//! What a member has signed, so that everybody who has the view can tell that it was that life.
+//! A member's signature, which any node with the view can attribute to a run ID.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::line::{hex, unhex};
 use crate::{Address, Life, PublicKey, SecretKey, Signature};
 
-/// A signature, and the key of which the member's life is the hash.
+/// A signature, with the public key from which the signer's run ID is derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Proof {
     key: PublicKey,
@@ -16,18 +16,18 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// That whoever has this key has said so.
+    /// Signs `text` with `key`.
     pub fn new(key: &SecretKey, text: &[u8]) -> Self {
         Proof { key: key.public(), signature: key.sign(text) }
     }
 
-    /// The life at that address that has signed the text; none, if nobody has.
+    /// Returns the signer's run ID at `address`, or `None` if the signature of `text` is invalid.
     pub fn life(&self, address: Address, text: &[u8]) -> Option<Life> {
         self.key.has_signed(text, &self.signature).then(|| self.key.life(address))
     }
 }
 
-/// The key and the signature, as hexadecimal digits.
+/// Formats the key and the signature in hexadecimal.
 impl fmt::Display for Proof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.key, hex(&self.signature.to_bytes()))

@@ -1,48 +1,48 @@
-//! Why something was not done, in the words of the wire and the log.
+//! The reasons for which seeds reject a request, as they appear on the wire and in the event log.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The reason of a refusal.
+/// The reason for a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Why {
-    /// The request is not one that can be granted to anybody.
+    /// The request is invalid, whoever sends it.
     BadRequest,
-    /// Another life lives at the address.
+    /// A live member with another run ID has the address.
     AddressInUse,
-    /// The candidate did not answer a seed's probe with its life.
+    /// The candidate did not answer a seed's probe with its run ID.
     NotAnswering,
-    /// Asked too often in too short a time.
+    /// The sender exceeded a rate limit.
     TooOften,
-    /// A limit is reached; the detail names it.
+    /// A limit is reached. The detail names it.
     Limit,
-    /// The life is over: only a new one can be registered.
+    /// The run ID's membership has ended. The peer must register with a new run ID.
     Ended,
-    /// Not enough seeds answered in time.
+    /// Too few seeds answered in time.
     NoQuorum,
-    /// The one that is named is no member, or no longer this incarnation.
+    /// The named member is not in the view, or has another incarnation.
     NotMember,
-    /// The reporter is no member.
+    /// The reporter is not a member, or the named address is not a seed.
     Stranger,
     /// A member cannot report itself.
     Oneself,
-    /// Votes are repeated, or by somebody who may not vote.
+    /// The votes contain duplicates or ineligible voters.
     BadVotes,
-    /// The suspect answered.
+    /// The suspect answered a probe.
     Alive,
-    /// The seed's own means failed: it cannot tell.
+    /// The seed lacked the resources to probe.
     CannotProbe,
-    /// Somebody else's entry came first: what the ballot was about has changed.
+    /// An earlier log entry changed the subject of the ballot.
     Superseded,
-    /// Not from where it was asked.
+    /// The sender is not authorized to make the request.
     NotAllowed,
-    /// The seed has promised not to say so yet: the member has a lease.
+    /// The seed has granted the member a lease, which may still be valid.
     Promised,
 }
 
 impl Why {
-    /// The word on the wire and in the log.
+    /// Returns the reason's name on the wire and in the event log.
     pub fn as_str(self) -> &'static str {
         match self {
             Why::BadRequest => "bad_request",
@@ -64,7 +64,7 @@ impl Why {
         }
     }
 
-    /// Whether the same candidate may ask again and be granted it.
+    /// Returns whether a retry by the same candidate can succeed.
     pub fn may_retry(self) -> bool {
         match self {
             Why::BadRequest | Why::AddressInUse | Why::NotAllowed => false,
@@ -85,17 +85,17 @@ impl Why {
     }
 }
 
-/// A refusal: its reason, and the thing and the value where the reason alone does not say them.
+/// A rejection of a request, with its reason and optional details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     /// The reason.
     pub why: Why,
-    /// What exactly, or nothing.
+    /// A description of the specific cause. It may be empty.
     pub detail: String,
 }
 
 impl Refusal {
-    /// A refusal with `detail`.
+    /// Creates a rejection with `detail`.
     pub fn new(why: Why, detail: impl Into<String>) -> Self {
         Refusal { why, detail: detail.into() }
     }
@@ -115,9 +115,6 @@ impl fmt::Display for Why {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.detail.is_empty() {
-            true => self.why.fmt(f),
-            false => write!(f, "{}: {}", self.why, self.detail),
-        }
+        if self.detail.is_empty() { self.why.fmt(f) } else { write!(f, "{}: {}", self.why, self.detail) }
     }
 }

@@ -1,8 +1,8 @@
-//! The list of seeds, in any of the spellings that people already have.
+//! Parses the seed list.
 //!
-//! Told by content, not by name: `ip,port[,key]` per line (csv), `ip:port` with one or several on a line
-//! (txt), or JSON with `num_seeds` and `Seed_addresses`. Blank lines, `#` comments and CRLF are fine. One
-//! file keeps to one spelling: a mixture is more often an accident than a wish.
+//! The content determines the format, not the file name: `ip,port[,key]` on each line (CSV), one or more `ip:port`
+//! entries on each line (text), or JSON with `num_seeds` and `Seed_addresses`. The line formats allow blank lines, `#`
+//! comments and CRLF. A file must use one format, because a mixture is usually a mistake.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,37 +22,38 @@ const LINE_FORMATS: &str =
 const JSON_FORMAT: &str =
     r#"missing key Seed_addresses; expected {"Seed_addresses": [{"Host": "10.0.0.1", "Port": 5011}]}"#;
 
-/// One seed as the list names it.
+/// One entry of the seed list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedEntry {
-    /// An IP or a host name.
+    /// The seed's IP address or host name.
     pub host: String,
-    /// Its port, never 0.
+    /// The seed's port, never 0.
     pub port: u16,
-    /// The seed's public key, in a closed cluster.
+    /// The seed's public key, in a secure cluster.
     pub key: Option<PublicKey>,
 }
 
 impl fmt::Display for SeedEntry {
-    /// `host:port`, as the seed is named in logs.
+    /// Formats the entry as `host:port`, which is the seed's name in logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }
 
-/// The seeds of a cluster, in the order of the file, each once.
+/// The seeds of a cluster in file order, without duplicates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedList {
     /// The seeds.
     pub seeds: Vec<SeedEntry>,
-    /// What was odd but harmless, a line each.
+    /// One message for each harmless problem in the file.
     pub warnings: Vec<String>,
 }
 
-/// Why a list was not taken: the file, the line where there is one, and what is wrong there.
+/// An error in a seed list, with the file name and, if known, the line number.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{}: {problem}", file.display(), line.map(|l| format!(":{l}")).unwrap_or_default())]
 pub struct SeedListError {
@@ -62,7 +63,7 @@ pub struct SeedListError {
 }
 
 impl SeedList {
-    /// The seeds that `text` lists; `file` is named in errors and warnings.
+    /// Parses the seed list `text`. Errors and warnings name `file`.
     pub fn parse(file: impl Into<PathBuf>, text: &str) -> Result<SeedList, SeedListError> {
         let file = file.into();
         let list = SeedList::parse_unfinished(file.clone(), text)?;
@@ -76,7 +77,7 @@ impl SeedList {
         }
     }
 
-    /// The same of a list in which some have keys, and others are to get theirs.
+    /// Like `parse`, but also accepts a list in which only some seeds have keys.
     pub fn parse_unfinished(file: impl Into<PathBuf>, text: &str) -> Result<SeedList, SeedListError> {
         let file = file.into();
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -104,13 +105,13 @@ impl SeedList {
         }
     }
 
-    /// Whether the list makes the cluster a closed one: it carries the seeds' keys.
+    /// Returns whether the list has keys, which makes the cluster secure.
     pub fn is_closed(&self) -> bool {
         self.seeds.iter().any(|s| s.key.is_some())
     }
 }
 
-/// A seed and the line it stands on, where lines mean something.
+/// A seed and its line number, if the format has one.
 type Placed = (Option<usize>, SeedEntry);
 type Problem = (Option<usize>, String);
 
@@ -180,7 +181,7 @@ fn parse_columns(line: &str) -> Result<SeedEntry, String> {
     }
 }
 
-/// The host and the port of `host:port`, `[v6]:port` without its brackets.
+/// Splits `host:port` or `[v6]:port` into the host, without brackets, and the port.
 pub fn split_host_port(word: &str) -> Result<(&str, &str), String> {
     let (host, port) = word.rsplit_once(':').ok_or_else(|| format!("{word:?} is not `ip:port`"))?;
     let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
@@ -191,7 +192,7 @@ pub fn split_host_port(word: &str) -> Result<(&str, &str), String> {
     }
 }
 
-/// `host:port` as a list has it, whoever wrote it.
+/// Returns `host:port` in the canonical form that a parsed seed list uses.
 pub fn canonical(name: &str) -> Result<String, String> {
     let (host, port) = split_host_port(name)?;
     entry(host, port, None).map(|seed| seed.to_string())
@@ -201,7 +202,7 @@ fn entry(host: &str, port: &str, key: Option<PublicKey>) -> Result<SeedEntry, St
     Ok(SeedEntry { host: parse_host(host)?, port: parse_port(port)?, key })
 }
 
-/// A port from 1 to 65535.
+/// Parses a port from 1 to 65535.
 pub fn parse_port(text: &str) -> Result<u16, String> {
     match text.parse::<u64>() {
         Ok(port @ 1..=65_535) => Ok(u16::try_from(port).unwrap_or_default()),
@@ -210,21 +211,23 @@ pub fn parse_port(text: &str) -> Result<u16, String> {
     }
 }
 
-/// An IP, or a name that could be a host's. Names are the same in small letters and in capitals: one spelling is kept.
+/// Parses an IP address or a host name into its canonical form. Host names are converted to lower case.
 pub fn parse_host(text: &str) -> Result<String, String> {
     if let Ok(ip) = text.parse::<std::net::IpAddr>() {
-        return match ip.is_unspecified() {
-            true => Err(format!("{text:?} is a wildcard address, which other nodes cannot connect to")),
-            false => Ok(ip.to_canonical().to_string()),
+        return if ip.is_unspecified() {
+            Err(format!("{text:?} is a wildcard address, which other nodes cannot connect to"))
+        } else {
+            Ok(ip.to_canonical().to_string())
         };
     }
     let looks_numeric = !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let is_label = |l: &str| {
         (1..=63).contains(&l.len()) && l.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
     };
-    match !looks_numeric && text.len() <= 253 && text.split('.').all(is_label) {
-        true => Ok(text.to_ascii_lowercase()),
-        false => Err(format!("{text:?} is not an IP address or a host name")),
+    if !looks_numeric && text.len() <= 253 && text.split('.').all(is_label) {
+        Ok(text.to_ascii_lowercase())
+    } else {
+        Err(format!("{text:?} is not an IP address or a host name"))
     }
 }
 
@@ -235,7 +238,7 @@ struct JsonList {
     addresses: Option<JsonSeeds>,
 }
 
-/// A list of seeds, or an object whose values they are.
+/// The seeds in a JSON list, given as an array or as the values of an object.
 struct JsonSeeds(Vec<SeedEntry>);
 
 impl<'de> Deserialize<'de> for JsonSeeds {
@@ -284,7 +287,7 @@ impl JsonSeed {
     }
 }
 
-/// Looked at while it is read, so that what is wrong with it is told with its line.
+/// A host that is validated during deserialization, so that an error has a line number.
 struct JsonHost(String);
 
 impl<'de> Deserialize<'de> for JsonHost {
@@ -305,7 +308,7 @@ impl<'de> Deserialize<'de> for JsonHost {
     }
 }
 
-/// A number, or a text with a number in it.
+/// A port, given as a number or a string.
 struct JsonPort(u16);
 
 impl<'de> Deserialize<'de> for JsonPort {
@@ -340,7 +343,7 @@ fn parse_json(text: &str) -> Result<Vec<Placed>, Problem> {
     Ok(seeds.into_iter().map(|seed| (None, seed)).collect())
 }
 
-/// What is wrong, without the line, which is named before it.
+/// Returns the error's message without its position, which `SeedListError` adds.
 fn without_place(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());

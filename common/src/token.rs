@@ -1,4 +1,4 @@
-//! What lets a peer into a closed cluster.
+//! Join tokens, which admit peers to a secure cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,25 +10,25 @@ use crate::codec::{from_bytes, to_bytes};
 use crate::line::{hex, unhex};
 use crate::{PublicKey, SecretKey, Signature, Timestamp};
 
-/// Signed by a seed, so that whoever has that seed's key can make one, and every seed can check it. The seeds keep only
-/// which addresses it has let in.
+/// A join token, written in hexadecimal.
 ///
-/// Whoever has it may use it: it is as secret as a password. Written as hexadecimal digits.
+/// Any holder of a seed's secret key can create a token, and every seed can verify it. The seeds store only the
+/// addresses that it has admitted. It is a bearer credential, so keep it as secret as a password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Tells it from others.
+    /// A number that distinguishes this token from others.
     pub number: u64,
-    /// Until when it lets in somebody new.
+    /// The time after which the token admits no new peers.
     pub until: Timestamp,
-    /// How many addresses it lets in.
+    /// The number of addresses that the token may admit.
     pub uses: u32,
-    /// By whose key it is signed.
+    /// The public key of the signing seed.
     pub seed: PublicKey,
-    /// All of that, signed.
+    /// The seed's signature over `number`, `until` and `uses`.
     pub signature: Signature,
 }
 
-/// A token, for whoever must know it again and is not to use it. In the order in which their time is over.
+/// An identifier of a token that cannot be used as the token. IDs are ordered by expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenId {
     until: Timestamp,
@@ -36,18 +36,18 @@ pub struct TokenId {
 }
 
 impl Token {
-    /// One that is signed by that key.
+    /// Creates a token signed with `key`.
     pub fn signed(key: &SecretKey, number: u64, until: Timestamp, uses: u32) -> Self {
         let signature = key.sign(&text(number, until, uses));
         Token { number, until, uses, seed: key.public(), signature }
     }
 
-    /// Whether the seed that it names has signed it.
+    /// Returns whether the key in `seed` signed the token.
     pub fn is_genuine(&self) -> bool {
         self.seed.has_signed(&text(self.number, self.until, self.uses), &self.signature)
     }
 
-    /// What it is known by, also to whoever reads the log.
+    /// Returns the token's ID, which is safe to log.
     pub fn id(&self) -> TokenId {
         let hash: [u8; 32] = Sha256::digest(to_bytes(self)).into();
         let hash = hash.first_chunk().copied().map(u64::from_be_bytes).unwrap_or_default();
@@ -74,7 +74,7 @@ impl fmt::Display for Token {
 impl FromStr for Token {
     type Err = ();
 
-    /// The text is not repeated in the error: it may be a token with one digit too many.
+    /// Parses a token. The error omits the text, because it may be a real token with a typo.
     fn from_str(text: &str) -> Result<Self, ()> {
         unhex(text).and_then(|bytes| from_bytes(&bytes).ok()).ok_or(())
     }

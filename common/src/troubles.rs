@@ -1,7 +1,8 @@
-//! What is wrong, as a node sees it.
+//! Health warnings: a node's reports of lasting problems.
 //!
-//! A node that is of no use looks like one that is well. So whatever keeps it from its work is said once, when it has
-//! lasted, and once more when it is over; meanwhile the node's status shows it. Nothing is decided by any of it.
+//! A node that cannot do its work can look healthy from outside. It therefore logs each problem once when the problem
+//! has persisted, and once when it has cleared. In between, the node's status lists it. No protocol decision depends on
+//! a warning.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +11,10 @@ use crate::Instant;
 use crate::knob::Knob;
 use crate::limits::TROUBLES_MAX;
 
-/// So long a trouble lasts before it is told: a node that starts, an election and a restart are none. A guess.
+/// How long a problem must last before it is logged. An estimate that ignores startups, elections and restarts.
 pub const TOLD_AFTER: Knob<Duration> = Knob::new("TOLD_AFTER", Duration::from_secs(5));
 
-/// What is wrong, by what it is about.
+/// A node's health warnings, by subject.
 #[derive(Clone, Debug, Default)]
 pub struct Troubles {
     all: BTreeMap<String, Trouble>,
@@ -23,20 +24,23 @@ pub struct Troubles {
 struct Trouble {
     why: String,
     since: Instant,
-    /// Whether it is told at once, and not again while it lasts.
+    /// Whether the warning is logged without delay, and only once while it lasts.
     is_urgent: bool,
-    /// When it was told last, and with which reason.
+    /// When the warning was last logged, and with which reason.
     told: Option<(Instant, String)>,
-    /// When it was over, if it is.
+    /// When the problem cleared, if it has.
     over: Option<Instant>,
 }
 
 impl Troubles {
-    /// This is so now, and `why`; or it is not so. The reason may change meanwhile: the one that counts is the last.
+    /// Raises or updates the warning about `subject`, or clears it if `reason` is `None`. The latest reason applies.
     pub fn note(&mut self, now: Instant, what: &str, why: Option<String>) {
         let has_room = self.all.len() < TROUBLES_MAX;
         match (self.all.get_mut(what), why) {
-            (Some(trouble), Some(why)) => (trouble.why, trouble.over) = (why, None),
+            (Some(trouble), Some(why)) => {
+                trouble.why = why;
+                trouble.over = None;
+            }
             (Some(trouble), None) => drop(trouble.over.get_or_insert(now)),
             (None, Some(why)) if has_room => {
                 let trouble = Trouble { why, since: now, is_urgent: false, told: None, over: None };
@@ -46,7 +50,7 @@ impl Troubles {
         }
     }
 
-    /// The same for what has lasted long enough when it is noted: it is told at once, and not again while it lasts.
+    /// Like `set`, for a problem that has already lasted. It is logged without delay, and only once while it lasts.
     pub fn note_urgent(&mut self, now: Instant, what: &str, why: Option<String>) {
         self.note(now, what, why);
         if let Some(trouble) = self.all.get_mut(what) {
@@ -54,8 +58,10 @@ impl Troubles {
         }
     }
 
-    /// What is to be told now: what has lasted, and what was told and is over. Each once; or once more, a good while
-    /// later, when the reason is another. One that comes back at once was never over.
+    /// Returns the messages to log now, for warnings that have persisted or have cleared.
+    ///
+    /// A warning is logged again only if its reason has changed, and not within 10 s. A problem that returns within 3 s
+    /// counts as uninterrupted.
     #[must_use]
     pub fn news(&mut self, now: Instant) -> Vec<String> {
         let mut news = Vec::new();
@@ -66,7 +72,7 @@ impl Troubles {
                         trouble.told = Some((now, trouble.why.clone()));
                         news.push(format!("{what}: {}", trouble.why));
                     }
-                    // What did not last is over as it began: without a word.
+                    // A warning that was never logged clears silently.
                     Some(_) if trouble.told.is_none() => {}
                     Some(over) => {
                         news.push(format!("{what}: cleared after {} s", over.since(trouble.since).as_secs()));
@@ -78,21 +84,21 @@ impl Troubles {
         news
     }
 
-    /// What was told and is not over: what, with the reason, and for how long.
+    /// Returns the text and duration of each warning that was logged and has not cleared.
     pub fn told(&self, now: Instant) -> impl Iterator<Item = (String, Duration)> + '_ {
         let is_told = |trouble: &Trouble| trouble.told.is_some() && trouble.over.is_none();
         let told = self.all.iter().filter(move |(_, trouble)| is_told(trouble));
         told.map(move |(what, trouble)| (format!("{what}: {}", trouble.why), now.since(trouble.since)))
     }
 
-    /// When something is to be told.
+    /// Returns when `poll_messages` next has work to do.
     pub fn deadline(&self) -> Instant {
         self.all.values().map(Trouble::due).min().unwrap_or(Instant::NEVER)
     }
 }
 
 impl Trouble {
-    /// When it is to be told, or told that it is over.
+    /// Returns when the warning, or its clearing, is due to be logged.
     fn due(&self) -> Instant {
         match (&self.told, self.over) {
             (None, None) if self.is_urgent => self.since,
@@ -104,10 +110,10 @@ impl Trouble {
     }
 }
 
-/// So long after it was told a trouble is told again, if its reason is another by then.
+/// The minimum time before a warning is logged again with a different reason.
 const TOLD_AGAIN_AFTER: Knob<Duration> = Knob::new("TOLD_AGAIN_AFTER", Duration::from_secs(10));
 
-/// So long it is over before that is told: what comes and goes is one trouble, told once.
+/// How long a problem must stay away before it counts as cleared, so that a flapping problem is logged once.
 const SETTLES: Knob<Duration> = Knob::new("common/troubles/SETTLES", Duration::from_secs(3));
 
 #[cfg(test)]
@@ -130,13 +136,13 @@ mod tests {
         assert_eq!(troubles.news(at(5_000)), ["no session: refused"]);
         let told: Vec<_> = troubles.told(at(8_000)).collect();
         assert_eq!(told, [("no session: refused".to_owned(), Duration::from_secs(8))]);
-        assert!(troubles.news(at(60_000)).is_empty(), "once");
+        assert!(troubles.news(at(60_000)).is_empty(), "a warning is logged once");
         troubles.note(at(60_000), "no session", Some("silent".to_owned()));
-        assert_eq!(troubles.news(at(60_000)), ["no session: silent"], "but for another reason");
+        assert_eq!(troubles.news(at(60_000)), ["no session: silent"], "a new reason is logged");
         troubles.note(at(60_500), "no session", Some("refused".to_owned()));
-        assert!(troubles.news(at(60_900)).is_empty(), "not every moment");
+        assert!(troubles.news(at(60_900)).is_empty(), "new reasons are rate-limited");
         troubles.note(at(60_900), "no session", Some("silent".to_owned()));
-        // Over for a moment is not over.
+        // A brief recovery does not clear the warning.
         troubles.note(at(61_000), "no session", None);
         troubles.note(at(63_500), "no session", Some("silent".to_owned()));
         assert!(troubles.news(at(65_000)).is_empty());
@@ -156,8 +162,8 @@ mod tests {
         assert!(troubles.news(at(4_000)).is_empty());
         assert!(troubles.news(at(7_000)).is_empty());
         troubles.note(at(7_100), "a seed", Some("refused".to_owned()));
-        assert!(troubles.news(at(12_000)).is_empty(), "another one");
-        // What comes and goes is one that lasts.
+        assert!(troubles.news(at(12_000)).is_empty(), "a new warning has its own delay");
+        // A flapping problem counts as one lasting problem.
         troubles.note(at(12_050), "a seed", None);
         troubles.note(at(12_090), "a seed", Some("silent".to_owned()));
         assert_eq!(troubles.news(at(12_100)), ["a seed: silent"]);

@@ -238,7 +238,7 @@ fn sessions() -> Vec<SessionMessage> {
     ]
 }
 
-/// What is said in closed clusters alone.
+/// Returns the session messages that only secure clusters use.
 fn closed_sessions() -> Vec<SessionMessage> {
     vec![
         SessionMessage::Show(Box::new(Pass { member: Some(at(6001)), token: None })),
@@ -355,7 +355,7 @@ fn reasons() -> Vec<CloseReason> {
     ]
 }
 
-/// All that can stand in a frame, each kind once at least.
+/// Returns at least one message of every kind.
 fn messages() -> Vec<Message> {
     let ping = [
         Message::Ping { nonce: 4 },
@@ -383,7 +383,7 @@ fn messages() -> Vec<Message> {
         .collect()
 }
 
-/// The kind, as it is written: `Session.Open`.
+/// Returns the name of the message's kind, such as `Session.Open`.
 fn kind(message: &Message) -> String {
     let outer = |name: &str, inner: String| {
         let end = inner.find(|c: char| !c.is_alphanumeric()).unwrap_or(inner.len());
@@ -420,24 +420,24 @@ fn every_message_has_the_bytes_that_it_had() {
         let frames = codec::encode(message, Wire::Native, at(1));
         assert_eq!(hex(&frames[4..]), released_bytes, "the released encoding of {name} has changed");
         let Decoded { wire, message: again } = codec::decode(&frames[4..]).unwrap();
-        assert_eq!((wire, again.as_ref()), (Wire::Native, Some(message)), "it comes back as it was");
+        assert_eq!((wire, again.as_ref()), (Wire::Native, Some(message)), "the message must round-trip");
     }
 }
 
-/// One kind more, and no bytes of it here, is a version that nobody has looked at.
+/// A new kind of message changes the protocol, so it must not be added without recorded bytes.
 #[test]
 fn every_kind_of_message_is_there() {
     let count = |prefix: &str| {
         let kinds: BTreeSet<String> = messages().iter().map(kind).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()
     };
-    // Who reads a kind that there is not is told how many there are.
+    // The decoding error for an unknown variant states the number of variants.
     let known = |bytes: &[u8]| -> usize {
         let error = codec::decode(bytes).unwrap_err().to_string();
         let (_, count) = error.rsplit_once("i < ").unwrap();
         count.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap()
     };
-    assert_eq!(known(&[codec::VERSION, 250]), 9, "Ping, Pong, the two about a death, and these five");
+    assert_eq!(known(&[codec::VERSION, 250]), 9, "Ping, Pong, two Confirmed messages and five groups");
     for (outer, prefix) in [(2, "Close."), (3, "Link."), (4, "Session."), (5, "Mesh."), (6, "Log.")] {
         assert_eq!(count(prefix), known(&[codec::VERSION, outer, 250]), "{prefix}");
     }

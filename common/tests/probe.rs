@@ -27,7 +27,7 @@ fn prober(me: Address) -> Prober {
     Prober::new(me, Arc::new(Pinger::new().0), Guard::default())
 }
 
-/// A listener whose connections the kernel opens, and which never says a word.
+/// Returns a listener that never answers. The kernel still completes its connections.
 fn mute() -> (TcpListener, Address) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = Address::from(listener.local_addr().unwrap());
@@ -62,7 +62,7 @@ async fn who_accepts_and_says_nothing_is_silent() {
     probe_until_silent(PATIENCE, |opened| opened > 0).await;
 }
 
-/// Who is only busy is not given more to do. With so little time that nothing is repeated the number has to do.
+/// A busy suspect must not get more load. A probe that is too short for retransmissions opens all eight connections.
 #[tokio::test]
 async fn no_further_connection_is_opened_while_three_are_open_and_silent() {
     for (patience, expected) in [(Duration::from_millis(700), 3), (Duration::from_millis(300), 8)] {
@@ -84,8 +84,7 @@ async fn where_nobody_listens_the_probe_is_refused() {
     assert_eq!(prober(address).probe(order).await.0, Finding::Refused);
 }
 
-/// The prober's only thread stood still until long after its patience was over. An answer may be waiting unread: its
-/// silence was once taken for the suspect's.
+/// The prober's thread stalls past the timeout. An answer may be waiting unread, so the silence is not evidence.
 #[tokio::test]
 async fn a_prober_that_stood_still_has_found_nothing() {
     let (_listener, address) = mute();

@@ -1,4 +1,4 @@
-//! What is said is what is heard, whole or not at all.
+//! Round trips and malformed input for the binary and JSON encodings.
 
 use std::sync::Arc;
 
@@ -142,7 +142,7 @@ fn me() -> Address {
     "127.0.0.1:6001".parse().unwrap()
 }
 
-/// The payload of the one frame that says `message`.
+/// Encodes `message` as one frame and returns its payload.
 fn payload(message: &Message, wire: Wire) -> Bytes {
     let frame = encode(message, wire, me());
     assert_eq!(u32::from_be_bytes(frame[..4].try_into().unwrap()) as usize, frame.len() - 4);

@@ -1,4 +1,4 @@
-//! What a JSON program says, in our words.
+//! Converts JSON payloads to messages.
 
 use std::net::IpAddr;
 
@@ -8,14 +8,14 @@ use super::{Json, JsonError};
 use crate::message::{Candidate, Cause, DeathReport, LinkMessage, Rumor, RumorId, SessionMessage};
 use crate::{Address, Incarnation, Life, MemberId, Message, Timestamp, Wire};
 
-/// What a JSON program said; `None` where it is none of our business.
+/// Decodes a JSON payload. Returns `None` for a message type that nodes ignore.
 pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
     let session = |message| Some(Message::Session(message));
     let link = |message| Some(Message::Link(message));
     Ok(match serde_json::from_slice(payload)? {
         Json::RegisterRequest { ip, port, life, token } => session(SessionMessage::Register(Candidate {
             wire: Wire::Json,
-            // One that is none is as good as none: the seeds say that they want one.
+            // Treat a malformed token as missing. The seeds then reply that a token is required.
             token: token.and_then(|token| token.parse().ok()).map(Box::new),
             ..Candidate::new(address("ip", &ip, port)?, Life(life.unwrap_or(0)))
         })),

@@ -1,11 +1,11 @@
-//! What is said to a JSON program.
+//! Converts messages to JSON payloads.
 
 use super::{Json, JsonPeer};
 use crate::line::hex;
 use crate::message::{LinkMessage, Registration, Roster, RumorId, SessionMessage};
 use crate::{Address, Event, Incarnation, Member, MemberId, Message, Why};
 
-/// The payloads that say `message` to a JSON program, as `me` says it; none where JSON has no word for it.
+/// Encodes `message` from the sender `me` as JSON payloads. Returns none if the message has no JSON form.
 pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
     let said: Vec<Json> = match message {
         Message::Ping { nonce } => {
@@ -63,9 +63,9 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
             responder_port: responder.port(),
             incarnation: of(*suspect),
         }),
-        // A JSON program that hears nothing asks others.
+        // JSON has no form for these. A JSON client that gets no vote asks other peers.
         LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::SuspectUndecided { .. } => None,
-        // Only operators' tools ask, and they speak as we do.
+        // Only the operator tools use these, and they use the binary protocol.
         LinkMessage::RoundTripRequest(_) | LinkMessage::RoundTrip(_) => None,
     }
 }
@@ -136,7 +136,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
     }
 }
 
-/// Of all changes, a JSON program is told of deaths alone.
+/// Converts a death to `DEAD_CONFIRMED`. JSON clients are not notified of other changes.
 fn death(event: &Event) -> Option<Json> {
     match event {
         Event::Died(id, _) => {
@@ -146,7 +146,7 @@ fn death(event: &Event) -> Option<Json> {
     }
 }
 
-/// The members of `roster`, without the one that asks.
+/// Returns the members of `roster`, except the requester.
 fn peers(roster: &Roster, asker: Option<Incarnation>) -> Vec<JsonPeer> {
     let others = roster.members.iter().filter(|(m, _)| Some(m.id.incarnation) != asker);
     let peer = |Member { id, life, .. }: &Member, degree| JsonPeer {

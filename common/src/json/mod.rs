@@ -1,8 +1,8 @@
-//! The JSON conversation of programs in other languages, and what it means in ours.
+//! The JSON protocol for clients in other languages.
 //!
-//! The field names are theirs and stay as they are. Fields that we add are optional in both directions;
-//! unknown fields and unknown `type`s are ignored. What JSON has no word for (whole views, exchanges of recent
-//! gossip, anything between seeds) is not said to such a program.
+//! Existing clients depend on the field names, so they never change. Added fields are optional in both directions.
+//! Unknown fields and unknown `type`s are ignored. Messages that have no JSON form, such as whole views, exchanges of
+//! recent gossip and messages between seeds, are not sent to JSON clients.
 
 mod decode;
 mod encode;
@@ -12,20 +12,20 @@ use serde::{Deserialize, Serialize};
 pub(crate) use decode::decode;
 pub(crate) use encode::encode;
 
-/// Why a payload is no message of that conversation.
+/// An error in decoding a JSON payload.
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
-    /// Not JSON, or a field of the wrong type.
+    /// The payload is not JSON, or a field has the wrong type.
     #[error("invalid JSON: {0}")]
     Broken(#[from] serde_json::Error),
-    /// A field whose value cannot be.
+    /// A field has an invalid value.
     #[error("{field} {value:?} is not {expected}")]
     Value {
-        /// The field.
+        /// The name of the field.
         field: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: String,
-        /// What it should be.
+        /// A description of the valid values.
         expected: &'static str,
     },
 }

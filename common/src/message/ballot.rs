@@ -129,7 +129,7 @@ impl Vote {
 /// A seed's answer to a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteReply {
-    /// The vote. It counts as a yes only if `refusal` is `None`.
+    /// The vote. It counts as a yes only if `rejection` is `None`.
     pub vote: Vote,
     /// The reason for a no vote.
     pub refusal: Option<Refusal>,

@@ -1,4 +1,4 @@
-//! What a seed promises a member, so that it knows by itself whether it is still one.
+//! Lease grants, by which a member knows locally that it is still a member.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use serde::{Deserialize, Serialize};
 use super::SeedId;
 use crate::Incarnation;
 
-/// Comes with the PONG that repeats the same nonce, where members have leases.
+/// A seed's lease status, sent with the `Pong` that has the same nonce if the cluster uses leases.
 ///
 /// A seed that grants a lease does not vote for the member's removal for that long. The seed counts from its answer and
-/// the member from its PING, so the lease ends at the member first. While a majority has granted it, every majority
+/// the member from its `Ping`, so the lease ends at the member first. While a majority has granted it, every majority
 /// contains a seed that does not vote for the removal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// That of the PING.
+    /// The nonce of the `Ping`.
     pub nonce: u64,
-    /// How long a lease is.
+    /// The duration of a lease.
     pub time: Duration,
-    /// To which life it was just promised; none, if to none: then the next PING may get it.
+    /// The incarnation that was granted the lease. If `None`, nothing was granted, but the next `Ping` may succeed.
     pub promised: Option<Incarnation>,
-    /// Who promises.
+    /// The granting seed.
     pub by: SeedId,
-    /// Whose votes count, by this seed's log. Two sets while they are being changed: then a majority of each is needed.
+    /// The voters according to this seed's log. During a seed change there are two sets, and each needs a majority.
     pub voters: Vec<BTreeSet<SeedId>>,
 }

@@ -1,15 +1,15 @@
-//! Between neighbours in the overlay.
+//! Messages between neighbours in the overlay.
 //!
 //! ```text
-//! dialler                         dialled
-//!   | Hello(life, incarnation) ---> |      in the view? then a link, and
-//!   | <--- Hello(life, incarnation) |      (a JSON program does not answer; its link is up at once)
-//!   | <--- Recent --- Recent ---->  |      both say what they heard lately
-//!   | <--- Want   --- Want   ---->  |      and ask for what they missed
-//!   | Gossip ...  Ping ... Pong     |
-//!   | SuspectRequest -------------> |      probes the suspect by itself
-//!   | <----------- SuspectResponse  |
-//!   | Close(reason) --------------> |
+//! dialler                           listener
+//!   | Hello(run ID, incarnation) ---> |   if the dialler is in the view, the link is up
+//!   | <--- Hello(run ID, incarnation) |   (a JSON client does not reply; its link is up at once)
+//!   | <---- Recent --- Recent ----->  |   both list the rumors that they received recently
+//!   | <---- Want   --- Want   ----->  |   and request those that they missed
+//!   | Gossip ...  Ping ... Pong       |
+//!   | SuspectRequest ---------------> |   the juror probes the suspect
+//!   | <------------- SuspectResponse  |
+//!   | Close(reason) ----------------> |
 //! ```
 
 use std::fmt;
@@ -25,60 +25,59 @@ use crate::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
 use crate::line::hex;
 use crate::{Address, Incarnation, Life, MemberId, Proof, SecretKey};
 
-/// One message between neighbours.
+/// A message between neighbours.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum LinkMessage {
-    /// This is me; let us be neighbours. First frame of a link, in both directions.
+    /// The handshake, which is the first frame of a link in both directions.
     Hello {
-        /// Where the sender listens.
+        /// The sender's address.
         address: Address,
-        /// Its life; [`Life::NONE`] from a JSON program.
+        /// The sender's run ID, or [`RunId::NONE`] from a JSON client.
         life: Life,
-        /// Its incarnation; 0 from a JSON program.
+        /// The sender's incarnation, or 0 from a JSON client.
         incarnation: Incarnation,
-        /// Whether the seeds told the sender to dial, because the overlay came apart: such a link is taken
-        /// even by a neighbour that has as many as it wants.
+        /// Whether the seeds ordered this link to repair the overlay. The receiver then accepts it even if it has
+        /// enough neighbours.
         mending: bool,
-        /// Of which cluster it is a member; none from a JSON program.
+        /// The sender's cluster, or `None` from a JSON client.
         cluster: Option<ClusterId>,
     },
-    /// Something was said; pass it on.
+    /// A broadcast, which the receiver forwards to its other neighbours.
     Gossip(Rumor),
-    /// These I heard lately.
+    /// The IDs of the rumors that the sender received recently.
     Recent(Vec<RumorId>),
-    /// These of yours I missed.
+    /// A request for the rumors in a `Recent` list that the sender missed.
     Want(Vec<RumorId>),
-    /// Somebody seems dead to me; see for yourself and vote.
+    /// A vote request: the receiver probes the suspect as a juror, and votes.
     SuspectRequest {
-        /// Whom to probe; incarnation 0 means whoever is a member there now.
+        /// The member to probe. Incarnation 0 means the current member at the address.
         suspect: MemberId,
-        /// What made the sender suspect it.
+        /// The cause of the suspicion.
         cause: Cause,
-        /// Who asks.
+        /// The suspecting peer.
         requester: Address,
-        /// Of which cluster it is a member: whom the incarnation means is told by that cluster's log alone. None from a
-        /// JSON program.
+        /// The requester's cluster, in which the incarnation is valid. `None` from a JSON client.
         cluster: Option<ClusterId>,
     },
-    /// I have seen for myself.
+    /// A juror's vote.
     SuspectResponse {
-        /// Who was probed.
+        /// The member that was probed.
         suspect: MemberId,
-        /// The vote.
+        /// Whether the juror found the suspect alive.
         alive: bool,
-        /// Who votes.
+        /// The juror.
         responder: Address,
     },
-    /// I cannot tell: ask somebody else.
+    /// A juror's abstention. The requester should ask another peer.
     SuspectUndecided {
-        /// Who was to be probed.
+        /// The member that was to be probed.
         suspect: MemberId,
-        /// Who does not vote.
+        /// The abstaining juror.
         responder: Address,
     },
-    /// Observer: how long does it take from you to that member, and back?
+    /// An observer's request for the round-trip time from the receiver to the given member.
     RoundTripRequest(Address),
-    /// So long; none, if it is no member, does not answer, or cannot be asked now.
+    /// The round-trip time. `None` if the target is not a member, did not answer, or cannot be measured now.
     RoundTrip(Option<Duration>),
 }
 
@@ -147,12 +146,12 @@ impl fmt::Display for Cause {
     }
 }
 
-/// The identity of a gossip message.
+/// The ID of a gossip message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RumorId(pub [u8; 32]);
 
 impl RumorId {
-    /// The identity of the `sequence`-th message of one life: the same words may be said twice.
+    /// Returns the ID of a member's message number `sequence`. Equal content with another number has another ID.
     pub fn of(origin: Address, incarnation: Incarnation, sequence: u64, content: &[u8]) -> Self {
         let mut hash = Sha256::new();
         let origin = origin.to_string();
@@ -164,7 +163,7 @@ impl RumorId {
         RumorId(hash.finalize().into())
     }
 
-    /// The identity of a message of which only the content is known.
+    /// Returns the ID of an unnumbered message, which is the hash of its content.
     pub fn of_content(content: &[u8]) -> Self {
         RumorId(Sha256::digest(content).into())
     }
@@ -182,56 +181,55 @@ impl fmt::Display for RumorId {
     }
 }
 
-/// A gossip message on its way.
+/// A gossip message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rumor {
-    /// Its identity.
+    /// The message's ID.
     pub id: RumorId,
-    /// Who said it.
+    /// The address of the member that broadcast the message.
     pub origin: Address,
-    /// In which incarnation; 0 when a JSON program named none, or did not number the message.
+    /// The origin's incarnation. It is 0 if a JSON client omitted it or did not number the message.
     pub incarnation: Incarnation,
-    /// Its number among what that incarnation said, from 1; 0 when a JSON program did not number it.
+    /// The message's number among that incarnation's broadcasts, from 1. It is 0 if a JSON client omitted it.
     pub sequence: u64,
-    /// On whose behalf, when it was handed to the origin by an observer.
+    /// The name of the observer on whose behalf the origin broadcast the message, if any.
     pub via: Option<String>,
-    /// What was said.
+    /// The application's payload.
     pub content: Bytes,
-    /// That its origin has said it, in a closed cluster.
+    /// The origin's signature, in a secure cluster.
     pub proof: Option<Box<Proof>>,
 }
 
 impl Rumor {
-    /// The same, signed by its origin.
+    /// Returns this rumor signed with the origin's `key`.
     #[must_use]
     pub fn signed(self, key: &SecretKey) -> Self {
         let proof = Some(Box::new(Proof::new(key, &self.text())));
         Rumor { proof, ..self }
     }
 
-    /// The life that has signed it as its own words; none, if nobody has.
+    /// Returns the run ID that signed this rumor as its origin, or `None` without a valid signature.
     pub fn teller(&self) -> Option<Life> {
         self.proof.as_ref()?.life(self.origin, &self.text())
     }
 
-    /// The identity stands for origin, incarnation, number and words.
+    /// Returns the bytes to sign. The ID covers the origin, incarnation, sequence number and content.
     fn text(&self) -> Vec<u8> {
         to_bytes(&("coterie: said to everybody", self.id, &self.via))
     }
 
-    /// What it takes to keep it, in bytes; its identity and numbers are little beside that.
+    /// Returns the approximate memory size in bytes, ignoring the fixed-size fields.
     pub fn bytes(&self) -> usize {
         self.content.len() + self.via.as_ref().map_or(0, String::len)
     }
 
-    /// Whether content and name are no longer than allowed.
+    /// Returns whether `content` and `via` are within their size limits.
     pub fn fits(&self) -> bool {
         self.content.len() <= CONTENT_BYTES_MAX
             && self.via.as_ref().is_none_or(|via| via.len() <= VIA_BYTES_MAX)
     }
 
-    /// Whether the identity is that of origin, number and content; a message without a number must have the
-    /// identity of its content.
+    /// Returns whether the ID matches the other fields. An unnumbered message must have the ID of its content.
     pub fn is_sound(&self) -> bool {
         let expected = match self.sequence {
             0 => RumorId::of_content(&self.content),

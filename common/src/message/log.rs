@@ -1,51 +1,51 @@
-//! Between the logs of two seeds.
+//! Raft traffic between two seeds.
 //!
 //! ```text
-//! seed (dials every other that it has met on the mesh)     seed
-//!   | LogHello(who, to which process) -----> |   has said the same on the mesh? else closed
+//! seed (dials every seed that it has met on the mesh)     seed
+//!   | LogHello(sender, target process) ----> |   closed unless it matches the mesh handshake
 //!   | <-------------------------- LogHello   |
-//!   | Request(n, bytes) ---> <--- Reply(n)   |   openraft's own conversation
+//!   | Request(n, bytes) ---> <--- Reply(n)   |   openraft's messages
 //! ```
 //!
-//! These connections carry nothing else, so what keeps a leader in office waits behind nobody.
+//! These connections carry nothing else, so other traffic cannot delay the leader's heartbeats.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::SeedId;
 
-/// One message between the logs of two seeds.
+/// A message on a Raft connection between two seeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogMessage {
-    /// First frame in both directions, and again whenever the sender's log has come to a history.
+    /// The handshake. It is the first frame in both directions, and is repeated when the sender's log gains a history.
     Hello(LogHello),
-    /// Something of openraft's.
+    /// An openraft request.
     Request {
-        /// Repeated by the answer.
+        /// The request's number, which the reply repeats.
         number: u64,
-        /// As openraft's types serialise.
+        /// The serialized request.
         request: Bytes,
     },
-    /// openraft's answer.
+    /// An openraft reply.
     Reply {
         /// The request's number.
         number: u64,
-        /// As openraft's types serialise.
+        /// The serialized reply.
         reply: Bytes,
     },
 }
 
-/// Who speaks for its log, and with whom.
+/// The handshake of a Raft connection, which identifies both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHello {
-    /// The seed.
+    /// The sending seed.
     pub from: SeedId,
-    /// The number of its directory.
+    /// The sender's directory ID.
     pub directory_id: u64,
-    /// The number of its process, as it says it on the mesh.
+    /// The sender's process ID, as in its mesh handshake.
     pub process: u64,
-    /// Whether its log tells of a cluster.
+    /// Whether the sender's log belongs to a cluster.
     pub has_history: bool,
-    /// The process that is meant.
+    /// The process ID of the intended receiver.
     pub to: u64,
 }

@@ -1,20 +1,20 @@
-//! Between seeds.
+//! Messages between seeds, other than Raft's.
 //!
 //! ```text
 //! seed (dials every other)               seed
-//!   | SeedHello(cluster, id, ..) ----------> |   one cluster? else Close(Refused)
+//!   | SeedHello(cluster, id, ..) ----------> |   Close(Rejected) unless both are in one cluster
 //!   | <------------------- SeedHello         |
-//!   | Request(n, register | leave | ..) ---> |   at the leader
+//!   | Request(n, register | leave | ..) ---> |   to the leader
 //!   | <------------------ Reply(n, answer)   |
 //!   | <--------- RegisterProposal, DeathProposal (from the leader)
 //!   | Vote --------------------------------> |
 //!   | Soft(state) -------------------------> |
-//!   | Directory(what is on disk) ----------> |   to all; remembered there
-//!   | <---------------------- Mend(member) - |   from the leader, for a session that the other seed holds
+//!   | Directory(state on disk) ------------> |   to all seeds, which persist it
+//!   | <-------------------- Repair(member) - |   from the leader, to the seed with the member's session
 //! ```
 //!
-//! Each seed dials each other one; what it asks goes out on its own connection, and the answers come back on
-//! the same.
+//! Every seed dials every other seed. It sends its requests on the connection that it dialled, and receives the replies
+//! on the same connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,9 +28,10 @@ use super::{
 use crate::line::hex;
 use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Refusal};
 
-/// A seed's number in the log: its rank in the sorted list at formation; of one that was added later, 1000 and the
-/// index of the entry that added it. Never used twice by what is committed: an entry that was taken back may have
-/// given the same id to another address.
+/// A seed's ID in the Raft log.
+///
+/// An initial seed's ID is its rank in the sorted seed list. A later seed's ID is 1000 plus the index of the entry that
+/// added it. Committed entries never reuse an ID, but a truncated entry may have given it to another address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SeedId(pub u64);
 
@@ -40,13 +41,14 @@ impl fmt::Display for SeedId {
     }
 }
 
-/// A cluster's name. It follows from the directories that began it, whose numbers are drawn: so no two clusters have
-/// the same, and whoever leads first gives it the same.
+/// A cluster's ID, derived from the random directory IDs of its initial seeds.
+///
+/// Different clusters therefore have different IDs, and the ID does not depend on which seed leads first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
 impl ClusterId {
-    /// The name of the cluster that these seeds begin: by address, the numbers of their directories.
+    /// Returns the ID of the cluster that these seeds bootstrap, given their directory IDs by address.
     pub fn of(founders: &BTreeMap<&str, u64>) -> Self {
         let mut hash = Sha256::new();
         for (address, directory_id) in founders {
@@ -58,7 +60,7 @@ impl ClusterId {
         ClusterId(std::array::from_fn(|place| digest[place]))
     }
 
-    /// The name of the cluster that goes on for a `former` one, with a seed that has this directory.
+    /// Returns the ID of the cluster that the seed with `directory_id` recovers from the cluster `former`.
     pub fn succeeding(former: ClusterId, directory_id: u64) -> Self {
         let digest = Sha256::new().chain_update(former.0).chain_update(directory_id.to_be_bytes()).finalize();
         ClusterId(std::array::from_fn(|place| digest[place]))
@@ -66,46 +68,46 @@ impl ClusterId {
 }
 
 impl fmt::Display for ClusterId {
-    /// The first four hex digits, which suffice to tell one's clusters apart by eye.
+    /// Formats the first four hexadecimal digits, which are enough for an operator to distinguish clusters.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex(&self.0[..2]))
     }
 }
 
-/// What a seed says of itself before anything else.
+/// The handshake of a mesh connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedHello {
-    /// The protocol it speaks.
+    /// The sender's protocol version.
     pub version: u8,
-    /// Its id.
+    /// The sender's seed ID.
     pub id: SeedId,
-    /// The number drawn when its data directory was made.
+    /// The random ID generated when the sender's data directory was created.
     pub directory_id: u64,
-    /// Where it listens, as its list names it.
+    /// The sender's address, as it appears in its seed list.
     pub address: String,
-    /// The seeds of its list, each with the key that the list has for it.
+    /// The sender's seed list, with each seed's key if the list has one.
     pub list: BTreeMap<String, Option<PublicKey>>,
-    /// What its log tells of the cluster; none while it has no Found.
+    /// The cluster according to the sender's log, or `None` if the log has no bootstrap entry.
     pub history: Option<History>,
-    /// What its directory has on disk.
+    /// The state of the sender's data directory.
     pub directory: DirectoryState,
-    /// How it came by its key, the oldest change first.
+    /// The sender's key rotations, oldest first.
     pub key_changes: Vec<KeyChange>,
 }
 
 impl SeedHello {
-    /// The cluster that its log is of.
+    /// Returns the cluster that the sender's log belongs to.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.history.as_ref().map(|history| history.cluster)
     }
 }
 
-/// Where an entry stands in the log, and the term in which it was appended.
+/// The term and index of a Raft log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// The term.
+    /// The term in which the entry was appended.
     pub term: u64,
-    /// The index.
+    /// The entry's index.
     pub index: u64,
 }
 
@@ -115,84 +117,86 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// What a data directory has on disk, as the seed says that runs on it. It never has less afterwards: who finds less in
-/// it has a copy of before.
+/// The persisted state of a data directory, as its seed reports it.
+///
+/// The state never goes back, so a directory with an earlier state is a stale copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryState {
-    /// How often a seed was started on it.
+    /// The number of times that a seed has started on this directory.
     pub run: u64,
-    /// A number drawn by the process that runs on it: two of the same run are two copies.
+    /// A random ID of the running process. Two processes with the same `run` use different copies of the directory.
     pub process: u64,
-    /// The highest term in which it has voted, or followed.
+    /// The highest term in which the seed has voted or followed a leader.
     pub term: u64,
-    /// The last entry that it has and knows to be committed. It may find that it knows less after a start.
+    /// The last entry that the seed has and knows to be committed. This may go back after a restart.
     pub committed: LogPosition,
-    /// The last entry that it has. What is not committed may be taken back.
+    /// The last entry in the log. Uncommitted entries may be truncated.
     pub last: LogPosition,
 }
 
-/// What a log tells of a cluster, applied or not.
+/// The identity and seeds of a cluster according to one seed's log, including entries that are not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// Its seeds.
+    /// The cluster's seeds.
     pub seats: BTreeMap<SeedId, Seat>,
-    /// Seeds that were removed, with their directory ids. Their ids are never used again.
+    /// The removed seeds and their directory IDs. Their seed IDs are never reused.
     pub removed: BTreeMap<SeedId, Option<u64>>,
-    /// The clusters that it goes on for, by an operator's word, the latest last.
+    /// The clusters from which an operator recovered this one, oldest first.
     pub predecessors: Vec<ClusterId>,
 }
 
-/// A seed's place in a cluster.
+/// The log's record of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seat {
-    /// Its address, as the log names it.
+    /// The seed's address.
     pub address: String,
-    /// The number of the data directory that takes it, once it is known.
+    /// The ID of the seed's data directory, once it is known.
     pub directory_id: Option<u64>,
-    /// The key by which its votes are known; none in an open cluster.
+    /// The key that verifies the seed's votes. `None` in an insecure cluster.
     pub key: Option<PublicKey>,
 }
 
 impl History {
-    /// The seat of the seed at that address.
+    /// Returns the ID and record of the seed at `address`.
     pub fn seat_at(&self, address: &str) -> Option<(SeedId, &Seat)> {
-        self.seats.iter().find(|(_, seat)| seat.address == address).map(|(id, seat)| (*id, seat))
+        self.seats.iter().find(|(_, seed)| seed.address == address).map(|(id, seed)| (*id, seed))
     }
 
-    /// Whether that data directory has that seat, or had it: one that was removed has a vote until the log's own entry
-    /// says otherwise.
+    /// Returns whether the log records `directory_id` for the current or removed seed `id`.
+    ///
+    /// A removed seed counts, because it votes until Raft's own membership entry removes it.
     pub fn is_seated(&self, id: SeedId, directory_id: u64) -> bool {
         let known =
-            self.seats.get(&id).map(|seat| seat.directory_id).or_else(|| self.removed.get(&id).copied());
+            self.seats.get(&id).map(|seed| seed.directory_id).or_else(|| self.removed.get(&id).copied());
         known == Some(Some(directory_id))
     }
 }
 
-/// What an operator wants changed about the seeds, while they run.
+/// An operator's request to change the seeds of a running cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeedChange {
-    /// One more.
+    /// Adds a seed.
     Add {
-        /// Where.
+        /// The new seed's address.
         address: String,
-        /// Its key, in a closed cluster.
+        /// The new seed's key, in a secure cluster.
         key: Option<PublicKey>,
     },
-    /// The one at this address no longer.
+    /// Removes the seed at this address.
     Remove(String),
-    /// The one at this address has lost its data directory: another takes its place.
+    /// Replaces a seed that has lost its data directory with a new seed at the same address.
     Replace {
-        /// Where.
+        /// The seed's address.
         address: String,
-        /// Also where it has its directory, and takes part.
+        /// Whether to replace the seed even if it has its directory and is ready.
         force: bool,
     },
 }
 
 impl SeedChange {
-    /// The same about another address, or another spelling of it.
+    /// Returns the same change for `address`.
     #[must_use]
     pub fn at(self, address: String) -> Self {
         match self {
@@ -202,7 +206,7 @@ impl SeedChange {
         }
     }
 
-    /// The address that it is about.
+    /// Returns the address of the affected seed.
     pub fn address(&self) -> &str {
         match self {
             SeedChange::Add { address, .. }
@@ -212,108 +216,108 @@ impl SeedChange {
     }
 }
 
-/// One message between seeds.
+/// A message between seeds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MeshMessage {
-    /// First frame in both directions, and again whenever the sender's history changes.
+    /// The handshake. It is the first frame in both directions, and is repeated when the sender's history changes.
     Hello(Box<SeedHello>),
-    /// To the leader, on behalf of a session.
+    /// A request that a seed forwards to the leader for one of its sessions.
     Request {
-        /// Repeated by the answer.
+        /// The request's number, which the reply repeats.
         number: u64,
-        /// What is asked.
+        /// The request.
         forwarded: ForwardedRequest,
     },
-    /// The leader's answer.
+    /// The leader's reply to a forwarded request.
     Reply {
         /// The request's number.
         number: u64,
-        /// What came of it.
+        /// The outcome.
         answer: Answer,
     },
-    /// Leader: vote on this candidate.
+    /// The leader's request for a vote on an admission.
     RegisterProposal(RegisterProposal),
-    /// Leader: vote on this death.
+    /// The leader's request for a vote on a death.
     DeathProposal(DeathProposal),
-    /// A seed's vote on either.
+    /// A seed's vote on either proposal.
     Vote(VoteReply),
-    /// To the leader: sessions and links that I know of.
+    /// A seed's sessions and its members' links, sent to the leader.
     Soft(SoftState),
-    /// Leader: tell that member to dial this one, if you hold its session. The overlay has come apart.
+    /// The leader's order to repair a split overlay. The receiver passes it on if it has a session with `member`.
     Mend {
-        /// Whose session.
+        /// The member that should dial.
         member: MemberId,
-        /// Whom it is to dial.
+        /// The address to dial.
         dials: Address,
     },
-    /// This is on my disk by now. To all, when it has changed, and once a second.
+    /// The sender's directory state. It is sent to all seeds when it changes, and once per second.
     Directory(DirectoryState),
-    /// The leader's process is gone: its connections have ended, and its port refuses others. I have found it myself.
+    /// The sender has found that the leader's process is gone: its connections ended and its port refuses new ones.
     LeaderGone {
-        /// The term in which it led.
+        /// The term of that leader.
         term: u64,
-        /// The end of my log.
+        /// The last entry in the sender's log.
         last: LogPosition,
     },
-    /// To the leader: may my vote still end that life? If not, I promise it a lease.
+    /// Asks the leader whether the sender's vote can still remove `member`. If not, the sender grants a lease.
     VotePending {
-        /// Whose.
+        /// The member that needs a lease.
         member: MemberId,
-        /// Repeated by the answer.
+        /// The request's number, which the reply repeats.
         number: u64,
     },
-    /// Leader: no. Where it may, I say nothing, and am asked again.
+    /// The leader's reply that the vote cannot remove `member`. Otherwise the leader is silent, and the seed retries.
     NoVotePending {
-        /// Whose.
+        /// The member that needs a lease.
         member: MemberId,
-        /// The question's number.
+        /// The request's number.
         number: u64,
-        /// The term in which I lead.
+        /// The leader's term.
         term: u64,
     },
 }
 
-/// What a seed asks of the leader for one of its sessions.
+/// A request that a seed forwards to the leader for one of its sessions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ForwardedRequest {
-    /// Admit this candidate.
+    /// A candidate's request for admission.
     Register(Candidate),
-    /// Something of a member about itself.
+    /// A member's request to leave or to change its tags.
     Own(OwnRequest),
-    /// Judge this report.
+    /// A report of a suspected death.
     Report {
         /// The report.
         report: DeathReport,
-        /// Who holds the session it came on.
+        /// The member that sent the report.
         reporter: MemberId,
     },
-    /// Change the seeds.
+    /// An operator's request to change the seeds.
     Seeds {
-        /// How.
+        /// The requested change.
         change: SeedChange,
-        /// Who was the seed at that address when it was asked. The change is about that one: what is carried out late,
-        /// or twice, must not hit who took its place.
+        /// The seed that had the address at the time of the request. The change applies only to that seed, so a late or
+        /// repeated request cannot affect its successor.
         seat: Option<SeedId>,
     },
-    /// An operator wants the cluster rid of somebody.
+    /// An operator's request to revoke a member or a token.
     Revoke(Revocation),
 }
 
-/// What came of a forwarded request.
+/// The outcome of a forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// In the log: the incarnation, and the entry that must be applied before the answer is passed on.
+    /// The admission is committed.
     Admitted {
-        /// The incarnation.
+        /// The new member's incarnation.
         incarnation: Incarnation,
-        /// The entry.
+        /// The index of the entry that the forwarding seed must apply before it answers the peer.
         index: u64,
     },
-    /// The leave, the death, or the change of the seeds, is in the log at this entry.
+    /// The request, such as a leave, a death or a seed change, is committed.
     Recorded {
-        /// The entry.
+        /// The index of its entry.
         index: u64,
     },
-    /// It was refused.
+    /// The request was rejected.
     Refused(Refusal),
 }

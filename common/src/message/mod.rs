@@ -1,18 +1,18 @@
-//! What nodes say to each other. The documentation of these types is the protocol.
+//! The messages that nodes exchange. The documentation of these types specifies the protocol.
 //!
-//! One connection carries frames in both directions, in order. Some conversations share the port of a node,
-//! told apart by the first frame:
+//! A connection carries ordered frames in both directions. All protocols share a node's port, and the first frame
+//! selects one:
 //!
 //! ```text
-//! peer  -> peer   Hello   a link: gossip, pings, suspicions, until Close        [`LinkMessage`]
-//! any   -> seed   Cluster, Register, Observe   a session: requests and pushes      [`SessionMessage`]
-//! seed  -> seed   SeedHello   the mesh: ballots, forwarded requests             [`MeshMessage`]
-//! seed  -> seed   LogHello    what keeps their logs the same                    [`LogMessage`]
-//! any   -> any    Ping, SuspectRequest, ListRequest   a question, answered on its own connection
+//! peer -> peer   Hello                        a link: gossip, pings, vote requests     LinkMessage
+//! any  -> seed   Cluster, Register, Observe   a session: requests and pushes           SessionMessage
+//! seed -> seed   SeedHello                    the mesh: ballots, forwarded requests    MeshMessage
+//! seed -> seed   LogHello                     Raft replication                         LogMessage
+//! any  -> any    Ping, SuspectRequest, ListRequest   one request and its reply
 //! ```
 //!
-//! Between our own nodes a message is bincode behind a version byte ([`crate::codec`]); programs in other
-//! languages say a part of it in JSON ([`crate::json`]).
+//! Native nodes encode a message as a version byte followed by bincode ([`crate::codec`]). The encoding is positional,
+//! so variants and fields must not be reordered. Clients in other languages use a subset in JSON ([`crate::json`]).
 
 mod ballot;
 mod evidence;
@@ -48,51 +48,52 @@ pub use soft_state::{Means, SoftState};
 
 use crate::{Address, Epoch, Incarnation, Life, MemberId, Timestamp};
 
-/// Everything that can stand in a frame.
+/// Any message that a frame can carry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message {
-    /// Are you there? On links, sessions and connections of their own; answered on the same one.
+    /// A liveness check on a link, a session or a probe's connection. The receiver answers on the same connection.
     Ping {
-        /// Repeated by the answer, so that it cannot be that of an earlier ping. 0 from a JSON program.
+        /// A number that the `Pong` repeats, to distinguish it from earlier ones. It is 0 if a JSON client omits it.
         nonce: u64,
     },
-    /// I am, and this is who.
+    /// The answer to a `Ping`, which identifies the sender.
     Pong {
-        /// The nonce of the ping, 0 when a JSON program does not repeat it.
+        /// The nonce of the ping, or 0 if a JSON client omits it.
         nonce: u64,
-        /// Where the answering node listens.
+        /// The sender's address.
         address: Address,
-        /// The life that answers; none from a seed, or from a JSON program that names none.
+        /// The sender's run ID. `None` from a seed, or from a JSON client that omits it.
         life: Option<Life>,
-        /// Its incarnation, once it is a member.
+        /// The sender's incarnation, if it is a member.
         incarnation: Option<Incarnation>,
-        /// Whether it takes part: a peer is a member, a seed knows a leader.
+        /// Whether the sender is ready: a peer is a member, and a seed knows a leader.
         ready: bool,
     },
-    /// I am closing this connection on purpose. Only an end without it makes the sender a suspect.
+    /// Announces a graceful close. A connection that ends without it makes the sender a suspect.
     Close(CloseReason),
-    /// Between neighbours.
+    /// A message between neighbours.
     Link(LinkMessage),
-    /// Between a peer or an observer and a seed.
+    /// A message between a seed and a peer or an observer.
     Session(SessionMessage),
-    /// Between seeds.
+    /// A message between seeds.
     Mesh(MeshMessage),
-    /// Between their logs.
+    /// Raft traffic between seeds.
     Log(LogMessage),
-    /// Observer: when were you told that this one is dead?
+    /// An observer's request for the time at which the receiver learned of this member's death.
     ConfirmedRequest(MemberId),
-    /// Then.
+    /// The reply to `ConfirmedRequest`.
     ConfirmedAt {
-        /// By my clock; none, if I was not told, or it is too long ago.
+        /// The time on the sender's clock. `None` if the sender has no record of the death.
         at: Option<Timestamp>,
-        /// What my clock shows now.
+        /// The current time on the sender's clock.
         clock: Timestamp,
     },
 }
 
 impl Message {
-    /// Whether a death or a decision depends on when this arrives. Then it may overtake views and gossip, if much
-    /// of them waits to be written; no such message changes its meaning by coming first.
+    /// Returns whether a delay of this message could cause a false death or hold up a decision.
+    ///
+    /// An urgent message may overtake a backlog of views and gossip. Reordering does not change its meaning.
     pub fn is_urgent(&self) -> bool {
         match self {
             Message::Ping { .. } | Message::Pong { .. } => true,
@@ -115,39 +116,38 @@ impl Message {
     }
 }
 
-/// Why a node closes a connection on purpose.
+/// The reason for closing a connection gracefully.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CloseReason {
-    /// The life at the other end is over since this epoch: it has to join anew.
+    /// The receiver's membership ended at this epoch, so it has to join again.
     Ended(Epoch),
-    /// The other end is not in the view, and did not come into it within two seconds.
+    /// The receiver is not in the sender's view, and did not appear in it within two seconds.
     Unknown,
-    /// The neighbour has as many links as it may.
+    /// The sender is at its link limit.
     Full,
-    /// The pair has another link, which stays.
+    /// The two peers have another link, which stays open.
     Duplicate,
-    /// The node stops, or leaves.
+    /// The sender is stopping or leaving.
     ShuttingDown,
-    /// The node has been declared dead and joins anew, as another life.
+    /// The sender was declared dead and is rejoining with a new run ID.
     Rejoining,
-    /// Nothing was heard for too long.
+    /// The sender received nothing within its timeout.
     Silent,
-    /// What was said makes no sense here; the text says what.
+    /// The receiver violated the protocol, as the text describes.
     Protocol(String),
-    /// The two seeds cannot be of one cluster; the text says why.
+    /// The sender rejects the receiver, for example as a seed of another cluster. The text gives the reason.
     Refused(String),
-    /// The seed of this id was removed from its cluster. Another at the same address may have taken its place, and is
-    /// not meant.
+    /// The seed with this ID was removed from the cluster. A newer seed at the same address is not affected.
     Removed(SeedId),
-    /// This seed is of that cluster, and the other end of another one.
+    /// The sending seed belongs to this cluster, and the receiver belongs to another.
     OtherCluster(ClusterId),
-    /// The other seed runs on a copy of a data directory: it lacks what that one had, or that one is in use; the text
-    /// says which. It ends.
+    /// The receiving seed runs on a copy of a data directory and must exit. The text states whether the copy is stale
+    /// or the original is in use.
     DirectoryCopy(String),
-    /// The other end's cluster goes on as that one, by an operator's word: with its members, without the seeds that it
-    /// had.
+    /// An operator recovered the receiver's cluster as this cluster, with the same members and without its former
+    /// seeds.
     Succeeded(ClusterId),
-    /// The seed of this id was replaced: another has its address. Who still has the former directory is not meant.
+    /// The seed with this ID was replaced by another at its address. Only a receiver with this ID exits.
     Replaced(SeedId),
 }
 

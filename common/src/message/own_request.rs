@@ -1,53 +1,55 @@
-//! What a member asks about itself. Nobody votes on it: none but the life itself may ask.
+//! Requests that a member makes about itself. They need no ballot, because only the member can sign them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::codec::to_bytes;
 use crate::{Epoch, Life, Member, MemberId, Proof, SecretKey, Tags};
 
-/// A wish, signed with the key of which the member's life is the hash. So whoever knows the view can tell who asks, and
-/// no seed can ask in a member's name. Told again it changes nothing, for it names the incarnation.
+/// A member's action, signed with the key from which its run ID is derived.
+///
+/// Any node with the view can verify the sender, so a seed cannot forge the request. Replaying it has no effect,
+/// because it names the incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OwnRequest {
-    /// What it wants.
+    /// The requested action.
     pub wish: OwnWish,
     proof: Proof,
 }
 
-/// What a member may want for itself.
+/// An action that a member may request for itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OwnWish {
-    /// Record that it left.
+    /// Leaves the cluster.
     Leave(MemberId),
-    /// Let it carry other tags.
+    /// Replaces the member's tags.
     Update(TagUpdate),
 }
 
-/// Other tags for a member.
+/// A replacement of a member's tags.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TagUpdate {
-    /// Whose.
+    /// The member.
     pub member: MemberId,
-    /// The epoch since which it carries the tags to be replaced: a late or repeated request changes nothing.
+    /// The epoch of the tags to replace. A late or repeated request does not match it and has no effect.
     pub after: Epoch,
-    /// All that it is to carry.
+    /// The complete new set of tags.
     pub tags: Tags,
 }
 
 impl OwnRequest {
-    /// A wish of the life that goes by that key.
+    /// Creates a request for `action`, signed with the member's `key`.
     pub fn new(key: &SecretKey, wish: OwnWish) -> Self {
         OwnRequest { proof: Proof::new(key, &text(&wish)), wish }
     }
 
-    /// Who asks.
+    /// Returns the requesting member.
     pub fn member(&self) -> MemberId {
         match &self.wish {
             OwnWish::Leave(member) | OwnWish::Update(TagUpdate { member, .. }) => *member,
         }
     }
 
-    /// Whether it changes nothing any more of the member as it is now: it was granted, or comes too late.
+    /// Returns whether the request no longer applies to `current`, because it was applied or superseded.
     pub fn is_past(&self, now: &Member) -> bool {
         match &self.wish {
             OwnWish::Leave(_) => false,
@@ -55,7 +57,7 @@ impl OwnRequest {
         }
     }
 
-    /// Whether that life asks for it.
+    /// Returns whether the member with `run_id` signed the request.
     pub fn is_of(&self, life: Life) -> bool {
         self.proof.life(self.member().address, &text(&self.wish)) == Some(life)
     }

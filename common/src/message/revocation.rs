@@ -1,7 +1,7 @@
-//! Of whom a closed cluster is to be rid, by the word of its operators.
+//! Revocation of members and join tokens in a secure cluster.
 //!
-//! No seed is believed alone that an operator has said so, for one that lies could remove anybody. A majority of them
-//! has to be told, each where it takes changes from.
+//! One seed's claim that an operator requested a revocation is not enough, because a faulty seed could then remove any
+//! member. The operator must send the request to a majority of the seeds, each of which signs it.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,33 +9,33 @@ use super::{ClusterId, SeedId};
 use crate::codec::to_bytes;
 use crate::{MemberId, PublicKey, SecretKey, Signature, TokenId};
 
-/// What lets nobody in any more.
+/// The target of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Revoked {
-    /// A member: it is removed, and the token by which its address came lets in nobody new.
+    /// A member. It is removed, and the token that admitted its address admits no new peers.
     Member(MemberId),
-    /// A token. Whom it has let in stays.
+    /// A join token. The members that it has admitted stay.
     Token(TokenId),
 }
 
-/// One seed was told so.
+/// One seed's signed statement that an operator requested a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Which seed.
+    /// The signing seed.
     pub seed: SeedId,
-    /// What it was told of.
+    /// The target.
     pub revoked: Revoked,
-    /// Both, signed by that seed.
+    /// The seed's signature over the cluster ID and the other fields.
     signature: Signature,
 }
 
 impl Revocation {
-    /// By the seed that has this key.
+    /// Creates a revocation signed with `key`, the key of `seed`.
     pub fn new(cluster: ClusterId, key: &SecretKey, seed: SeedId, revoked: Revoked) -> Self {
         Revocation { seed, revoked, signature: key.sign(&text(cluster, seed, revoked)) }
     }
 
-    /// Whether whoever has that key has signed it, in that cluster.
+    /// Returns whether the revocation has a valid signature by `key` for `cluster`.
     pub fn is_signed_by(&self, cluster: ClusterId, key: PublicKey) -> bool {
         key.has_signed(&text(cluster, self.seed, self.revoked), &self.signature)
     }

@@ -1,4 +1,4 @@
-//! The members at an epoch, as they are sent.
+//! The wire form of a view.
 
 use std::fmt;
 use std::ops::Deref;
@@ -10,31 +10,31 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Address, Epoch, Incarnation, Life, Member, View, codec};
 
-/// The members at an epoch, with their degrees in the overlay as far as the seed knows them.
+/// The members at an epoch, with their overlay degrees as far as the seed knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
-    /// The epoch.
+    /// The epoch of the view.
     pub epoch: Epoch,
     /// The members and their degrees.
     pub members: Vec<(Arc<Member>, u32)>,
 }
 
 impl Roster {
-    /// The members without their degrees.
+    /// Returns the members as a view, without their degrees.
     pub fn view(&self) -> View {
         View::new(self.epoch, self.members.iter().map(|(member, _)| Arc::clone(member)))
     }
 
-    /// Whether that life, and nobody else, stands at that address.
+    /// Returns whether exactly one member has the address, and that member has this incarnation and run ID.
     pub fn has(&self, (address, incarnation): (Address, Incarnation), life: Life) -> bool {
         let there = self.members.iter().filter(|(member, _)| member.id.address == address);
         there.map(|(member, _)| (member.id.incarnation, member.life)).eq([(incarnation, life)])
     }
 }
 
-/// A roster that may be sent to many: it is put into bytes once.
+/// A reference-counted roster that is serialized only once.
 ///
-/// Where thousands join together, each is sent all of them.
+/// When thousands of peers join together, each of them receives the whole roster.
 #[derive(Clone, Default)]
 pub struct SharedRoster(Arc<Encoded>);
 
@@ -45,7 +45,7 @@ struct Encoded {
 }
 
 impl SharedRoster {
-    /// What it has, without a copy where nobody else holds it.
+    /// Returns the roster, and clones it only if it is still shared.
     pub fn into_inner(self) -> Roster {
         match Arc::try_unwrap(self.0) {
             Ok(encoded) => encoded.roster,

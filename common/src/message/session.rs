@@ -1,22 +1,22 @@
-//! Between a peer, or an observer, and a seed.
+//! Messages between a seed and a peer or an observer.
 //!
 //! ```text
 //! peer                                   seed
-//!   | Cluster(its own, or none) ----------> |   another one's? Close(OtherCluster)
-//!   | <------------------ Cluster(its own)  |   at once, or when it knows
-//!   | <---------------- SilenceMax(its own) |   so the peer speaks three times as often, at least
-//!   | <--------------------- Leads(whether) |   so reports go to the leader itself
-//!   | <-------------------- PingEvery(time) |   but no more often than that, where the seed has thousands of sessions
-//!   | Register(candidate) ----------------> |   a ballot among the seeds, an entry in the log
+//!   | Cluster(its own, or none) ----------> |   Close(OtherCluster) if the clusters differ
+//!   | <------------------ Cluster(its own)  |   as soon as the seed knows it
+//!   | <---------------- SilenceMax(timeout) |   the peer sends at least three times per timeout
+//!   | <--------------------- Leads(whether) |   the peer sends reports directly to the leader
+//!   | <-------------------- PingEvery(time) |   a seed with thousands of sessions slows the pings
+//!   | Register(candidate) ----------------> |   the seeds hold a ballot and commit an entry
 //!   | <---- Registered(incarnation, roster) |
 //!   | Open(member, epoch) ----------------> |   at the other seeds, and after a broken session
 //!   | <------- Changes(previous, epoch, ..) |   pushed: one frame in flight, the rest coalesced
 //!   | ChangesSince(epoch) ----------------> |   only when `previous` is above the peer's epoch
 //!   | <------------- Changes or Whole       |
 //!   | Hint, Report, Own, Neighbours ------> |
-//!   | <------ Rejected, Dial, Say, Seeds    |
-//!   | Ping, Pong                            |   the peer pings when it was quiet; 3 s of silence end it
-//!   | <------------------------- Lease      |   with the Pong, where members have leases
+//!   | <--- Rejected, Dial, Broadcast, Seeds |
+//!   | Ping, Pong                            |   an idle peer pings; 3 s of silence end the session
+//!   | <------------------------- Lease      |   with the Pong, if the cluster uses leases
 //! ```
 
 use std::collections::BTreeMap;
@@ -31,198 +31,200 @@ use crate::{
     Tags, Timestamp, Token, Wire,
 };
 
-/// One message of a session.
+/// A message of a session. The documentation of each variant begins with its sender.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SessionMessage {
-    /// Peer: let me in.
+    /// Peer: requests admission.
     Register(Candidate),
-    /// Seed: the answer to Register.
+    /// Seed: answers `Register`.
     Registered(Registration),
-    /// Peer: I am this member, and have seen the view of this epoch.
+    /// Peer: opens a session as an existing member.
     Open {
-        /// Who opens the session.
+        /// The member.
         member: MemberId,
-        /// Its life.
+        /// The member's run ID.
         life: Life,
-        /// The epoch of its view.
+        /// The epoch of the member's view.
         epoch: Epoch,
     },
-    /// Observer: push me the views, I am no member.
+    /// Observer: subscribes to view changes.
     Observe {
-        /// Whether the first view must be at least as new as everything answered before it was asked for.
+        /// Whether the first view must include everything committed before this request.
         linearizable: bool,
     },
-    /// Anybody: who is a member?
+    /// Any client: requests the member list.
     ListRequest {
-        /// Who asks, where it said so: it is left out of the answer.
+        /// The requester's address, if it gave one. The answer omits this member.
         asker: Option<Address>,
     },
-    /// Seed: these are.
+    /// Seed: answers `ListRequest`.
     List(SharedRoster),
-    /// Seed: this has changed since `previous`.
+    /// Seed: pushes the changes since `previous`.
     Changes {
-        /// The epoch up to which this session was told before.
+        /// The last epoch that the seed sent on this session.
         previous: Epoch,
         /// The epoch to which these changes lead.
         epoch: Epoch,
-        /// What changed, in the order of the log.
+        /// The changes, in log order.
         changes: Vec<Change>,
     },
-    /// Peer: I missed something; my view is of this epoch.
+    /// Peer: requests the changes after this epoch, because it missed some.
     ChangesSince(Epoch),
-    /// Seed: the whole view, for who cannot be brought up to date by changes.
+    /// Seed: sends the whole view to a client that changes cannot bring up to date.
     Whole {
         /// The members.
         roster: SharedRoster,
-        /// The lives that ended lately and how.
+        /// The recent departures.
         ended: Vec<Ended>,
     },
-    /// Peer: I have begun to suspect this one; probe it while the jury does.
+    /// Peer: announces a suspicion, so that the seed probes while the jury does.
     Hint {
-        /// Whom.
+        /// The suspected member.
         suspect: MemberId,
-        /// Why.
+        /// The cause of the suspicion.
         cause: Cause,
     },
-    /// Peer: the jury found this one dead, or could not decide.
+    /// Peer: reports that the jury found a member dead, or could not decide.
     Report(DeathReport),
-    /// Seed: the seeds did not; leave it alone for a while.
+    /// Seed: rejects a report. The peer does not suspect the member again during a cool-down.
     Rejected {
-        /// The one reported.
+        /// The reported member.
         dead: MemberId,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
-    /// Peer: I am going, or want to carry other tags.
+    /// Peer: requests to leave or to change its tags.
     Own(OwnRequest),
-    /// Seed: you cannot carry those tags.
+    /// Seed: rejects a tag update.
     TagsRefused {
-        /// Which.
+        /// The rejected tags.
         tags: Tags,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
-    /// Peer: these are my links now.
+    /// Peer: reports its current links.
     Neighbours(Links),
-    /// Seed: the overlay has come apart; dial this one.
+    /// Seed: orders the peer to dial this address, to repair a split overlay.
     Dial(Address),
-    /// Observer: have this said. Seed to peer: say this.
+    /// Observer: requests a broadcast. Seed: passes that request to a peer.
     Say {
-        /// What.
+        /// The content to broadcast.
         content: Bytes,
-        /// On whose behalf.
+        /// The name of the observer.
         via: String,
     },
-    /// Seed: the answer to an observer's Say: the peer that it was handed to, or why to nobody.
+    /// Seed: answers `Broadcast` with the peer that it chose, or the reason for choosing none.
     Said(Result<Address, String>),
-    /// Observer: is that one still a member? Answered by what is at least as new as everything that was answered before
-    /// it was asked.
+    /// Observer: asks whether this member is still in the view. The read is linearizable.
     Confirm(MemberId),
-    /// Seed: it is at this epoch, or it is not.
+    /// Seed: answers `Confirm`.
     Confirmed {
-        /// Who was asked about.
+        /// The member in the request.
         member: MemberId,
-        /// The epoch of the view that says so.
+        /// The epoch of the view that the seed read.
         epoch: Epoch,
-        /// Whether it is.
+        /// Whether the member is in that view.
         is_member: bool,
     },
-    /// Observer: how was this death found?
+    /// Observer: requests the evidence of this member's death.
     EvidenceRequest(MemberId),
-    /// Seed: so; or it is too long ago.
+    /// Seed: answers `EvidenceRequest`. `None` if the seeds have no record of the death.
     Evidence(Option<Box<Evidence>>),
-    /// Seed: these are the seeds, in place of those you were told of before.
+    /// Seed: replaces the client's list of seeds.
     Seeds {
-        /// The entry since which they are: of two tales the one of the later entry is the newer.
+        /// The index of the entry that produced this list. A list with a higher index is newer.
         since: u64,
-        /// Their addresses.
+        /// The seeds' addresses.
         seeds: Vec<String>,
-        /// Their keys, by the addresses; none in an open cluster.
+        /// The seeds' keys by address. Empty in an insecure cluster.
         keys: BTreeMap<String, PublicKey>,
     },
-    /// Observer: change the seeds.
+    /// Observer: requests a change of the seeds.
     ChangeSeeds(SeedChange),
-    /// Seed: the answer to ChangeSeeds: it is in the log, or why it is not.
+    /// Seed: answers `ChangeSeeds` after the change is committed or rejected.
     SeedsChanged(Result<(), Refusal>),
-    /// Observer: how are you?
+    /// Observer: requests the seed's status.
     StatusRequest,
-    /// Seed: so.
+    /// Seed: answers `StatusRequest`.
     Status(Box<SeedStatus>),
-    /// The first frame in both directions: of which cluster the sender is. All else that is said on this connection is
-    /// about that cluster, so no number of one log is held against one of another's. A peer that is no member yet names
-    /// none; a seed answers as soon as it knows. JSON programs and observers may do without.
+    /// Both ends: names the sender's cluster, in the first frame.
+    ///
+    /// All later messages refer to that cluster, so numbers from different logs are never compared. A peer that has not
+    /// joined sends `None`. A seed answers as soon as it knows its cluster. JSON clients and observers may omit it.
     Cluster(Option<ClusterId>),
-    /// Seed: I give the session up after so long a silence. Told once, with the cluster: the two ends may have been
-    /// started with different patience, and who is silent has to know what the other end bears.
+    /// Seed: announces the silence after which it closes the session. It is sent once, with `Cluster`, because the two
+    /// ends may have different failure timeouts.
     SilenceMax(Duration),
-    /// Seed: I have so many sessions that a ping in this time is enough. Both ends bear three such times of silence, if
-    /// that is longer than what they bear anyway. Told with the answer to a ping, again when it has changed much.
+    /// Seed: announces a ping interval that suits its number of sessions.
+    ///
+    /// Both ends extend their session timeout to at least three such intervals. The seed sends this with a `Pong`, and
+    /// again when the value has changed significantly.
     PingEvery(Duration),
-    /// Seed: I lead, or no longer. Told with the answer to a ping, when it has changed: what is reported to the leader
-    /// need not be passed on.
+    /// Seed: announces whether it is the leader, with a `Pong` after each change. Reports that go directly to the
+    /// leader need no forwarding.
     Leads(bool),
-    /// Observer: who is linked with whom?
+    /// Observer: requests the links of the overlay.
     OverlayRequest,
-    /// Seed: these members tell of these links, as far as it has heard; a leader hears of all. Comes in parts, of which
-    /// the last is empty.
+    /// Seed: lists the links that members have reported. Only the leader knows all of them. The answer comes in parts,
+    /// and an empty part ends it.
     Overlay(Vec<(Address, Vec<Address>)>),
-    /// Observer: how far are your members?
+    /// Observer: requests the progress of the members that have sessions with this seed.
     ProgressRequest,
-    /// Seed: so far are these members, who hold sessions here. Comes in parts, of which the last is empty.
+    /// Seed: answers `ProgressRequest` in parts. An empty part ends the answer.
     Progress(Vec<MemberProgress>),
-    /// Peer: so unwell I am by my own measure: from 1, well, to 8. Told with a ping, when it has changed.
+    /// Peer: reports its health score, from 1 (healthy) to 8, with a `Ping` after each change.
     Unwell(u32),
-    /// Observer: what do you remember of the epochs before?
+    /// Observer: requests the records of past epochs.
     PastRequest,
-    /// Seed: this, the oldest first. Comes in parts, of which the last is empty.
+    /// Seed: answers `PastRequest` in parts, oldest first. An empty part ends the answer.
     Past(Vec<Past>),
-    /// Anybody: this is why I may ask. In a closed cluster a seed tells strangers nothing.
+    /// Any client: presents its credentials. A seed of a secure cluster does not answer unauthorized clients.
     Show(Box<Pass>),
-    /// Operator: this one is to be let in no more.
+    /// Operator: revokes a member or a token.
     Revoke(Revoked),
-    /// Seed: the answer to Revoke: so many seeds have yet to be told the same, or why it is not done.
+    /// Seed: answers `Revoke` with the number of seeds that must still receive the request, or with a rejection.
     Revocation(Result<u32, Refusal>),
-    /// Seed: the lease of this member.
+    /// Seed: reports the member's lease.
     Lease(Lease),
 }
 
-/// How a member is, as the seed sees it that holds its session.
+/// A member's state, as a seed that has a session with it sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberProgress {
-    /// Which member.
+    /// The member's address.
     pub address: Address,
-    /// The epoch up to which it has taken what was pushed to it.
+    /// The epoch up to which the member has received the seed's pushes.
     pub epoch: Epoch,
-    /// How unwell it is, as it says.
+    /// The health score that the member reported.
     pub unwell: u32,
 }
 
-/// Why somebody may ask a seed of a closed cluster.
+/// The credentials that authorize a client to query a seed of a secure cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pass {
-    /// It is the member at that address, by the key that its connection has proven.
+    /// The client's address as a member. The seed checks it against the connection's TLS key.
     pub member: Option<Address>,
-    /// It has what lets members in.
+    /// A join token.
     pub token: Option<Token>,
 }
 
-/// Who wants to be a member.
+/// A peer that requests admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// Where it listens.
+    /// The peer's address.
     pub address: Address,
-    /// The life it drew; [`Life::NONE`] for a JSON program that names none.
+    /// The peer's run ID, or [`RunId::NONE`] if a JSON client omits it.
     pub life: Life,
-    /// How it speaks.
+    /// The peer's wire protocol.
     pub wire: Wire,
-    /// What it carries in the view.
+    /// The peer's initial tags.
     pub tags: Tags,
-    /// What lets it into a closed cluster.
+    /// The join token, in a secure cluster.
     pub token: Option<Box<Token>>,
 }
 
 impl Candidate {
-    /// One of our own nodes, without tags and without a token.
+    /// Creates a native candidate without tags or a token.
     pub fn new(address: Address, life: Life) -> Self {
         Candidate { address, life, wire: Wire::Native, tags: Tags::new(), token: None }
     }
@@ -231,14 +233,14 @@ impl Candidate {
 /// The answer to a registration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Registration {
-    /// It is in the log.
+    /// The admission is committed.
     Admitted {
-        /// The incarnation it was given.
+        /// The new member's incarnation.
         incarnation: Incarnation,
-        /// The view of the seed that answers, which includes it.
+        /// The answering seed's view, which includes the new member.
         roster: SharedRoster,
     },
-    /// It is not.
+    /// The registration was rejected.
     Refused(Refusal),
 }
 
@@ -253,34 +255,34 @@ pub struct JurorVote {
     pub at: Timestamp,
 }
 
-/// A member's links, as it told them. Several seeds hear them and pass them on, one sooner than another.
+/// A member's report of its links. Several seeds forward it to the leader, so reports can arrive out of order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Links {
-    /// Counts what this incarnation has told: of two tales the one with the higher number is the newer.
+    /// The report's sequence number within this incarnation. A higher number is newer.
     pub number: u64,
-    /// With whom.
+    /// The addresses of the member's neighbours.
     pub to: Vec<Address>,
 }
 
 /// A jury's result, as reported to a seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DeathReport {
-    /// Who is reported.
+    /// The reported member.
     pub dead: MemberId,
-    /// When the reporter began to suspect it; a JSON program does not say.
+    /// When the reporter began to suspect the member. `None` from a JSON client.
     pub suspected: Option<Timestamp>,
-    /// When the reporter made up its mind.
+    /// When the reporter decided to report.
     pub timestamp: Timestamp,
-    /// What made it suspect.
+    /// The cause of the suspicion.
     pub cause: Cause,
-    /// The votes of the jury, the reporter's own among them.
+    /// The jury's votes, including the reporter's own.
     pub votes: Vec<JurorVote>,
-    /// Whether the jury could not decide, and the seeds have to.
+    /// Whether the jury could not decide, which leaves the decision to the seeds.
     pub undecided: bool,
 }
 
 impl DeathReport {
-    /// The line of the report about `dead`, at the peer that makes it and the seeds that hear it.
+    /// Returns the `DEAD_REPORT` event that the reporter and the receiving seeds log.
     pub fn line(&self, dead: MemberId, reporter: Address) -> Line {
         let ip = dead.address.ip();
         let port = dead.address.port();
@@ -294,54 +296,54 @@ impl DeathReport {
     }
 }
 
-/// How a seed is.
+/// The status of a seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SeedStatus {
-    /// Its address as the list names it.
+    /// The seed's address, as it appears in the seed list.
     pub seed: String,
-    /// Its cluster; none as long as it is in none.
+    /// The seed's cluster, or `None` before it has bootstrapped or joined one.
     pub cluster: Option<ClusterId>,
-    /// All seeds of the cluster, and whether each has a vote.
+    /// All seeds of the cluster, and whether each is a voter.
     pub seeds: Vec<(String, bool)>,
-    /// How many of those that vote can take part in what is decided, as this seed sees it.
+    /// The number of voters that this seed considers available.
     pub available: u64,
-    /// The leader it knows of.
+    /// The leader's address, if this seed knows a leader.
     pub leader: Option<String>,
-    /// The term of its log.
+    /// The seed's Raft term.
     pub term: u64,
-    /// The last entry it applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The last entry that it has on disk, committed or not.
+    /// The last entry on disk, whether or not it is committed.
     pub last: LogPosition,
-    /// The view it serves.
+    /// The epoch of the seed's view.
     pub epoch: Epoch,
-    /// Members in it.
+    /// The number of members in that view.
     pub members: u64,
-    /// Sessions it holds.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// Who seems dead to somebody: whom it probes for that, or, as the leader, has the seeds vote on.
+    /// The suspected members: those that this seed is probing or, as the leader, holding a ballot on.
     pub doubted: Vec<Address>,
-    /// What it counts and measures of itself.
+    /// The seed's metrics.
     pub numbers: SeedNumbers,
-    /// For how long, since it started at most, it has not known what is decided: what it tells is as old, or older.
-    /// None where it takes part.
+    /// How long the seed has been out of date, at most since its start. Its data is at least this old. `None` if the
+    /// seed is ready.
     pub as_of: Option<Duration>,
-    /// What is wrong, as it sees it: what, and for how long.
+    /// The seed's health warnings, each with its duration.
     pub troubles: Vec<(String, Duration)>,
 }
 
-/// What a seed counts and measures of itself.
+/// A seed's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedNumbers {
-    /// What it counted, by name.
+    /// The counters, by name.
     pub counters: Vec<(String, u64)>,
-    /// How long what took, by name.
+    /// The duration histograms, by name.
     pub measured: Vec<(String, Histogram)>,
-    /// How unwell it is, by its own measure: from 1, well, to 8.
+    /// The seed's health score, from 1 (healthy) to 8.
     pub health: u32,
-    /// How many probes that doubts made are under way.
+    /// The number of probes of suspects in flight.
     pub probes: u64,
-    /// Its clock when it answers, by which it tells when deaths were found.
+    /// The seed's current wall-clock time. It also timestamps deaths with this clock.
     pub clock: Timestamp,
 }
 

@@ -1,34 +1,34 @@
-//! What a seed tells the leader and nobody writes down.
+//! Transient state that seeds send to the leader and never persist.
 
 use serde::{Deserialize, Serialize};
 
 use super::Links;
 use crate::{MemberId, Timestamp};
 
-/// What a seed knows of sessions and links: true for a moment, and never logged.
+/// An update of a seed's sessions, its members' links and its probe capacity. It is not written to the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SoftState {
-    /// Whether this replaces all that was told before.
+    /// Whether this update replaces all earlier ones from the sender.
     pub whole: bool,
-    /// Members whose session the sender holds now.
+    /// The members that now have a session with the sender.
     pub held: Vec<MemberId>,
-    /// Members whose session it no longer holds.
+    /// The members that no longer have a session with the sender.
     pub lost: Vec<MemberId>,
-    /// Links of members, where they changed.
+    /// The link reports that have changed.
     pub links: Vec<(MemberId, Links)>,
-    /// The term in which the sender tells it.
+    /// The sender's Raft term.
     pub term: u64,
-    /// When it was told, by the seed's own clock.
+    /// When the update was sent, on the sender's clock.
     pub at: Timestamp,
-    /// What the sender can do about doubts, where that changed.
+    /// The sender's probe capacity, if it has changed.
     pub means: Option<Means>,
 }
 
-/// What a seed can do about doubts at the moment.
+/// A seed's current capacity for probing suspects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Means {
-    /// How many of the silent it can probe at a time.
+    /// The number of silent members that the seed can probe at once.
     pub probes: u32,
-    /// Whether most of its own sessions fell silent together lately.
+    /// Whether most of the seed's sessions recently fell silent together.
     pub is_cut_off: bool,
 }

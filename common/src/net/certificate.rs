@@ -1,41 +1,42 @@
-//! A key as X.509 writes it, bare or in a certificate.
+//! DER encoding of an Ed25519 key, raw or in a self-signed X.509 certificate.
 //!
-//! In such a certificate nothing counts but the key: it says no name, it lasts for ever, and nobody vouches for it but
-//! itself. Whoever shows it proves the key when the connection begins.
+//! Only the certificate's key matters. It has a fixed name, never expires and has no issuer but itself. The TLS
+//! handshake proves that the presenter holds the key.
 
 use crate::{PublicKey, SecretKey};
 
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 
-/// A number: the only certificate of its key.
+/// The serial number, 1. Each key has only one certificate.
 const SERIAL: [u8; 3] = [0x02, 0x01, 0x01];
 
-/// That a key, or a signature, is one of Ed25519.
+/// The algorithm identifier of Ed25519.
 const ED25519: [u8; 7] = [SEQUENCE, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70];
 
-/// What stands before such a key.
+/// The bytes that precede the key in a `SubjectPublicKeyInfo`.
 const KEY_HEAD: [u8; 12] = [SEQUENCE, 0x2a, SEQUENCE, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// What stands before such a signature.
+/// The bytes that precede the signature in its bit string.
 const SIGNATURE_HEAD: [u8; 3] = [0x03, 0x41, 0x00];
 
-/// That a name, for people, follows.
+/// The object identifier of the common name.
 const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
 
-/// A bare key.
+/// Encodes `key` as a raw public key (`SubjectPublicKeyInfo`).
 pub(super) fn written(key: PublicKey) -> Vec<u8> {
     [&KEY_HEAD[..], key.as_bytes()].concat()
 }
 
-/// The key in what another end has shown: bare, or in a certificate. If there are several, it is the first; the other
-/// end has to prove whichever is taken.
+/// Returns the first Ed25519 key in a raw key or a certificate.
+///
+/// The input may contain several keys. That is safe, because the remote end has to prove the one that is returned.
 pub(super) fn key_in(shown: &[u8]) -> Option<PublicKey> {
     let at = shown.windows(KEY_HEAD.len()).position(|head| head == KEY_HEAD)? + KEY_HEAD.len();
     PublicKey::from_bytes(*shown.get(at..)?.first_chunk()?)
 }
 
-/// The key in a certificate that it has signed itself.
+/// Returns a self-signed certificate for `key`.
 pub(super) fn certificate(key: &SecretKey) -> Vec<u8> {
     let name = part(0x0c, &[b"coterie"]);
     let name = part(SEQUENCE, &[&part(SET, &[&part(SEQUENCE, &[&COMMON_NAME, &name])])]);
@@ -46,11 +47,11 @@ pub(super) fn certificate(key: &SecretKey) -> Vec<u8> {
     part(SEQUENCE, &[&told, &ED25519, &SIGNATURE_HEAD, &key.sign(&told).to_bytes()])
 }
 
-/// A part of that kind, which holds these.
+/// Encodes a DER element with the tag `kind` and the concatenated `content`.
 fn part(kind: u8, content: &[&[u8]]) -> Vec<u8> {
     let content = content.concat();
     let Ok(length) = u8::try_from(content.len()) else { panic!("a certificate has {} bytes", content.len()) };
-    // From 128 on, a byte says first how many follow that tell the length.
+    // A length of 128 or more needs the long form, whose first byte counts the length bytes.
     let head = if length < 0x80 { vec![kind, length] } else { vec![kind, 0x81, length] };
     [head, content].concat()
 }
@@ -59,7 +60,7 @@ fn part(kind: u8, content: &[&[u8]]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// That other programs take it for a certificate is tested with one, in Python.
+    /// A Python test checks that another TLS implementation accepts the certificate.
     #[test]
     fn a_key_is_found_bare_and_in_its_certificate() {
         let key = SecretKey::from_bytes([7; 32]);

@@ -1,12 +1,12 @@
-//! `--check`: does a node of that role answer, and does it take part?
+//! The `--check` option, which tests whether a node answers and is ready.
 
 use super::question::ask_node;
 use super::{Failure, Guard, Whom};
 use crate::{Message, Role, Wire};
 
-/// Fails unless a node of `role` at `text`, an `IP:PORT`, that is `whom` answers PING and is ready.
+/// Pings the node at `text`, an `IP:PORT`. Fails unless the node matches `expected`, has `role` and is ready.
 pub async fn check(guard: &Guard, role: Role, (text, whom): (&str, Whom<'_>)) -> Result<(), Failure> {
-    // Only peers have lives, or speak JSON.
+    // Only peers have run IDs or use JSON.
     let pong = |message| match message {
         Message::Pong { life, ready, .. } => {
             let is_peer = life.is_some() || whom.wire() == Wire::Json;

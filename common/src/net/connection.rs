@@ -1,8 +1,8 @@
-//! One connection: a task that reads frames, a task that writes them.
+//! A connection, served by one task that reads frames and one that writes them.
 //!
-//! The owner of a core never waits for a socket. What it sends goes into a bounded outbox; what arrives comes as
-//! events into its own bounded inbox, and while that is full nothing is read, so the remote's window closes. All
-//! that is waiting in an outbox is written with one call, which makes one packet out of many small frames on the way.
+//! A shell never waits for a socket. It sends into a bounded outbox, and receives events from a bounded inbox. While
+//! the inbox is full, the reader stops, so TCP applies backpressure. The writer sends the queued frames in one call,
+//! which combines small frames into one packet.
 
 use std::io;
 use std::pin::Pin;
@@ -27,58 +27,56 @@ use crate::message::{LogHello, LogMessage};
 use crate::pieces::Pieces;
 use crate::{Address, Message, PublicKey, Wire};
 
-/// What is read from a socket at once: small, because a node has thousands of connections.
+/// The bytes reserved for each read. The value is small because a node has thousands of connections.
 const READ_BYTES: usize = 4 << 10;
 
-/// How long the rest of what a remote says is awaited after this end closed, so that it reads our last frame
-/// rather than a reset.
+/// How long to discard input after closing, so that the remote end reads the last frame instead of a reset.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// What happens on a connection.
+/// An event on a connection.
 #[derive(Debug)]
 pub enum ConnectionEvent {
-    /// A message came.
+    /// A message arrived.
     Message {
-        /// How it was said.
+        /// The message's encoding.
         wire: Wire,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// All that was sent before [`Outbox::mark`] is written.
+    /// Everything sent before [`Outbox::mark`] has been written.
     Drained,
-    /// The connection has ended; with what was wrong, where the remote did not speak as it should.
+    /// The connection ended. The text describes the remote end's protocol violation, if there was one.
     Ended(Option<String>),
 }
 
-/// A connection that another seed's log wants for itself. It goes on elsewhere, with what has come on it already; here
-/// it has ended.
+/// A Raft connection that moves to another runtime with its buffered input. Its first owner sees it end.
 #[derive(Debug)]
 pub struct Handover {
-    /// Whose log it is, as the first frame says.
+    /// The connection's first message, which identifies the remote seed.
     pub hello: LogHello,
     stream: Detached,
     frames: Frames,
 }
 
-/// Where the events of a connection go.
+/// The destination of a connection's events.
 #[derive(Debug)]
 pub struct Inbox<K> {
     usual: mpsc::Sender<(K, ConnectionEvent)>,
     of_seeds: Option<OfSeeds<K>>,
 }
 
-/// What seeds hear of each other.
+/// The separate queues for connections from other seeds.
 #[derive(Debug)]
 struct OfSeeds<K> {
-    /// Events of a connection whose first message is one between seeds.
+    /// The events of connections whose first message is a mesh or Raft message.
     events: mpsc::Sender<(K, ConnectionEvent)>,
-    /// Connections for logs.
+    /// The Raft connections to hand over.
     handovers: mpsc::Sender<Handover>,
 }
 
 impl<K> Inbox<K> {
-    /// What other seeds say has a queue of its own, so that it does not wait behind the frames of thousands of
-    /// sessions. And connections for logs are handed over.
+    /// Creates an inbox that hands over Raft connections and has a separate queue for other seeds' messages, so that
+    /// they do not wait behind thousands of sessions.
     pub fn with_seeds_apart(
         usual: mpsc::Sender<(K, ConnectionEvent)>,
         of_seeds: mpsc::Sender<(K, ConnectionEvent)>,
@@ -94,7 +92,7 @@ impl<K> From<mpsc::Sender<(K, ConnectionEvent)>> for Inbox<K> {
     }
 }
 
-/// Opens a connection, or gives up after `patience`.
+/// Opens a connection to `address`, or fails after `time_limit`.
 pub async fn dial(address: Address, patience: Duration) -> io::Result<TcpStream> {
     let stream = timeout(patience, connect(address.socket())).await;
     let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -103,12 +101,13 @@ pub async fn dial(address: Address, patience: Duration) -> io::Result<TcpStream>
     Ok(stream)
 }
 
-/// Between the dials of two addresses that one name has, while the first has not failed.
+/// The delay before dialling a host's next address while the previous dial is still pending.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// Opens a connection to `host`, an IP or a name, and `port`, or tells why there is none. A name may have several
-/// addresses, of which some are dead: the next is tried when one fails or is slow, and the first to answer counts.
-/// (RFC 8305 does so with the two families of addresses.)
+/// Opens a connection to `host`, an IP address or a name, and `port`.
+///
+/// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and
+/// the first connection wins.
 pub async fn dial_host(host: &str, port: u16, patience: Duration) -> Result<TcpStream, String> {
     let mut addresses = resolve::resolve_all(host, port).await?.into_iter();
     let mut dials = JoinSet::new();
@@ -126,21 +125,22 @@ pub async fn dial_host(host: &str, port: u16, patience: Duration) -> Result<TcpS
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => failed = Some(describe(&error)),
             Ok(Some(Err(error))) => failed = Some(error.to_string()),
-            // The next one is due; or all are on their way, and end by themselves.
+            // Either the next address is due, or all dials are pending and will time out.
             Ok(None) | Err(_) => {}
         }
     }
 }
 
-/// Whether the other end took the connection and ended it. How that comes to be known depends on what was under way: a
-/// killed process resets what it has not read, and what is written after its last word fails. The unexpected end is
-/// that of what was encrypted.
+/// Returns whether the remote end accepted the connection and then closed it.
+///
+/// The error kind depends on timing: a killed process resets a connection with unread data, and a later write fails.
+/// TLS reports an unexpected end of file.
 pub fn is_hang_up(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof)
 }
 
-/// Why nobody answers, for people.
+/// Describes a dial error for the user.
 fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "refused the connection".to_owned(),
@@ -149,8 +149,10 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// Begins to read and write `stream`. Events come to `inbox` under `key`, [`ConnectionEvent::Ended`] the last of them.
-/// Whoever says there who it is is held to what `guard` knows.
+/// Starts the tasks that read and write `stream`.
+///
+/// Events arrive in `inbox` with `key`, and [`ConnectionEvent::Ended`] is the last. `auth` checks every identity that a
+/// message claims.
 pub fn spawn<K>(key: K, guard: &Guard, stream: impl Into<Stream>, inbox: impl Into<Inbox<K>>) -> Outbox
 where
     K: Copy + Send + 'static,
@@ -158,7 +160,7 @@ where
     start(key, guard.clone(), stream.into(), None, inbox.into())
 }
 
-/// Goes on with a connection, on the runtime on which this is called. Who speaks on it was looked at before.
+/// Resumes a handed-over connection on the current runtime. The remote end is already authenticated.
 pub fn resume<K>(key: K, handover: Handover, inbox: impl Into<Inbox<K>>) -> io::Result<Outbox>
 where
     K: Copy + Send + 'static,
@@ -171,7 +173,7 @@ where
     K: Copy + Send + 'static,
 {
     let drained = inbox.usual.clone();
-    // None, where it is gone already.
+    // The address is unavailable if the connection has already ended.
     let remote = stream.peer_addr().ok().map(Address::from);
     let here = stream.local_addr().ok().map(Address::from);
     let is_from_this_host =
@@ -191,14 +193,14 @@ where
     outbox
 }
 
-/// What reads a connection.
+/// The state of the task that reads a connection.
 struct Reader<K> {
     key: K,
     read: ReadHalf,
     frames: Frames,
-    /// Whether nothing was said on it yet.
+    /// Whether no message has arrived yet.
     is_new: bool,
-    /// The key that the other end has proven, and what is known of keys.
+    /// The authenticator, and the key that the remote end proved in the TLS handshake.
     proven: (Guard, Option<PublicKey>),
     inbox: Inbox<K>,
 }
@@ -224,16 +226,15 @@ impl<K: Copy> Reader<K> {
         let _ = inbox.usual.send((key, ConnectionEvent::Ended(end.err()))).await;
     }
 
-    /// Reads until the remote closes, or wants the connection for its log; an error is something that it should not
-    /// have said.
+    /// Reads until the connection ends, or until a `LogHello` requests a handover. An error is a protocol violation.
     async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
         let mut pieces = Pieces::default();
-        // What is awaited, and for how long: the first byte at all, then the end of each frame that has begun.
+        // One timer limits the wait for the first byte, and then for the end of each message that has begun.
         let mut awaited = "sent no message";
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
         let mut was_inside = false;
         loop {
-            // First what is there already, for the connection may have begun elsewhere.
+            // Decode buffered frames first, because a resumed connection may already have some.
             let mut took_one = false;
             while let Some(payload) = self.frames.next_frame().map_err(|e| e.to_string())? {
                 let Some(payload) = pieces.take(payload).map_err(|e| e.to_string())? else { continue };
@@ -244,7 +245,7 @@ impl<K: Copy> Reader<K> {
                     && let Some(of_seeds) = &self.inbox.of_seeds
                     && matches!(message, Some(Message::Mesh(_) | Message::Log(_)))
                 {
-                    // All events of one connection go one way, so they keep their order.
+                    // Switch queues before the first event, so that the connection's events stay in order.
                     self.inbox.usual = of_seeds.events.clone();
                     if let Some(Message::Log(LogMessage::Hello(hello))) = message {
                         return Ok(Some(hello));
@@ -281,7 +282,7 @@ impl<K: Copy> Reader<K> {
     }
 }
 
-/// Both halves in one, for whoever goes on with them. None, if the connection is being closed.
+/// Reunites both halves for a handover. Returns `None` if the connection is closing.
 async fn whole(read: ReadHalf, recall: Recall) -> Option<Detached> {
     read.reunite(recall.write_half().await?)
 }
@@ -306,7 +307,7 @@ mod tests {
 
     const ME: &str = "127.0.0.1:1";
 
-    /// Both ends of a connection.
+    /// Returns both ends of a loopback connection.
     async fn pair() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let dialled = TcpStream::connect(listener.local_addr().unwrap());
@@ -358,7 +359,7 @@ mod tests {
         let said = Message::Mesh(MeshMessage::Directory(DirectoryState::default()));
         seed.write_all(&codec::encode(&said, Wire::Native, me)).await.unwrap();
         let Some((2, ConnectionEvent::Message { message, .. })) = heard.recv().await else {
-            panic!("something else was heard")
+            panic!("expected a message from the seed")
         };
         assert_eq!(message, said);
     }
@@ -376,11 +377,14 @@ mod tests {
         remote.write_all(&[first, ping(5)].concat()).await.unwrap();
         let handover = handed_over.recv().await.unwrap();
         assert_eq!(handover.hello, hello);
-        assert!(matches!(heard.recv().await, Some((1, ConnectionEvent::Ended(None)))), "here it has ended");
+        assert!(
+            matches!(heard.recv().await, Some((1, ConnectionEvent::Ended(None)))),
+            "the first owner must see the connection end"
+        );
         let (inbox, mut events) = mpsc::channel(1);
         let outbox = resume((), handover, inbox).unwrap();
         let Some(((), ConnectionEvent::Message { message, .. })) = events.recv().await else {
-            panic!("what came with the first frame is lost")
+            panic!("the buffered message was lost")
         };
         assert_eq!(message, Message::Ping { nonce: 5 });
         outbox.send(ping(6), false).unwrap();
@@ -394,7 +398,7 @@ mod tests {
     async fn an_outbox_takes_so_many_frames_and_so_many_bytes() {
         let (_remote, own) = pair().await;
         let outbox = spawn((), &Guard::default(), own, mpsc::channel(1).0);
-        // Nothing is written meanwhile: the writing task is not run before this one waits.
+        // Nothing is written in between, because the writer task runs only when this task yields.
         for _ in 0..OUTBOX_FRAMES_MAX {
             assert_eq!(outbox.send(ping(1), false), Ok(()));
         }
@@ -412,7 +416,7 @@ mod tests {
     async fn what_is_urgent_overtakes_what_waits_where_that_is_much() {
         let (mut remote, own) = pair().await;
         let outbox = spawn((), &Guard::default(), own, mpsc::channel(1).0);
-        // Nothing is written meanwhile: the writing task is not run before this one waits.
+        // Nothing is written in between, because the writer task runs only when this task yields.
         let me = ME.parse().unwrap();
         let say_ping = |nonce| outbox.say(&Message::Ping { nonce }, Wire::Native, me).unwrap();
         outbox.send(Bytes::from_static(b"little"), false).unwrap();
@@ -432,14 +436,14 @@ mod tests {
         let (inbox, mut events) = mpsc::channel(1);
         let _outbox = spawn((), &Guard::default(), own, inbox);
         let early = FIRST_FRAME_TIME_MAX - Duration::from_millis(10);
-        assert!(timeout(early, events.recv()).await.is_err(), "it may be silent so long");
+        assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
-            panic!("it goes on")
+            panic!("expected the connection to end")
         };
         assert_eq!(reason, "sent no message in time");
     }
 
-    /// Each piece is a whole frame, and none of them is a message.
+    /// Each fragment is a complete frame, so the timeout must apply to the whole message.
     #[tokio::test(start_paused = true)]
     async fn a_message_in_pieces_that_never_ends_is_closed_with_the_reason() {
         let (mut remote, own) = pair().await;
@@ -447,9 +451,9 @@ mod tests {
         let _outbox = spawn((), &Guard::default(), own, inbox);
         remote.write_all(&[0, 0, 0, 2, 0xfe, 1]).await.unwrap();
         let early = FRAME_TIME_MAX - Duration::from_millis(10);
-        assert!(timeout(early, events.recv()).await.is_err(), "it may take so long");
+        assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
-            panic!("it goes on")
+            panic!("expected the connection to end")
         };
         assert_eq!(reason, "did not finish sending a message in time");
     }
@@ -461,10 +465,10 @@ mod tests {
         let outbox = spawn((), &Guard::default(), own, inbox);
         remote.write_all(&ping(1)).await.unwrap();
         assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Message { .. }))));
-        // More than the sockets of both ends hold, and nobody reads it.
+        // This exceeds both socket buffers, and the remote end does not read.
         assert_eq!(outbox.send(Bytes::from(vec![0; OUTBOX_BYTES_MAX - 1]), false), Ok(()));
         let early = WRITE_TIME_MAX - Duration::from_millis(10);
-        assert!(timeout(early, events.recv()).await.is_err(), "it may take nothing so long");
+        assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
         assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Ended(None)))));
     }
 }

@@ -45,12 +45,12 @@ impl Departures {
         Self::read(seed).await
     }
 
-    /// The newest epoch of the record.
+    /// Returns the newest epoch of the record.
     pub fn epoch(&self) -> Epoch {
         self.past.last().map_or(Epoch(0), |latest| latest.epoch)
     }
 
-    /// Whether the seeds may have forgotten a departure after `epoch`. They keep the last [`ENDED_KEPT`].
+    /// Returns whether the seeds may have dropped a departure after `epoch`. They keep the last [`TOMBSTONES_KEPT`].
     pub fn has_gap_after(&self, epoch: Epoch) -> bool {
         let mut ended = self.past.iter().flat_map(|past| &past.ended);
         ended.clone().count() >= ENDED_KEPT && ended.next().is_some_and(|(oldest, _)| oldest.epoch > epoch)

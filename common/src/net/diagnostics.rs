@@ -1,8 +1,7 @@
-//! What is said beside the log: warnings and errors, on stderr.
+//! Writes warnings and errors to stderr.
 //!
-//! Written by a thread of their own, as the log is: a stderr that is closed, or a pipe that nobody reads, neither ends
-//! a node nor stops it. What a full one cannot take is lost, counted, and told when it can be; a closed one is told no
-//! more.
+//! A separate thread writes them, so a closed or unread stderr cannot stop or block the node. If stderr is full, lines
+//! are dropped, and their count is written later. If it is closed, nothing more is written.
 
 use std::io::{self, Write};
 use std::sync::{Arc, OnceLock};
@@ -10,10 +9,10 @@ use std::sync::{Arc, OnceLock};
 use super::sink::LineSink;
 use crate::Instant;
 
-/// Where they go, once the process is prepared.
+/// The sink for stderr, which is set at process startup.
 static STDERR: OnceLock<Arc<LineSink>> = OnceLock::new();
 
-/// From now on a thread of its own writes them.
+/// Starts the thread that writes to stderr.
 #[cfg(feature = "cli")]
 pub(super) fn open() -> io::Result<()> {
     let lost_line = |lost| format!("{lost} lines were dropped here\n");
@@ -27,7 +26,7 @@ pub(super) fn open() -> io::Result<()> {
     Ok(())
 }
 
-/// Writes what was said by way of tracing.
+/// Queues output from `tracing`.
 #[cfg(feature = "cli")]
 pub(super) fn take(text: &[u8]) {
     if let Some(sink) = STDERR.get() {
@@ -35,22 +34,22 @@ pub(super) fn take(text: &[u8]) {
     }
 }
 
-/// Says a line on stderr, for people: what was typed at a console, say, is answered so.
+/// Writes a line for the user to stderr, such as a reply to a console command.
 pub fn say(line: &str) {
     let line = format!("{line}\n");
     match STDERR.get() {
         Some(sink) => sink.take(line.as_bytes()),
-        // Nobody may be left to read it; then nothing is to be done about that either.
+        // Ignore errors, because there is nowhere left to report them.
         None => drop(io::stderr().write_all(line.as_bytes())),
     }
 }
 
-/// Whether stderr takes no more lines, and why.
+/// Returns the subject of the health warning for stderr, with a reason if stderr is blocked.
 pub(super) fn blockage(now: Instant) -> Option<(String, Option<String>)> {
     STDERR.get().map(|sink| sink.blockage(now))
 }
 
-/// The process is about to end: what was said is written, as far as stderr takes it soon.
+/// Flushes the remaining lines before the process exits, with a short timeout.
 #[cfg(feature = "cli")]
 pub(super) fn close() {
     if let Some(sink) = STDERR.get() {

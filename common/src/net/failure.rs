@@ -1,13 +1,13 @@
-//! Why a node, or a program around it, ended.
+//! The error that ends a program, and determines its exit code.
 
 use std::fmt;
 
-/// How a program failed.
+/// A fatal error of a node or a command.
 #[derive(Debug)]
 pub enum Failure {
-    /// Wrong usage or configuration: exit code 2.
+    /// Invalid usage or configuration: exit code 2.
     Usage(anyhow::Error),
-    /// Something went wrong while running: exit code 1.
+    /// A runtime error: exit code 1.
     Running(anyhow::Error),
 }
 
@@ -18,7 +18,7 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
 }
 
 impl fmt::Display for Failure {
-    /// What went wrong, `cause: cause`.
+    /// Formats the error and its causes, separated by colons.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Failure::Usage(error) | Failure::Running(error) => write!(f, "{error:#}"),
@@ -27,12 +27,12 @@ impl fmt::Display for Failure {
 }
 
 impl Failure {
-    /// Wrong usage or configuration.
+    /// Creates an error for invalid usage or configuration.
     pub fn usage(problem: impl fmt::Display) -> Self {
         Failure::Usage(anyhow::anyhow!("{problem}"))
     }
 
-    /// Something went wrong while running.
+    /// Creates a runtime error.
     pub fn running(problem: impl fmt::Display) -> Self {
         Failure::Running(anyhow::anyhow!("{problem}"))
     }

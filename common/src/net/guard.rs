@@ -1,8 +1,9 @@
-//! Who is at the other end of a connection.
+//! Authenticates the remote end of a connection.
 //!
-//! In an open cluster, whoever says so. In a closed one every connection is encrypted, and both ends prove a key. A
-//! seed's key stands in the seed list, or in the log; a member's life is the hash of its key, so that every view tells
-//! whom to expect. Here each message that says who its sender is is held against that; what lies above need not ask.
+//! An insecure cluster trusts every claimed identity. In a secure cluster, every connection uses TLS and both ends
+//! prove a key. A seed's key is in the seed list or the Raft log. A member's run ID is a hash of its key, so the view
+//! identifies the expected key. This module checks each message that claims an identity against the proven key, so the
+//! cores do not have to.
 
 #[cfg(feature = "tls")]
 use std::collections::BTreeMap;
@@ -30,24 +31,24 @@ use crate::{Address, Life, Message, PublicKey, SeedKey, Wire};
 #[cfg(feature = "tls")]
 use crate::{KeyChange, SecretKey};
 
-/// Why such a program is no member of a closed cluster.
+/// The error for a secure seed list in a build without TLS.
 #[cfg(not(feature = "tls"))]
 const NO_TLS: &str =
     "the seed list has keys, so the cluster is secure; rebuild this program with the `tls` feature";
 
-/// Who is to answer where this end has dialled.
+/// The identity that must answer a dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom<'a> {
-    /// The seed that lists call so.
+    /// The seed with this name in the seed list.
     Seed(&'a str),
-    /// That life at that address, which speaks so.
+    /// The member with this address, run ID and wire protocol.
     Life(Address, Life, Wire),
-    /// Whoever is there and speaks so.
+    /// Any node that uses this wire protocol.
     Anybody(Wire),
 }
 
 impl Whom<'_> {
-    /// How it speaks.
+    /// Returns the wire protocol of the expected node.
     pub fn wire(self) -> Wire {
         match self {
             Whom::Seed(_) => Wire::Native,
@@ -56,7 +57,7 @@ impl Whom<'_> {
     }
 }
 
-/// What a node knows of keys; nothing in an open cluster.
+/// A node's own key and the seeds' keys, by which it secures connections. It is empty in an insecure cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Guard(#[cfg(feature = "tls")] Option<Arc<KeyRing>>);
 
@@ -64,11 +65,12 @@ pub struct Guard(#[cfg(feature = "tls")] Option<Arc<KeyRing>>);
 #[derive(Debug)]
 struct KeyRing {
     own: Mutex<Tls>,
-    /// The seeds' keys, by the names that lists have for them.
+    /// The seeds' keys, by their names in the seed list.
     seeds: Mutex<BTreeMap<String, PublicKey>>,
-    /// Keys that seeds have shown to be exchanged, and the new ones. A log, or what another seed says, may be older.
+    /// The new key for each old one whose rotation a seed has proven. The log or another seed may still name the old
+    /// key.
     exchanged: Mutex<BTreeMap<PublicKey, PublicKey>>,
-    /// Why this node may ask seeds.
+    /// The credentials that this node presents to seeds.
     pass: Mutex<Option<Pass>>,
 }
 
@@ -82,7 +84,7 @@ impl KeyRing {
         self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A seed whose key was exchanged is known by the new one from now on.
+    /// Updates a seed's key if the handshake proved a rotation from the known key.
     fn follow(&self, ProvenKey { key, changes }: &ProvenKey) {
         if changes.is_empty() {
             return;
@@ -95,7 +97,7 @@ impl KeyRing {
         }
     }
 
-    /// The keys that are in force by now.
+    /// Replaces the keys in `seeds` that are known to have been rotated.
     fn latest(
         &self,
         seeds: impl IntoIterator<Item = (String, PublicKey)>,
@@ -107,38 +109,38 @@ impl KeyRing {
 
 #[cfg(feature = "tls")]
 impl Guard {
-    /// That of a node which goes by a key that nobody knows, in the cluster of these seeds: a closed one, if they have
-    /// keys.
+    /// Creates an authenticator for the cluster of `seeds`. If they have keys, it is secure and uses a new random key.
     pub fn of(seeds: &[SeedEntry]) -> io::Result<Self> {
         let keys: Vec<_> = seeds.iter().filter_map(|seed| Some((seed.to_string(), seed.key?))).collect();
-        match keys.is_empty() {
-            true => Ok(Guard::default()),
-            false => Guard::closed(&SecretKey::from_bytes(entropy()).into(), keys),
+        if keys.is_empty() {
+            Ok(Guard::default())
+        } else {
+            Guard::closed(&SecretKey::from_bytes(entropy()).into(), keys)
         }
     }
 
-    /// That of a node of a closed cluster, which goes by that key and knows those of the seeds.
+    /// Creates an authenticator for a secure cluster from this node's `key` and the seeds' keys.
     pub fn closed(key: &SeedKey, seeds: impl IntoIterator<Item = (String, PublicKey)>) -> io::Result<Self> {
         let own = Mutex::new(Tls::of(key).map_err(io::Error::other)?);
         let seeds = Mutex::new(seeds.into_iter().collect());
         Ok(Guard(Some(Arc::new(KeyRing { own, seeds, exchanged: Mutex::default(), pass: Mutex::default() }))))
     }
 
-    /// This node goes by another key from now on.
+    /// Uses `key` as this node's key for new connections.
     pub fn go_by(&self, key: &SeedKey) {
         if let (Some(keys), Ok(own)) = (&self.0, Tls::of(key)) {
             *keys.own() = own;
         }
     }
 
-    /// These are seeds, too, or have other keys now.
+    /// Adds `seeds`, and overwrites the keys of those that are already known.
     pub fn learn(&self, seeds: impl IntoIterator<Item = (String, PublicKey)>) {
         if let Some(keys) = &self.0 {
             keys.seeds().extend(keys.latest(seeds));
         }
     }
 
-    /// A seed says who the others are. What is known of them already it does not change: its log may be old.
+    /// Adds the `seeds` that another seed listed. Known keys stay, because that seed's log may be out of date.
     pub fn hear_of(&self, seeds: impl IntoIterator<Item = (String, PublicKey)>) {
         if let Some(keys) = &self.0 {
             let mut known = keys.seeds();
@@ -148,8 +150,9 @@ impl Guard {
         }
     }
 
-    /// These are the seeds, by the log: who was one before is none any more. A log without keys is that of an open
-    /// cluster, which is about to be closed by the keys of a list.
+    /// Replaces all seeds with those in the Raft log.
+    ///
+    /// An empty set is ignored: it comes from the log of an insecure cluster that the seed list is about to secure.
     pub fn know(&self, seeds: impl IntoIterator<Item = (String, PublicKey)>) {
         let seeds: BTreeMap<String, PublicKey> = seeds.into_iter().collect();
         if let (Some(keys), false) = (&self.0, seeds.is_empty()) {
@@ -157,24 +160,24 @@ impl Guard {
         }
     }
 
-    /// Shows this to seeds that it asks something, from now on.
+    /// Sets the credentials that this node presents when it queries a seed.
     pub fn carry(&self, pass: Pass) {
         if let Some(keys) = &self.0 {
             *keys.pass.lock().unwrap_or_else(PoisonError::into_inner) = Some(pass);
         }
     }
 
-    /// What it shows to seeds.
+    /// Returns the credentials that this node presents to seeds.
     pub(super) fn pass(&self) -> Option<Pass> {
         self.0.as_ref()?.pass.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the cluster is closed.
+    /// Returns whether the cluster is secure.
     pub fn is_closed(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Makes a connection safe that this end has opened, and sees to it that `whom` has answered.
+    /// Secures an outbound connection, and verifies that the remote end is `expected`.
     pub async fn dialled(&self, stream: TcpStream, whom: Whom<'_>) -> io::Result<Stream> {
         let Some(keys) = &self.0 else { return Ok(stream.into()) };
         let own = keys.own().clone();
@@ -185,7 +188,7 @@ impl Guard {
         let is_right = match whom {
             Whom::Anybody(_) => true,
             Whom::Life(address, life, _) => key.life(address) == life,
-            // A seed reaches itself by a name that no list has.
+            // A seed may dial itself under a name that is not in the seed list.
             Whom::Seed(name) => listed(name) == Some(key) || own.key == key,
         };
         let problem = match whom {
@@ -196,7 +199,7 @@ impl Guard {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, problem))
     }
 
-    /// The same for one that the other end has opened. Who it is it has yet to say.
+    /// Secures an inbound connection. The remote end claims its identity later, in a message.
     pub(super) async fn accepted(&self, stream: TcpStream) -> io::Result<Stream> {
         let Some(keys) = &self.0 else { return Ok(stream.into()) };
         let own = keys.own().clone();
@@ -205,7 +208,7 @@ impl Guard {
         Ok(Stream::secured(stream, shown.key))
     }
 
-    /// What whoever has proven the key `remote` says; or why it may not.
+    /// Returns `message`, or an error if it claims an identity that does not match the proven key `remote`.
     pub(super) fn hears(&self, remote: Option<PublicKey>, message: Message) -> Result<Message, String> {
         let (Some(keys), Some(key)) = (&self.0, remote) else { return Ok(message) };
         let message = with_life(message, key);
@@ -216,7 +219,7 @@ impl Guard {
             }
             Message::Session(SessionMessage::Open { member, life, .. }) => key.life(member.address) == *life,
             Message::Mesh(MeshMessage::Hello(hello)) => keys.seeds().get(&hello.address) == Some(&key),
-            // Which seed it is was said on the connection of the hello.
+            // Any seed's key suffices, because the mesh handshake has already established which seed this is.
             Message::Mesh(_) | Message::Log(_) => keys.seeds().values().any(|seed| *seed == key),
             Message::Ping { .. }
             | Message::Pong { .. }
@@ -234,7 +237,7 @@ impl Guard {
     }
 }
 
-/// A program that speaks JSON need not say which life it is: the key that it has proven tells.
+/// Fills in a run ID that a JSON client omitted, by deriving it from the proven key.
 #[cfg(feature = "tls")]
 fn with_life(mut message: Message, key: PublicKey) -> Message {
     match &mut message {
@@ -252,63 +255,64 @@ fn with_life(mut message: Message, key: PublicKey) -> Message {
 
 #[cfg(not(feature = "tls"))]
 impl Guard {
-    /// An error, if these seeds have keys.
+    /// Creates an insecure authenticator. Fails if `seeds` have keys.
     pub fn of(seeds: &[SeedEntry]) -> io::Result<Self> {
-        match seeds.iter().any(|seed| seed.key.is_some()) {
-            true => Err(io::Error::new(io::ErrorKind::Unsupported, NO_TLS)),
-            false => Ok(Guard::default()),
+        if seeds.iter().any(|seed| seed.key.is_some()) {
+            Err(io::Error::new(io::ErrorKind::Unsupported, NO_TLS))
+        } else {
+            Ok(Guard::default())
         }
     }
 
-    /// Never: without the feature `tls` there are open clusters alone.
+    /// Returns `false`, because a secure cluster requires the `tls` feature.
     pub fn is_closed(&self) -> bool {
         false
     }
 
-    /// Nothing is to be done.
+    /// Does nothing without the `tls` feature.
     pub fn go_by(&self, _: &SeedKey) {}
 
-    /// Nor here.
+    /// Does nothing without the `tls` feature.
     pub fn carry(&self, _: Pass) {}
 
-    /// There is none.
+    /// Returns `None` without the `tls` feature.
     pub(super) fn pass(&self) -> Option<Pass> {
         None
     }
 
-    /// Nor here.
+    /// Does nothing without the `tls` feature.
     pub fn hear_of(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
 
-    /// Nor here.
+    /// Does nothing without the `tls` feature.
     pub fn learn(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
 
-    /// Nor here.
+    /// Does nothing without the `tls` feature.
     pub fn know(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
 
-    /// Nor here.
+    /// Returns the plain connection.
     pub async fn dialled(&self, stream: TcpStream, _: Whom<'_>) -> io::Result<Stream> {
         Ok(stream.into())
     }
 
-    /// Nor here.
+    /// Returns the plain connection.
     pub(super) async fn accepted(&self, stream: TcpStream) -> io::Result<Stream> {
         Ok(stream.into())
     }
 
-    /// Everybody is believed.
+    /// Accepts every message.
     pub(super) fn hears(&self, _: Option<PublicKey>, message: Message) -> Result<Message, String> {
         Ok(message)
     }
 }
 
 impl Guard {
-    /// Opens a connection to `address`, where `whom` is to answer, or gives up after `patience`.
+    /// Opens a connection to `expected` at `address`, or fails after `time_limit`.
     pub async fn dial(&self, address: Address, whom: Whom<'_>, patience: Duration) -> io::Result<Stream> {
         let dialled = async { self.dialled(dial(address, patience).await?, whom).await };
         timeout(patience, dialled).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Opens a connection to a node that is named as in a list, or tells why there is none.
+    /// Opens a connection to `expected` at `name`, a `host:port`. The error is a message for the user.
     pub async fn dial_named(&self, name: &str, whom: Whom<'_>, patience: Duration) -> Result<Stream, String> {
         let (host, port) = split_host_port(name)?;
         let stream = dial_host(host, parse_port(port)?, patience).await?;
@@ -323,7 +327,7 @@ mod tests {
     use crate::message::{ClusterId, DirectoryState, SeedHello, SeedId};
     use crate::{Epoch, Incarnation, MemberId};
 
-    /// Each of these says who its sender is.
+    /// Covers each message that claims a sender's identity.
     #[test]
     fn whoever_says_who_it_is_needs_the_key() {
         let [own, member, seed, stranger] =
@@ -363,7 +367,7 @@ mod tests {
                 }
             }
         }
-        // Whoever is no seed by the log is none here any more.
+        // A seed that the log no longer lists is rejected.
         guard.know([("10.0.0.8:5011".to_owned(), stranger)]);
         assert!(!says(seed, &of_seed[0]) && !says(seed, &of_seed[1]));
     }

@@ -1,8 +1,8 @@
-//! ICMP as evidence about a host, for the record only: it answers for a paused process too.
+//! ICMP pings to a suspect's host. The result is informational, because a host also answers for a paused process.
 //!
-//! The unprivileged kind of socket is used where the system grants it, else a raw one. The kernel hands every echo on
-//! the host to every raw socket, so one ping wakes each process that holds one open. Therefore a socket is open only
-//! while something is asked on it: hundreds of nodes of one host would otherwise wake each other with every doubt.
+//! The pinger uses an unprivileged socket if the system allows it, and a raw socket otherwise. The kernel delivers
+//! every echo to every raw socket on the host. A socket is therefore open only during a ping; otherwise hundreds of
+//! nodes on one host would wake each other at every suspicion.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,22 +14,22 @@ use surge_ping::{Client, Config, ICMP, IcmpPacket, PingIdentifier, PingSequence,
 
 use crate::HostEvidence;
 
-/// Sends echo requests, where the system lets it.
+/// Sends ICMP echo requests, if the system permits it.
 pub struct Pinger {
     v4: Socket,
     v6: Socket,
-    /// One counter for all: unprivileged sockets match replies by address and sequence alone.
+    /// One counter for all pings, because unprivileged sockets match replies only by address and sequence number.
     sequence: AtomicU16,
 }
 
-/// The socket of one family, shared by those who ask at the same time.
+/// The socket for one address family, shared by concurrent pings.
 #[derive(Default)]
 struct Socket {
     open: Mutex<Weak<Client>>,
 }
 
 impl Socket {
-    /// Opens it, unless somebody has. It is closed when the last who got it lets go of it.
+    /// Returns the open socket, or opens one. It closes when the last reference is dropped.
     fn open(&self, config: &Config) -> io::Result<Arc<Client>> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = open.upgrade() {
@@ -42,7 +42,7 @@ impl Socket {
 }
 
 impl Pinger {
-    /// A pinger, and what it may not do, if so: to be said once and survived.
+    /// Creates a pinger. If ICMP is unavailable, also returns a warning that the caller should log once.
     pub fn new() -> (Self, Option<String>) {
         let pinger = Pinger { v4: Socket::default(), v6: Socket::default(), sequence: AtomicU16::new(0) };
         // A simulated network has no ICMP.
@@ -50,7 +50,7 @@ impl Pinger {
         (pinger, may.err().map(|error| trouble(&error)))
     }
 
-    /// Whether `ip` answers within `patience`.
+    /// Pings `ip`, and waits up to `timeout` for the reply.
     pub async fn ping(&self, ip: IpAddr, patience: Duration) -> HostEvidence {
         if cfg!(coterie_simulated) {
             return HostEvidence::Unknown;
@@ -71,7 +71,7 @@ impl Pinger {
     }
 }
 
-/// `ping` also returns errors such as "destination unreachable" as packets: only an echo reply is life.
+/// Returns whether `packet` is an echo reply, and not an error such as "destination unreachable".
 fn is_echo_reply(packet: &IcmpPacket) -> bool {
     const V4_ECHO_REPLY: u8 = 0;
     const V6_ECHO_REPLY: u8 = 129;
@@ -97,7 +97,7 @@ mod tests {
             None => {
                 assert_eq!(local, HostEvidence::Answers);
                 let is_open = pinger.v4.open.lock().unwrap().upgrade().is_some();
-                assert!(!is_open, "the socket is open, and nothing is asked");
+                assert!(!is_open, "the socket stayed open after the ping");
             }
             Some(trouble) => {
                 assert!(trouble.starts_with("ICMP is unavailable ("), "{trouble}");

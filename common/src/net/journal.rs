@@ -1,4 +1,4 @@
-//! The log lines: to stdout and to files, in order, each through a sink of its own.
+//! The event log, which writes events in order to stdout and to files. Each destination has its own sink.
 
 use std::fs::File;
 use std::io;
@@ -33,20 +33,20 @@ pub enum Events {
     None,
 }
 
-/// How the journal is to be kept.
+/// The configuration of the event log.
 #[derive(Clone, Debug)]
 pub struct JournalOptions {
-    /// Patterns of file names, with `{role}`, `{ip}` and `{port}`.
+    /// The file name patterns, which may contain `{role}`, `{ip}` and `{port}`.
     pub files: Vec<String>,
-    /// How lines look.
+    /// The format of the lines.
     pub format: Format,
-    /// Which events are written.
+    /// The events to write.
     pub events: Events,
-    /// Whether they go to stdout too.
+    /// Whether to write to stdout too.
     pub stdout: bool,
 }
 
-/// Writes lines for one node.
+/// The event log of one node.
 #[derive(Debug)]
 pub struct Journal {
     role: Role,
@@ -57,7 +57,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens the sinks of the node `own`. An error names the file that cannot be written.
+    /// Opens the event log of the node at `own`. An error names the file that cannot be opened.
     pub fn open(role: Role, own: Address, options: &JournalOptions) -> io::Result<Self> {
         let mut sinks = Vec::new();
         if options.events != Events::None {
@@ -81,7 +81,7 @@ impl Journal {
         Ok(Journal { role, own: own.to_string(), format: options.format, events: options.events, sinks })
     }
 
-    /// Writes a line about now.
+    /// Writes `line` with the current time.
     pub fn log(&self, line: &Line) {
         let is_gossip = matches!(line.event(), "GOSSIP" | "GOSSIP_SENT");
         if self.sinks.is_empty() || (self.events == Events::Membership && is_gossip) {
@@ -94,28 +94,28 @@ impl Journal {
         self.sinks.iter().for_each(|sink| sink.take(text.as_bytes()));
     }
 
-    /// Of each sink, whether it takes no more lines, and why.
+    /// Returns the subject of each sink's health warning, with a reason if the sink is blocked.
     pub(super) fn blockages(&self, now: Instant) -> impl Iterator<Item = (String, Option<String>)> + '_ {
         self.sinks.iter().map(move |sink| sink.blockage(now))
     }
 
-    /// Writes what is left, as far as the sinks take it soon.
+    /// Flushes the remaining lines, with a timeout for each sink.
     pub fn close(&self) {
         self.sinks.iter().for_each(|sink| sink.close());
     }
 }
 
 impl Drop for Journal {
-    /// A program may drop its node and go on. Nobody waits for the last lines, but no thread and no open file is left.
+    /// Ends the sinks' threads and closes their files without waiting, because the program may outlive its node.
     fn drop(&mut self) {
         self.sinks.iter().for_each(|sink| sink.end());
     }
 }
 
-/// What a pattern of file names may have in it.
+/// The placeholders that a file name pattern may contain.
 pub(super) const PLACEHOLDERS: [&str; 3] = ["{role}", "{ip}", "{port}"];
 
-/// The file that `pattern` names for a node.
+/// Returns the file name that `pattern` gives for a node.
 pub fn file_name(pattern: &str, role: Role, own: Address) -> PathBuf {
     let ip = file_name_part(&own.ip().to_string());
     let port = own.port().to_string();
@@ -125,7 +125,7 @@ pub fn file_name(pattern: &str, role: Role, own: Address) -> PathBuf {
     )
 }
 
-/// A sink that tells in a line of the log how many were lost.
+/// Starts a sink that reports dropped lines in a `LOST` event.
 fn start(
     name: String,
     target: (File, Option<PathBuf>),

@@ -1,5 +1,6 @@
-//! A seed's key on its disk: 64 hexadecimal digits, which nobody else may read. Where it was exchanged, the changes
-//! that have led to it follow, a line each, the oldest first.
+//! A seed's key file, which only its owner may read.
+//!
+//! The first line is the secret key as 64 hexadecimal digits. Each further line is a key rotation, oldest first.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -11,10 +12,10 @@ use crate::clock::entropy;
 use crate::seed_list::SeedEntry;
 use crate::{KeyChange, PublicKey, SecretKey, SeedKey};
 
-/// Where a seed looks for its key, unless it is told otherwise.
+/// The default file name pattern of a seed's key.
 pub const SEED_KEY_FILE: &str = "seed_{ip}_{port}.key";
 
-/// The file of that pattern for a seed.
+/// Returns the file name that `pattern` gives for the seed at `host` and `port`.
 pub fn key_file_of(pattern: &str, host: &str, port: u16) -> PathBuf {
     pattern.replace("{ip}", &file_name_part(host)).replace("{port}", &port.to_string()).into()
 }
@@ -41,24 +42,22 @@ pub fn read_key(file: &Path) -> Result<SeedKey, Failure> {
     Ok(SeedKey { secret, changes })
 }
 
-/// The key in `file`, which must be the one that the list has for this seed, or have come in its place. None, where the
-/// list has none.
+/// Reads this seed's key, which must be the listed key or a successor. Returns `None` if the seed list has no key.
 pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure> {
     let Some(listed) = own.key else { return Ok(None) };
     let key = read_key(file)?;
-    match key.follows(listed) {
-        true => Ok(Some(key)),
-        false => {
-            let file = file.display();
-            let public = key.secret.public();
-            Err(Failure::usage(format!(
-                "{file}: contains the key {public}, but the seed list has {listed} for {own}"
-            )))
-        }
+    if key.follows(listed) {
+        Ok(Some(key))
+    } else {
+        let file = file.display();
+        let public = key.secret.public();
+        Err(Failure::usage(format!(
+            "{file}: contains the key {public}, but the seed list has {listed} for {own}"
+        )))
     }
 }
 
-/// Makes a key and keeps it in `file`; one that is there already stays. Returns its public half.
+/// Generates a key in `file`, unless the file exists. Returns the public key in either case.
 pub fn make_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = SecretKey::from_bytes(entropy());
     let written = private_file(file).and_then(|mut file| {
@@ -72,7 +71,7 @@ pub fn make_key(file: &Path) -> Result<PublicKey, Failure> {
     }
 }
 
-/// Exchanges the key in `file` for another. Returns the public half of the new one.
+/// Rotates the key in `file`, and returns the new public key.
 pub fn exchange_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = read_key(file)?.exchanged(SecretKey::from_bytes(entropy()));
     let changes = key.changes.iter().map(|change| format!("{change}\n"));
@@ -80,10 +79,10 @@ pub fn exchange_key(file: &Path) -> Result<PublicKey, Failure> {
     Ok(key.secret.public())
 }
 
-/// Puts that text into a file which nobody else may read: all of it, or what was there before.
+/// Atomically replaces `file` with a file that contains `text` and that only its owner may read.
 pub(super) fn replace_private(file: &Path, text: &str) -> Result<(), Failure> {
     let new = file.with_extension("new");
-    // One that is there was left by a process that was ended.
+    // A killed process may have left the temporary file behind.
     let _ = std::fs::remove_file(&new);
     let written = private_file(&new).and_then(|mut new| {
         new.write_all(text.as_bytes())?;

@@ -1,4 +1,4 @@
-//! An accept loop that outlives a lack of descriptors.
+//! An accept loop that survives running out of descriptors.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -16,13 +16,13 @@ use super::stream::Stream;
 use super::tcp::{TcpListener, TcpStream, VANISHED_AFTER, notice_vanishing};
 use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_SET_ASIDE, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
 
-/// How long to wait when there is no descriptor left.
+/// The delay before accepting again when no descriptor is available.
 const NO_DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why this process accepts nobody, if it cannot. One for all its listeners: what they lack is the process's.
+/// The error that currently prevents accepting. All listeners share it, because descriptors are per process.
 static SHORTAGE: Mutex<Option<String>> = Mutex::new(None);
 
-/// A shortage, for as long as this lives.
+/// A guard that keeps `SHORTAGE` set until it is dropped.
 struct Shortage;
 
 impl Shortage {
@@ -38,12 +38,12 @@ impl Drop for Shortage {
     }
 }
 
-/// Why no connection is accepted, if that is so.
+/// Returns the error that currently prevents accepting connections, if any.
 pub(super) fn shortage() -> Option<String> {
     SHORTAGE.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-/// The next connection. Waits where there is no descriptor for it, and passes over those that are gone already.
+/// Accepts the next connection. Waits if no descriptor is available, and skips connections that have already ended.
 pub async fn accept(listener: &TcpListener) -> TcpStream {
     loop {
         match listener.accept().await {
@@ -54,7 +54,7 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
                 }
             }
             Err(error) if is_own_shortage(&error) => {
-                // It is over with the pause: where it is not, the next attempt fails before anybody looks.
+                // If the shortage outlasts the pause, the next attempt sets it again before another task reads it.
                 let _short = Shortage::of(&error);
                 tokio::time::sleep(NO_DESCRIPTOR_PAUSE).await;
             }
@@ -63,8 +63,9 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
     }
 }
 
-/// Feeds the connections of `listener` to a node, each as an `arrival`, at the node's pace. Where they are encrypted,
-/// both ends agree on how first, and nobody who is slow at that keeps others waiting.
+/// Sends each connection of `listener` to `arrivals`, wrapped by `arrival`, with backpressure.
+///
+/// In a secure cluster, the TLS handshakes come first and run concurrently, so a slow client does not delay others.
 pub async fn feed<A>(
     listener: TcpListener,
     guard: Guard,
@@ -77,17 +78,16 @@ pub async fn feed<A>(
         let arrived = tokio::select! {
             biased;
             Some(done) = handshakes.join_next() => done.ok().flatten(),
-            stream = accept(&listener) => match guard.is_closed() {
-                false => Some(stream.into()),
-                true => {
-                    let guard = guard.clone();
-                    let host = stream.peer_addr().map(|remote| remote.ip()).ok();
-                    let handshake = handshakes.spawn(async move {
-                        timeout(HANDSHAKE_TIME_MAX, guard.accepted(stream)).await.ok()?.ok()
-                    });
-                    in_order.push_back((host, handshake));
-                    None
-                }
+            stream = accept(&listener) => if guard.is_closed() {
+                let guard = guard.clone();
+                let host = stream.peer_addr().map(|remote| remote.ip()).ok();
+                let handshake = handshakes.spawn(async move {
+                    timeout(HANDSHAKE_TIME_MAX, guard.accepted(stream)).await.ok()?.ok()
+                });
+                in_order.push_back((host, handshake));
+                None
+            } else {
+                Some(stream.into())
             },
         };
         if let Some(stream) = arrived {
@@ -100,8 +100,8 @@ pub async fn feed<A>(
     }
 }
 
-/// Gives up the oldest handshake of the host that has the most: whoever means it is done in a moment, and whoever does
-/// not keeps nobody else out.
+/// Aborts the oldest handshake of the host that has the most. Legitimate handshakes finish quickly, so a stalling host
+/// cannot lock out others.
 fn give_up_one(in_order: &mut VecDeque<(Option<IpAddr>, AbortHandle)>) {
     let mut hosts = BTreeMap::new();
     in_order.iter().for_each(|(host, _)| *hosts.entry(*host).or_insert(0) += 1);
@@ -112,8 +112,9 @@ fn give_up_one(in_order: &mut VecDeque<(Option<IpAddr>, AbortHandle)>) {
     }
 }
 
-/// Connections that a node may keep at once: as many as the process may open, but for what is set aside for its files,
-/// for those that it dials itself, and for probes. The limit may be lowered while it runs.
+/// Returns the maximum number of connections: the descriptor limit minus a reserve for files, dials and probes.
+///
+/// It reads the limit on each call, because the limit can be lowered at run time.
 pub fn connections_max() -> usize {
     let Some(descriptors) = descriptor_limit() else { return CONNECTIONS_MAX };
     let left = descriptors.saturating_sub(descriptors / 4 + DESCRIPTORS_SET_ASIDE);

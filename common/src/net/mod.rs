@@ -1,4 +1,4 @@
-//! What seeds and peers share of the operating system: connections, probes, log files, options.
+//! The operating-system half of the crate: sockets, TLS, probes, the event log, options and process setup.
 
 #[cfg(feature = "tls")]
 mod certificate;

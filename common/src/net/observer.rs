@@ -1,4 +1,4 @@
-//! A session with a seed, of somebody who is no member or not yet.
+//! A session with a seed, for a client that is not a member.
 
 use std::time::Duration;
 
@@ -12,25 +12,25 @@ use crate::message::{CloseReason, SeedStatus, SessionMessage};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Message, Wire};
 
-/// How long a seed may take to be reached and to answer.
+/// The timeout for connecting to a seed, and for each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How often whoever waits for a seed asks whether it is still there.
+/// The interval at which a waiting client pings the seed.
 pub const PING_EVERY: Duration = Duration::from_secs(1);
 
-/// An open session.
+/// An observer's open session with a seed.
 #[derive(Debug)]
 pub struct Observer {
     name: String,
     outbox: Outbox,
     inbox: mpsc::Receiver<((), ConnectionEvent)>,
     me: Address,
-    /// Pings since the seed said anything.
+    /// The number of pings since the seed last sent anything.
     unanswered: u32,
 }
 
 impl Observer {
-    /// Opens one with `seed`, as it is named in a list.
+    /// Opens a session with `seed`, a `host:port` as in the seed list.
     pub async fn open(guard: &Guard, seed: &str) -> Result<Self, Failure> {
         let name = seed.to_owned();
         let problem = |text: String| Failure::running(format!("{name}: {text}"));
@@ -47,23 +47,23 @@ impl Observer {
         Ok(observer)
     }
 
-    /// The seed, as it was named.
+    /// Returns the name under which the seed was dialled.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// This end of it.
+    /// Returns the local address of the connection.
     pub fn me(&self) -> Address {
         self.me
     }
 
-    /// Says something.
+    /// Sends `message` to the seed.
     pub fn say(&self, message: SessionMessage) {
-        // An observer says a few bytes a second: its outbox is never full.
+        // The outbox cannot overflow, because an observer sends only a few bytes per second.
         let _ = self.outbox.say(&Message::Session(message), Wire::Native, self.me);
     }
 
-    /// The next message of the session.
+    /// Waits for the next session message.
     pub async fn next(&mut self) -> Result<SessionMessage, Failure> {
         loop {
             let event = self.inbox.recv().await;
@@ -90,8 +90,9 @@ impl Observer {
         }
     }
 
-    /// Asks whether the seed is still there; called every [`PING_EVERY`]. An error where it has answered nothing for as
-    /// long as it may take. The seed does not need it: of silent sessions it ends only those of members.
+    /// Pings the seed; call this every [`PING_EVERY`]. Fails if the seed has been silent for `ANSWER_TIME_MAX`.
+    ///
+    /// The seed does not require pings, because it times out only the sessions of members.
     pub fn ping(&mut self) -> Result<(), Failure> {
         if PING_EVERY * self.unanswered >= ANSWER_TIME_MAX {
             return Err(self.no_answer());
@@ -105,12 +106,12 @@ impl Observer {
         self.failure("no answer")
     }
 
-    /// The next message, if it comes soon.
+    /// Waits up to `ANSWER_TIME_MAX` for the next message.
     pub async fn answer(&mut self) -> Result<SessionMessage, Failure> {
         self.wait_for(ANSWER_TIME_MAX, Some).await
     }
 
-    /// Asks. The answer is what `wanted` finds in a message.
+    /// Sends `request`, and returns the first value that `wanted` extracts from a message.
     pub async fn ask<T>(
         &mut self,
         question: SessionMessage,
@@ -120,7 +121,7 @@ impl Observer {
         self.wait_for(ANSWER_TIME_MAX, wanted).await
     }
 
-    /// Asks the seed how it is.
+    /// Requests the seed's status.
     pub async fn status(&mut self) -> Result<SeedStatus, Failure> {
         let is_status = |message| match message {
             SessionMessage::Status(status) => Some(*status),
@@ -129,7 +130,7 @@ impl Observer {
         self.ask(SessionMessage::StatusRequest, is_status).await
     }
 
-    /// Waits so long for what `wanted` finds in a message, and asks meanwhile whether the seed is still there.
+    /// Waits up to `time_limit` for `wanted` to extract a value from a message, and pings the seed meanwhile.
     pub async fn wait_for<T>(
         &mut self,
         patience: Duration,
@@ -153,7 +154,7 @@ impl Observer {
         }
     }
 
-    /// A failure that names the seed.
+    /// Returns an error that names the seed.
     pub fn failure(&self, why: &str) -> Failure {
         Failure::running(format!("{}: {why}", self.name))
     }

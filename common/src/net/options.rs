@@ -1,7 +1,6 @@
-//! The options that seeds and peers share.
+//! The command-line options that seeds and peers share.
 //!
-//! Parsed, not validated: clap fills raw arguments, and one call turns them into typed configuration or a line
-//! that names what is wrong.
+//! clap fills in the raw arguments. The methods of `NodeArgs` convert them to typed configuration or a one-line error.
 
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -97,13 +96,10 @@ pub struct NodeArgs {
 /// `env`, so that both variables go through the option's own parser and the flag overrides both.
 pub fn env_name(standard: &'static str, released: &'static str) -> &'static str {
     let is_set = |name: &str| std::env::var_os(name).is_some();
-    match is_set(released) && !is_set(standard) {
-        true => released,
-        false => standard,
-    }
+    if is_set(released) && !is_set(standard) { released } else { standard }
 }
 
-/// The command line of this process. What is wrong with it is one line; help and version end the process in order.
+/// Parses this process's command line. An error is one line. `--help` and `--version` print and exit with code 0.
 pub fn parse<C: Parser>() -> Result<C, Failure> {
     C::try_parse().map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
@@ -135,22 +131,22 @@ fn one_line(text: &str) -> String {
     parts.join("; ")
 }
 
-/// Where a node is to be reached, before names are resolved.
+/// The host and port that a node advertises, before name resolution.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// An IP, a name, or `auto`.
+    /// An IP address, a host name or `auto`.
     pub host: String,
     /// The port.
     pub port: u16,
 }
 
 impl NodeArgs {
-    /// How long silence is borne.
+    /// Returns the failure-detection timeouts, from `--failure-timeout` or else from `--network`.
     pub fn patience(&self) -> Patience {
         self.patience.unwrap_or_else(|| self.network.patience())
     }
 
-    /// Where the node is to be reached, and its seed list. Asks at the terminal for what is missing there.
+    /// Returns the node's advertised address and its seed list. Prompts on the terminal if the address is missing.
     pub fn place(&self, role: Role) -> Result<(Place, SeedList), Failure> {
         let mut words = self.place.clone();
         if words.is_empty() {
@@ -165,7 +161,7 @@ impl NodeArgs {
         Ok((place, read_seed_list(&file)?))
     }
 
-    /// What the seed list tells of keys, for a question to a node; nothing, if there is no list.
+    /// Returns an authenticator with the seed list's keys, for a request to a node. It is insecure if there is no list.
     pub fn guard(&self) -> Result<Guard, Failure> {
         match find_seed_list(self.config.as_deref()) {
             Ok(file) => Ok(Guard::of(&read_seed_list(&file)?.seeds)?),
@@ -173,14 +169,14 @@ impl NodeArgs {
         }
     }
 
-    /// The seed list's name, for the first line of the log.
+    /// Returns the seed list's file name, for the first line of the event log.
     pub fn config_name(&self) -> String {
         let rest = parse_place(&self.place).map_or(&[][..], |(_, rest)| rest);
         let found = || find_seed_list(self.config.as_deref()).unwrap_or_default().display().to_string();
         rest.first().cloned().unwrap_or_else(found)
     }
 
-    /// How the journal is to be kept.
+    /// Returns the configuration of the event log.
     pub fn journal(&self) -> JournalOptions {
         JournalOptions {
             files: self.log_file.iter().filter(|pattern| *pattern != "none").cloned().collect(),
@@ -191,10 +187,10 @@ impl NodeArgs {
     }
 }
 
-/// The names that a seed list may have where none is given, the first that is there.
+/// The default file names of the seed list, in order of preference.
 const SEED_LISTS: [&str; 3] = ["config.csv", "config.txt", "config.json"];
 
-/// The seed list that is wished, or one that is there.
+/// Returns `requested`, or else the first default seed list that exists.
 pub fn find_seed_list(wished: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(wished) = wished {
         return Ok(wished.to_owned());
@@ -204,7 +200,7 @@ pub fn find_seed_list(wished: Option<&Path>) -> Result<PathBuf, Failure> {
     found.ok_or_else(|| Failure::usage(format!("no seed list: pass --config FILE, or create one of {names}")))
 }
 
-/// Reads the seed list, and says its warnings.
+/// Reads the seed list, and logs its warnings.
 fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
     let text = std::fs::read(file).map_err(|e| Failure::usage(format!("{}: {e}", file.display())))?;
     let text = String::from_utf8(text)
@@ -214,7 +210,7 @@ fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
     Ok(list)
 }
 
-/// The first one or two of `words` as a place, and the rest.
+/// Parses an address from the first one or two `words`, and returns it with the remaining words.
 fn parse_place(words: &[String]) -> Result<(Place, &[String]), String> {
     let Some((first, rest)) = words.split_first() else { return Err("missing address".to_owned()) };
     if first.chars().all(|c| c.is_ascii_digit()) {
@@ -232,13 +228,16 @@ fn parse_place(words: &[String]) -> Result<(Place, &[String]), String> {
 /// Parses the host that a node advertises. For a wildcard address, the error points to `--listen`.
 fn parse_own_host(text: &str) -> Result<String, String> {
     let is_wildcard = text.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-    parse_host(text).map_err(|problem| match is_wildcard {
-        true => format!("{problem}; give a reachable address, and use --listen to bind all interfaces"),
-        false => problem,
+    parse_host(text).map_err(|problem| {
+        if is_wildcard {
+            format!("{problem}; give a reachable address, and use --listen to bind all interfaces")
+        } else {
+            problem
+        }
     })
 }
 
-/// Asks for the address when somebody is there to be asked.
+/// Prompts for the node's address. Fails if stdin is not a terminal.
 fn ask_for_address(role: Role) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         let port = match role {
@@ -255,46 +254,44 @@ fn ask_for_address(role: Role) -> Result<String, Failure> {
     Ok(line.trim().replace(' ', ":"))
 }
 
-/// A value of an option, as it is typed.
+/// Returns the command-line spelling of an option's value.
 pub fn as_typed(value: &impl ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-/// A duration such as `250ms`, `5s` or `2m`.
+/// Parses a non-zero duration such as `250ms`, `5s` or `2m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)
         .map_err(|_| "expected a duration with a unit, such as 250ms, 5s or 2m")?;
-    match duration.is_zero() {
-        true => Err("must be greater than zero".to_owned()),
-        false => Ok(duration),
-    }
+    if duration.is_zero() { Err("must be greater than zero".to_owned()) } else { Ok(duration) }
 }
 
 fn parse_patience(text: &str) -> Result<Patience, String> {
     let duration = parse_duration(text)?;
-    match patience::RANGE.contains(&duration) {
-        true => Ok(Patience::new(duration)),
-        false => {
-            Err(format!("must be between {:?} and {:?}", patience::RANGE.start(), patience::RANGE.end()))
-        }
+    if patience::RANGE.contains(&duration) {
+        Ok(Patience::new(duration))
+    } else {
+        Err(format!("must be between {:?} and {:?}", patience::RANGE.start(), patience::RANGE.end()))
     }
 }
 
-/// A time that a lease may last.
+/// Parses a lease duration, and checks its range.
 pub fn parse_lease(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
-    match LEASES.contains(&duration) {
-        true => Ok(duration),
-        false => Err(format!("must be between {:?} and {:?}", LEASES.start(), LEASES.end())),
+    if LEASES.contains(&duration) {
+        Ok(duration)
+    } else {
+        Err(format!("must be between {:?} and {:?}", LEASES.start(), LEASES.end()))
     }
 }
 
-/// A pattern whose braces hold nothing but what a file name can be made of.
+/// Parses a log file pattern, and rejects unknown placeholders.
 fn parse_log_file(text: &str) -> Result<String, String> {
     let known = PLACEHOLDERS.iter().fold(text.to_owned(), |left, placeholder| left.replace(placeholder, ""));
-    match known.contains(['{', '}']) {
-        true => Err(format!("unknown placeholder; use {}", PLACEHOLDERS.join(", "))),
-        false => Ok(text.to_owned()),
+    if known.contains(['{', '}']) {
+        Err(format!("unknown placeholder; use {}", PLACEHOLDERS.join(", ")))
+    } else {
+        Ok(text.to_owned())
     }
 }
 

@@ -1,7 +1,7 @@
-//! What is sent on a connection and not written yet.
+//! The bounded send queue of a connection, and the task that writes it.
 //!
-//! What is said is written in its order. But where much waits already, what is urgent goes first: a neighbour must not
-//! be taken for dead because a view, or a flood of gossip, is on its way.
+//! Frames are written in order, except that urgent frames overtake a large backlog. Otherwise a view or a flood of
+//! gossip could delay a ping long enough to cause a false suspicion.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,31 +18,31 @@ use crate::limits::{MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRIT
 use crate::pieces::{Piece, cut};
 use crate::{Address, Message, Wire, codec};
 
-/// What is gathered for one write at most; where so much waits, what is urgent overtakes it.
+/// The batch size of one write, and the backlog at which urgent frames overtake others.
 pub(super) const WRITE_BYTES: usize = 64 << 10;
 
-/// A buffer as large as this is kept for the next write: a node has thousands of connections.
+/// The largest write buffer that an idle connection keeps. It is small because a node has thousands of connections.
 const KEPT_BYTES: usize = 4 << 10;
 
 enum Out {
     Frames(Bytes),
-    /// A long message, whose parts others must not come between.
+    /// The fragments of a long message, queued together so that no other message's fragments come between them.
     Pieces(Vec<Piece>),
     Piece(Piece),
-    /// Frames that may go before those that wait.
+    /// Frames that overtake the backlog.
     Urgent(Bytes),
     Mark,
     Finish(Finish),
 }
 
-/// What becomes of a connection when all is written.
+/// The action to take after all queued frames are written.
 enum Finish {
     Close,
-    /// Nothing more is written here: it goes on elsewhere.
+    /// Returns the write half for a handover.
     GiveBack(oneshot::Sender<WriteHalf>),
 }
 
-/// What is sent and not written yet.
+/// The size of the backlog.
 #[derive(Debug, Default)]
 struct Unwritten {
     bytes: AtomicUsize,
@@ -62,10 +62,10 @@ impl Unwritten {
     }
 }
 
-/// Where to send to a connection. It ends when this is dropped, or closed.
+/// The sending handle of a connection. The connection ends when it is closed or its last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Outbox {
-    /// Bounded by what is unwritten.
+    /// The queue, which is bounded by the limits on `unwritten`.
     queue: mpsc::UnboundedSender<Out>,
     unwritten: Arc<Unwritten>,
     closing: Arc<Notify>,
@@ -74,13 +74,13 @@ pub struct Outbox {
     is_from_this_host: bool,
 }
 
-/// The outbox is full: the remote does not read.
+/// The error for a full outbox, which means that the remote end is not reading.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("send queue is full: more than {OUTBOX_BYTES_MAX} bytes or {OUTBOX_FRAMES_MAX} frames")]
 pub struct Overflow;
 
 impl Outbox {
-    /// One of a connection with `remote`, and what is to be written of it.
+    /// Creates the outbox for a connection with `remote`, and the receiving side for the writer task.
     pub(super) fn new(
         remote: Option<Address>,
         is_from_this_host: bool,
@@ -95,18 +95,19 @@ impl Outbox {
         (Outbox { queue, unwritten, closing, cut, remote, is_from_this_host }, lanes)
     }
 
-    /// Where the other end is, for people.
+    /// Returns the remote address, formatted for messages.
     pub fn remote(&self) -> String {
         self.remote.map_or_else(|| "an unknown address".to_owned(), |remote| remote.to_string())
     }
 
-    /// Whether the other end is a program on this host. No kernel takes packets from outside that claim to be its own;
-    /// but behind a proxy that runs here there may be anybody.
+    /// Returns whether the remote end is on this host.
+    ///
+    /// Kernels drop outside packets with a local source address. A local proxy can still relay any client.
     pub fn is_from_this_host(&self) -> bool {
         self.is_from_this_host
     }
 
-    /// Sends encoded frames: after all that was sent before, unless they are urgent and much waits.
+    /// Queues encoded frames. They follow all earlier frames, unless they are urgent and the backlog is large.
     pub fn send(&self, frames: Bytes, is_urgent: bool) -> Result<(), Overflow> {
         if frames.is_empty() {
             return Ok(());
@@ -116,29 +117,29 @@ impl Outbox {
             let _ = self.queue.send(Out::Pieces(pieces));
             return Ok(());
         }
-        // Where little waits the order stays, whatever it is.
+        // With a small backlog, even urgent frames keep their order.
         let overtakes = is_urgent && self.unwritten() >= WRITE_BYTES;
         self.unwritten.add(1, frames.len())?;
         let _ = self.queue.send(if overtakes { Out::Urgent(frames) } else { Out::Frames(frames) });
         Ok(())
     }
 
-    /// How many bytes wait to be written.
+    /// Returns the number of queued bytes.
     fn unwritten(&self) -> usize {
         self.unwritten.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether so many bytes wait to be written, or as large a part of the frames that may.
+    /// Returns whether at least `bytes` are queued, or an equal share of the frame limit.
     pub fn has_waiting(&self, bytes: usize) -> bool {
         let frames = bytes * (OUTBOX_FRAMES_MAX / 1_024) / (OUTBOX_BYTES_MAX / 1_024);
         self.unwritten() >= bytes || self.unwritten.frames.load(Ordering::Relaxed) >= frames
     }
 
-    /// Sends a message, as `me` says it in `wire`.
+    /// Encodes `message` from the sender `me` for `wire`, and queues it.
     pub fn say(&self, message: &Message, wire: Wire, me: Address) -> Result<(), Overflow> {
         let frames = codec::encode(message, wire, me);
         if wire == Wire::Native && frames.len() > MESSAGE_BYTES_MAX {
-            // The other end would close the connection over it; limits further up keep this from happening.
+            // The receiver would close the connection. The limits on views and content should prevent this.
             tracing::error!(
                 "dropped an outgoing message of {} bytes; the limit is {MESSAGE_BYTES_MAX} bytes",
                 frames.len()
@@ -148,34 +149,34 @@ impl Outbox {
         self.send(frames, message.is_urgent())
     }
 
-    /// Asks for [`ConnectionEvent::Drained`] when everything sent before is written.
+    /// Requests a [`ConnectionEvent::Drained`] for when all earlier frames are written.
     pub fn mark(&self) {
-        // A connection that has ended says so by itself.
+        // If the connection has ended, the owner receives `Ended` instead.
         let _ = self.queue.send(Out::Mark);
     }
 
-    /// Closes the connection when everything sent before is written.
+    /// Closes the connection after all earlier frames are written.
     pub fn close(&self) {
         let _ = self.queue.send(Out::Finish(Finish::Close));
     }
 
-    /// How the task that reads can have back what writes. It keeps no connection open.
+    /// Returns a handle by which the reader task can reclaim the write half. It does not keep the connection open.
     pub(super) fn recall(&self) -> Recall {
         Recall(self.queue.downgrade())
     }
 
-    /// Closes the connection now: the remote does not read what was sent before.
+    /// Closes the connection at once, and discards the queued frames.
     pub fn cut(&self) {
         self.cut.notify_one();
         self.closing.notify_one();
     }
 }
 
-/// See [`Outbox::recall`].
+/// The handle that [`Outbox::recall`] returns.
 pub(super) struct Recall(mpsc::WeakUnboundedSender<Out>);
 
 impl Recall {
-    /// The half that writes, once it has written what was sent. None, if the connection is being closed.
+    /// Returns the write half after the queued frames are written, or `None` if the connection is closing.
     pub(super) async fn write_half(self) -> Option<WriteHalf> {
         let (give, given) = oneshot::channel();
         self.0.upgrade()?.send(Out::Finish(Finish::GiveBack(give))).ok()?;
@@ -183,7 +184,7 @@ impl Recall {
     }
 }
 
-/// What was sent, in the order in which it is to be written.
+/// The writer task's side of the outbox, which yields urgent frames first.
 pub(super) struct Lanes {
     sent: mpsc::UnboundedReceiver<Out>,
     urgent: VecDeque<Bytes>,
@@ -193,7 +194,7 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    /// The next, once there is one. None when nothing is sent any more and all is written.
+    /// Waits for the next item. Returns `None` when the queue is empty and all senders are gone.
     async fn next(&mut self) -> Option<Out> {
         if let Some(next) = self.next_waiting() {
             return Some(next);
@@ -207,9 +208,9 @@ impl Lanes {
         }
     }
 
-    /// The next of those that wait already.
+    /// Returns the next item that is already queued.
     fn next_waiting(&mut self) -> Option<Out> {
-        // All that was sent, for what is urgent may be the last of it.
+        // Drain the whole channel, because an urgent frame may be last in it.
         while let Ok(out) = self.sent.try_recv() {
             match out {
                 Out::Urgent(frames) => self.urgent.push_back(frames),
@@ -221,7 +222,7 @@ impl Lanes {
     }
 }
 
-/// Writes what is sent, until the outbox is closed or cut, or the other end takes nothing.
+/// Writes queued frames until the outbox is closed or aborted, or a write fails or times out.
 pub(super) async fn write<K: Copy>(
     key: K,
     write: WriteHalf,
@@ -258,13 +259,13 @@ async fn write_all<K: Copy>(
                     gathered.extend_from_slice(&part);
                     frames += 1;
                 }
-                Out::Pieces(_) => unreachable!("they are taken apart before"),
+                Out::Pieces(_) => unreachable!("`Lanes` yields fragments one by one"),
                 Out::Mark => marked = true,
                 Out::Finish(it) => end = Some(it),
             }
             next = if end.is_some() || gathered.len() >= WRITE_BYTES { None } else { lanes.next_waiting() };
         }
-        // What is encrypted may wait in the connection itself, and goes with this.
+        // Flush, because TLS may buffer the data.
         let written = async { write.write_all(&gathered).await.and(write.flush().await) };
         if !matches!(timeout(WRITE_TIME_MAX, written).await, Ok(Ok(()))) {
             return;
@@ -281,7 +282,7 @@ async fn write_all<K: Copy>(
             None => {}
             Some(Finish::Close) => break,
             Some(Finish::GiveBack(to)) => {
-                // Where nobody waits for it any more, it is dropped, and that closes it.
+                // If the receiver is gone, the write half is dropped, which closes it.
                 let _ = to.send(write);
                 return;
             }

@@ -1,5 +1,6 @@
-//! Whoever speaks to a closed cluster without TLS is told so, in its own way to speak: a program of before, a tool
-//! without the seed list, a client in JSON.
+//! Rejects plaintext connections to a secure cluster, with an error in the client's own encoding.
+//!
+//! The client may be an older program, a tool without the seed list, or a JSON client.
 
 use std::io;
 use std::time::Duration;
@@ -11,18 +12,18 @@ use super::tcp::{self, TcpStream};
 use crate::message::{CloseReason, Registration, SessionMessage};
 use crate::{Address, Message, Refusal, Why, Wire, codec};
 
-/// The first byte of whoever speaks TLS. No length of a frame begins so.
+/// The first byte of a TLS handshake. No frame length begins with it.
 const TLS_BEGINS: u8 = 0x16;
 
-/// So many bytes tell how long a frame is; the next, which wire it speaks.
+/// The size of a frame's length prefix. The next byte identifies the encoding.
 const FRAME_HEAD: usize = 4;
 
-/// How long somebody who is turned away may take to read why.
+/// How long a rejected client has to read the error.
 const READS_WITHIN: Duration = Duration::from_millis(500);
 
 const CLOSED: &str = "this cluster is secure and requires TLS; use the seed list that has the seeds' keys";
 
-/// Returns the connection if TLS begins on it. Whoever says anything else is answered, and that was all.
+/// Returns the connection if it begins with TLS. Otherwise sends the client an error and fails.
 pub(super) async fn turn_away_plain(mut stream: TcpStream) -> io::Result<TcpStream> {
     let mut first = [0; FRAME_HEAD + 1];
     let count = tcp::peek(&mut stream, &mut first).await?;
@@ -39,7 +40,7 @@ pub(super) async fn turn_away_plain(mut stream: TcpStream) -> io::Result<TcpStre
     let here = Address::from(stream.local_addr()?);
     stream.write_all(&codec::encode(&message, wire, here)).await?;
     stream.shutdown().await?;
-    // What it has said more is read: the answer would be thrown away with it.
+    // Drain the input, because closing with unread data resets the connection and discards the error.
     let _ = timeout(READS_WITHIN, copy(&mut stream, &mut sink())).await;
     Err(io::Error::other(CLOSED))
 }

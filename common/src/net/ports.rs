@@ -1,4 +1,4 @@
-//! Ports for a whole cluster on one machine.
+//! Finds ports for a cluster that runs on one machine.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,11 +10,11 @@ use super::tcp;
 use crate::clock::entropy;
 use crate::{Address, Chance};
 
-/// Below those that systems take for connections that are dialled: of hundreds of nodes that dial each other some would
-/// find their own port taken before they listen on it.
+/// The ports to choose from. They are below the ephemeral range, so an outbound connection cannot take a node's port
+/// before the node listens.
 pub const LISTENING: Range<u16> = 10_000..32_000;
 
-/// So many ports that are free now, and that no dialled connection takes: held all at once, so that they differ.
+/// Returns `count` addresses on `ip` whose ports are free now. It binds all of them at once, so they are distinct.
 pub fn free(ip: IpAddr, count: usize) -> io::Result<Vec<Address>> {
     let mut chance = Chance::new(entropy());
     let tries = (0..count * 4 + 100).map(|_| Address::new(ip, chance.random_range(LISTENING)));

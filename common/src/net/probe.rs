@@ -1,10 +1,12 @@
-//! Carrying out a probe of one life at one address.
+//! Executes a probe of one run ID at one address.
 //!
-//! A connection that opens proves nothing, for the kernel opens it for a paused process too; only a PONG of that
-//! life does. A refused connection proves that nobody listens. Between the two lies silence, and one connection
-//! cannot tell loss from death, because the kernel repeats a lost SYN only after a second: so further ones are
-//! opened, spaced, until one answers or the patience is over. Where a connection to the suspect broke, one of them must
-//! open soon: a host that is gone is told from one that is far away by that alone.
+//! An open connection proves nothing, because the kernel also accepts for a paused process. Only a `Pong` with the
+//! expected run ID proves that the member is alive. A refused connection proves that no process listens.
+//!
+//! Silence on one connection may be packet loss, because the kernel retransmits a SYN only after a second. The probe
+//! therefore opens further connections on a schedule, until one gives a result or the timeout expires. If a connection
+//! to the suspect broke, one must open within a shorter timeout. Only this distinguishes a dead host from a distant
+//! one.
 
 use std::io;
 use std::sync::Arc;
@@ -26,16 +28,16 @@ use crate::codec::{self, Decoded};
 use crate::frame::Frames;
 use crate::{Address, Finding, HostEvidence, Instant, Life, Message, ProbeOrder};
 
-/// A refusal is itself the host's answer, so ICMP is only asked when the first connection has not settled by then.
+/// The delay before the ICMP ping. A refusal within this time already shows that the host is up.
 const ICMP_AFTER: Duration = Duration::from_millis(5);
 
-/// A timer that fires so much later than it should belongs to a process that stood still, or was starved.
+/// The timer delay at which this process counts as stalled or starved.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Repeated by the PONG. It need not be secret: the connection is the probe's own.
+/// The nonce of the ping. It can be constant, because each attempt has its own connection.
 const NONCE: u64 = 7;
 
-/// Carries out probes for one node.
+/// Executes the probes of one node.
 #[derive(Clone)]
 pub struct Prober {
     me: Address,
@@ -43,34 +45,34 @@ pub struct Prober {
     guard: Guard,
 }
 
-/// How one connection of a probe ended.
+/// The outcome of one connection of a probe.
 enum Attempt {
     Answered(Option<Life>),
     Refused,
-    /// Closed without an answer: perhaps killed between the two. Worth trying again at once.
+    /// The connection closed without an answer. The process may just have been killed, so the probe retries at once.
     Closed,
     OwnShortage,
     Nothing,
 }
 
 impl Prober {
-    /// A prober that asks in the name of `me`.
+    /// Creates a prober that sends its pings as `me`.
     pub fn new(me: Address, icmp: Arc<Pinger>, guard: Guard) -> Self {
         Prober { me, icmp, guard }
     }
 
-    /// Probes as ordered, and returns what was found and what ICMP said meanwhile.
+    /// Executes `order`, and returns the finding and the result of the concurrent ICMP ping.
     pub async fn probe(&self, order: ProbeOrder) -> (Finding, HostEvidence) {
         let icmp = async {
             sleep(ICMP_AFTER).await;
-            // It must have been given up before the probe is, or its silence is not told.
+            // The ping must time out before the probe does, or its silence would not be reported.
             let patience = order.open_within.saturating_sub(ICMP_AFTER * 4);
             self.icmp.ping(order.address.ip(), patience).await
         };
         let shortages = AtomicU32::new(0);
         let opened = Arc::new(OpenConnections::default());
         let silence = async {
-            // Who was late himself has not seen yet what may have come meanwhile.
+            // If the timer fired late, this node may not have processed the events that arrived meanwhile.
             let in_time = punctually(order.open_within).await;
             if in_time && !opened.ever.load(Ordering::Relaxed) {
                 return Finding::Silent;
@@ -84,7 +86,7 @@ impl Prober {
             tokio::select! {
                 biased;
                 finding = self.attempts(order, &shortages, &opened) => finding,
-                // Silence says something only where nothing of this host's own was lacking.
+                // Silence counts only if no attempt failed for lack of local resources.
                 silence = silence => match shortages.load(Ordering::Relaxed) {
                     0 => silence,
                     _ => Finding::CannotProbe,
@@ -106,8 +108,10 @@ impl Prober {
         }
     }
 
-    /// Opens connections until one decides. Never returns [`Finding::Silent`]: the patience is the caller's.
-    /// `opened` tells of those that open; `shortages` counts those that failed for want of this host's own means.
+    /// Opens connections until one gives a result. Never returns [`Finding::Silent`], because the caller owns the
+    /// timeout.
+    ///
+    /// `opened` tracks the connections that open. `shortages` counts those that fail for lack of local resources.
     async fn attempts(
         &self,
         order: ProbeOrder,
@@ -131,7 +135,7 @@ impl Prober {
                     biased;
                     Some(ended) = running.join_next() => ended.unwrap_or(Attempt::Nothing),
                     () = &mut pause, if next.is_some() => break,
-                    // The last one was opened, and all have ended.
+                    // The last connection has started, and all attempts have ended.
                     else => break,
                 };
                 match ended {
@@ -155,7 +159,7 @@ impl Prober {
     }
 }
 
-/// The connections of a probe that have opened.
+/// Tracks whether any connection of a probe has opened, and how many are open now.
 #[derive(Debug, Default)]
 struct OpenConnections {
     ever: AtomicBool,
@@ -163,7 +167,7 @@ struct OpenConnections {
 }
 
 impl OpenConnections {
-    /// One has opened, and is open as long as what is returned lives.
+    /// Counts a connection as open until the returned guard is dropped.
     fn one(&self) -> impl Drop {
         self.ever.store(true, Ordering::Relaxed);
         self.now.fetch_add(1, Ordering::Relaxed);
@@ -179,7 +183,7 @@ impl Drop for Open<'_> {
     }
 }
 
-/// Sleeps so long; returns whether it woke in time.
+/// Sleeps for `time`, and returns whether the timer fired on time.
 async fn punctually(time: Duration) -> bool {
     let clock = Clock::start();
     sleep(time).await;
@@ -197,7 +201,7 @@ async fn attempt(order: ProbeOrder, me: Address, guard: Guard, opened: Arc<OpenC
     }
 }
 
-/// Connects, asks, and waits for the PONG, whose life it returns; `None` when the connection ended before.
+/// Connects, pings, and returns the run ID in the `Pong`. Returns `None` if the connection ends first.
 async fn ask(
     order: ProbeOrder,
     me: Address,
@@ -208,7 +212,7 @@ async fn ask(
     let _open = opened.one();
     stream.set_nodelay(true)?;
     let mut stream = guard.dialled(stream, Whom::Anybody(order.wire)).await?;
-    // Whoever answers there, its key tells which life it is. What it says of itself is not needed.
+    // In a secure cluster, the TLS key determines the run ID, whatever the `Pong` claims.
     let proven = stream.remote().map(|key| key.life(order.address));
     if proven.is_some_and(|life| life != order.life) {
         return Ok(Some(proven));
@@ -221,7 +225,7 @@ async fn ask(
     Ok(pong.await?.map(|said| proven.or(said)))
 }
 
-/// Reads until `wanted` finds what it wants; `None` when the connection ended, or nothing sensible came.
+/// Reads until `wanted` extracts a value from a message. Returns `None` if the connection ends or decoding fails.
 pub async fn read_message<T>(
     stream: &mut Stream,
     wanted: impl Fn(Message) -> Option<T>,

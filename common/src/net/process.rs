@@ -1,4 +1,4 @@
-//! The frame of a process: descriptors, diagnostics, signals, and how it ends.
+//! Process setup and exit: descriptor limits, diagnostics, signals and exit codes.
 
 use std::future::Future;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ pub use super::platform::{raise_descriptor_limit, stop_signal, survive_file_size
 use super::{Failure, diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
 
-/// Ends a program: an error becomes one line on stderr, `name: cause: cause`.
+/// Flushes the diagnostics and returns the exit code. An error is printed to stderr as `name: cause: cause`.
 pub fn exit(name: &str, result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else {
         diagnostics::close();
@@ -23,7 +23,7 @@ pub fn exit(name: &str, result: Result<(), Failure>) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Diagnostics, and as many descriptors as there may be.
+/// Sets up diagnostics and raises the descriptor limit. Fails if the limit is still too low.
 pub fn prepare() -> Result<(), Failure> {
     subscriber::init()?;
     raise_descriptor_limit();
@@ -35,12 +35,12 @@ pub fn prepare() -> Result<(), Failure> {
     }
 }
 
-/// Prepares this process and does its work on this one thread.
+/// Prepares the process, and runs `work` on a single-threaded runtime.
 pub fn block_on(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     prepare()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(work);
-    // Not dropped, which would wait for look-ups of names: one that nobody answers takes ten seconds.
+    // Dropping the runtime would wait for DNS lookups, and an unanswered one takes ten seconds.
     runtime.shutdown_background();
     result
 }

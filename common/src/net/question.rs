@@ -1,4 +1,4 @@
-//! One question to a node, on a connection of its own.
+//! A single request to a node, on its own connection.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use super::{Failure, Guard, Whom};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Message};
 
-/// How long a node may take to be reached and to answer. A health check has a second.
+/// The timeout for connecting to a node and receiving its answer. It fits within a one-second health check.
 pub const NODE_ANSWERS_WITHIN: Duration = Duration::from_millis(900);
 
-/// Asks `node`, an `IP:PORT` or `HOST:PORT` that is `whom`. The answer is what `wanted` finds in a message.
+/// Sends `request` to `expected` at `node`, a `host:port`. Returns the first value that `wanted` extracts from a reply.
 pub async fn ask_node<T>(
     guard: &Guard,
     (node, whom): (&str, Whom<'_>),

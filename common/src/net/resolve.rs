@@ -1,4 +1,4 @@
-//! Names to addresses, with a time-out: the look-up of a stopped container's name can take ten seconds.
+//! DNS resolution with a timeout. Looking up the name of a stopped container can take ten seconds.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -9,20 +9,20 @@ use tokio::time::timeout;
 
 use crate::Address;
 
-/// How long one look-up may take.
+/// The timeout of one lookup.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Look-ups under way at once. One that nobody answers keeps its thread for as long as the system likes.
+/// The maximum number of concurrent lookups. An unanswered lookup holds its thread until the system gives up.
 const LOOK_UPS_MAX: usize = 32;
 
 static LOOK_UPS: Semaphore = Semaphore::const_new(LOOK_UPS_MAX);
 
-/// The first address of `host`, an IP or a name, and `port`: where a node is to listen.
+/// Resolves `host`, an IP address or a name, to its first address. A node listens at this address.
 pub async fn resolve(host: &str, port: u16) -> Result<Address, String> {
     resolve_all(host, port).await.map(|addresses| addresses[0])
 }
 
-/// All addresses of `host`, an IP or a name, and `port`; at least one. IPv4 first: it is what such lists mean.
+/// Resolves `host` to one or more addresses. IPv4 comes first, because seed lists usually mean it.
 pub async fn resolve_all(host: &str, port: u16) -> Result<Vec<Address>, String> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![Address::new(ip, port)]);
@@ -38,7 +38,7 @@ pub async fn resolve_all(host: &str, port: u16) -> Result<Vec<Address>, String> 
     Ok(addresses)
 }
 
-/// In a thread of its own, for which nobody waits: not at the end of the process either.
+/// Looks up `host` on a detached thread, so that a slow lookup does not delay the exit of the process.
 async fn look_up(host: &str, port: u16) -> io::Result<Vec<Address>> {
     let permit = LOOK_UPS.acquire().await.map_err(io::Error::other)?;
     let (reply, found) = oneshot::channel();
@@ -47,7 +47,7 @@ async fn look_up(host: &str, port: u16) -> io::Result<Vec<Address>> {
         let addresses = (host.as_str(), port).to_socket_addrs();
         let addresses = addresses.map(|addresses| addresses.map(Address::from).collect());
         drop(permit);
-        // Who asked may have given up.
+        // The caller may have timed out.
         let _ = reply.send(addresses);
     })?;
     found.await.map_err(io::Error::other)?

@@ -1,9 +1,9 @@
-//! Lines to a file, a pipe or a terminal, in order, without ever taking the time of whoever writes them.
+//! Writes lines in order to a file, a pipe or a terminal without blocking the caller.
 //!
-//! Each sink has a thread of its own and a bounded buffer. A line is in the buffer when it was written and in the sink
-//! some milliseconds later: the lines of a death are written with one call. A sink that takes nothing (a full pipe,
-//! a paused terminal, a full disk) loses lines once its buffer is full: they are counted, said, and told later in the
-//! sink itself. A closed one takes no more.
+//! Each sink has its own thread and a bounded buffer. The thread batches lines for a few milliseconds, so the events of
+//! one death take one write. If the destination blocks, as with a full pipe, a paused terminal or a full disk, the
+//! buffer fills and lines are dropped. The sink then logs a warning, and later writes the count to the destination. A
+//! closed pipe ends the sink.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -15,49 +15,49 @@ use std::time::Duration;
 use super::platform::Alarm;
 use crate::Instant;
 
-/// What one sink may hold back, in bytes.
+/// The capacity of a sink's buffer, in bytes.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
 
-/// A buffer that has so much is written without waiting for more.
+/// The buffer size at which the sink writes without waiting for more lines.
 const WRITE_AT_BYTES: usize = 64 << 10;
 
-/// How long a line waits for others to be written with.
+/// How long a line waits to be batched with others.
 const GATHER: Duration = Duration::from_millis(5);
 
-/// How often it is tried to tell in a sink how many lines it has lost, when nothing else is to be written.
+/// The interval at which an idle sink retries writing its count of dropped lines.
 const TELL_LOST_EVERY: Duration = Duration::from_secs(1);
 
-/// A write that takes longer than this hangs.
+/// The duration after which a write counts as hung.
 const HANGS_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a sink takes no more, where no write has failed.
+/// The reason reported for a sink that is blocked without a write error.
 const STANDS_STILL: &str = "the reader or the disk is stalled";
 
-/// How long the last lines may take at the end of the process.
+/// How long `close` waits for the remaining lines to reach a pipe or a terminal.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The same for a file. Half of what an engine gives a container to stop: the last line tells that it ended in order.
+/// How long `close` waits for a file, whose last line records a graceful stop. It is half of a container's default stop
+/// timeout.
 const CLOSE_FILE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How often files were to be opened again.
+/// The number of requests to reopen the log files.
 static REOPENED: AtomicU64 = AtomicU64::new(0);
 
-/// Has every sink that is a file open it again before it writes the next line: somebody has moved it away.
-/// Windows has no signal for it.
+/// Makes every file sink reopen its file before the next write, for log rotation. Windows has no signal for this.
 #[cfg(unix)]
 pub(super) fn reopen_files() {
     REOPENED.fetch_add(1, Ordering::Relaxed);
 }
 
-/// What a sink writes to.
+/// The destination of a sink.
 struct LineFile {
     file: File,
-    /// Whether half a line stands at its end: the disk was full, say.
+    /// Whether the file ends with a partial line, for example because the disk was full.
     is_torn: bool,
 }
 
 impl LineFile {
-    /// Writes these lines. An error comes with the number of lines that were not written as a whole.
+    /// Writes `lines`. An error includes the number of lines that were not written completely.
     fn write(&mut self, lines: &[u8]) -> Result<(), (u64, io::Error)> {
         let count = |left: &[u8]| left.iter().filter(|byte| **byte == b'\n').count() as u64;
         if self.is_torn {
@@ -80,17 +80,18 @@ impl LineFile {
     }
 }
 
-/// A sink, and the thread that writes to it.
+/// A buffer of lines that a dedicated thread writes to one destination.
 #[derive(Debug)]
 pub(super) struct LineSink {
     name: String,
-    /// Where it is, if it is to be opened again when it is moved away.
+    /// The path at which to reopen the file after log rotation, if any.
     path: Option<PathBuf>,
     state: Mutex<SinkState>,
-    /// Set only while the state is locked, so that no later time takes the place of an earlier one.
+    /// The writer thread's timer. Set it only while `state` is locked, so that a later time cannot replace an earlier
+    /// one.
     wake: Alarm,
     done: Condvar,
-    /// Whether its troubles are said in the diagnostics. Not those of the sink that these go to.
+    /// Whether the sink logs its own problems as diagnostics. This is false for the diagnostics sink itself.
     is_said: bool,
 }
 
@@ -98,21 +99,21 @@ pub(super) struct LineSink {
 struct SinkState {
     buffer: Vec<u8>,
     lost: u64,
-    /// Why lines are lost; none once some were taken again.
+    /// The reason for dropping lines. It is cleared when a write succeeds again.
     blocked: Option<String>,
     is_writing: bool,
-    /// Since when the write that is under way was seen to be.
+    /// When `blockage` first observed the current write.
     seen: Option<Instant>,
     closed: bool,
     finished: bool,
 }
 
 impl SinkState {
-    /// How long what is there may wait; none, where nothing is.
+    /// Returns the delay until the next write, or `None` if there is nothing to write.
     fn due_in(&self) -> Option<Duration> {
         match self.buffer.len() {
             _ if self.closed => Some(Duration::ZERO),
-            // That is told when it can be, though nobody has another line to say.
+            // Retry writing the count of dropped lines, even if no new line arrives.
             0 => (self.lost > 0).then_some(TELL_LOST_EVERY),
             WRITE_AT_BYTES.. => Some(Duration::ZERO),
             _ => Some(GATHER),
@@ -121,8 +122,9 @@ impl SinkState {
 }
 
 impl LineSink {
-    /// A sink of that name, which writes to `file`, at `path` if it is to be opened again when that is moved away;
-    /// `lost_line` says there how many lines were lost, and `is_said` whether the diagnostics do.
+    /// Starts a sink that writes to `file`, and reopens it at `path` after log rotation.
+    ///
+    /// `lost_line` formats the count of dropped lines. `logs_problems` is whether the sink also logs warnings.
     pub(super) fn start(
         name: String,
         (file, path): (File, Option<PathBuf>),
@@ -138,12 +140,12 @@ impl LineSink {
         Ok(sink)
     }
 
-    /// The state. A thread that panicked while holding it left it whole: it only ever appends and takes.
+    /// Locks the state. Poisoning is ignored, because appending and taking always leave the state consistent.
     fn lock(&self) -> MutexGuard<'_, SinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes lines, later.
+    /// Queues `text` for writing, or drops it if the buffer is full.
     pub(super) fn take(&self, text: &[u8]) {
         let mut state = self.lock();
         if state.finished {
@@ -165,8 +167,9 @@ impl LineSink {
         }
     }
 
-    /// Whether it takes no more lines, and why: some were lost, or one write is under way for too long. How many lines
-    /// are lost is told in the sink itself: here it would be news each time.
+    /// Returns the subject of this sink's health warning, with a reason if it drops lines or a write hangs.
+    ///
+    /// The reason omits the number of dropped lines, because each new number would log the warning again.
     pub(super) fn blockage(&self, now: Instant) -> (String, Option<String>) {
         let mut state = self.lock();
         if state.is_writing {
@@ -185,7 +188,7 @@ impl LineSink {
             if let (Some(path), true) = (&self.path, std::mem::replace(&mut reopened, wished) != wished) {
                 match open_append(path) {
                     Ok(anew) => target.file = anew,
-                    // The one that was moved away takes the lines as before.
+                    // Keep writing to the rotated file.
                     Err(error) => tracing::warn!("{}: cannot reopen the log file: {error}", self.name),
                 }
             }
@@ -195,7 +198,7 @@ impl LineSink {
             }
             match result {
                 Ok(()) => self.took_it(),
-                // A closed pipe is silence from here on; any other trouble loses what was to be written.
+                // A closed pipe ends the sink. Any other error drops only this batch.
                 Err((_, error)) if error.kind() == io::ErrorKind::BrokenPipe => break,
                 Err((lost, error)) => self.lose(lost, &error),
             }
@@ -204,7 +207,7 @@ impl LineSink {
         self.done.notify_all();
     }
 
-    /// What is to be written next, and how many lines were lost before it; `None` at the end.
+    /// Waits for the next batch, and returns it with the number of dropped lines. Returns `None` after the last batch.
     fn next(&self) -> Option<(Vec<u8>, u64)> {
         let mut state = self.lock();
         state.is_writing = false;
@@ -216,7 +219,7 @@ impl LineSink {
             drop(state);
             self.wake.wait();
             state = self.lock();
-            // Otherwise it rang for what was taken with the last lines.
+            // If nothing is due, the alarm was for lines that the previous batch included.
             if state.due_in().is_some() {
                 break;
             }
@@ -228,7 +231,7 @@ impl LineSink {
         Some((std::mem::take(&mut state.buffer), std::mem::take(&mut state.lost)))
     }
 
-    /// What was to be written is; unless more was lost meanwhile, all is well again.
+    /// Records a successful write. The sink is no longer blocked, unless it dropped more lines meanwhile.
     fn took_it(&self) {
         let mut state = self.lock();
         if state.lost == 0 {
@@ -236,7 +239,7 @@ impl LineSink {
         }
     }
 
-    /// The disk is full, say: so many lines are lost, which is still to be told.
+    /// Records that a write error, such as a full disk, dropped `lost` lines.
     fn lose(&self, lost: u64, error: &io::Error) {
         let mut state = self.lock();
         state.lost += lost;
@@ -247,15 +250,15 @@ impl LineSink {
         }
     }
 
-    /// Nothing more comes: its thread writes what is left, and ends.
+    /// Makes the thread write the remaining lines and exit, without waiting for it.
     pub(super) fn end(&self) {
         let mut state = self.lock();
         state.closed = true;
         self.wake.set(Duration::ZERO);
     }
 
-    /// Writes what is left, as far as the sink takes it soon. A file takes it, though a busy disk may need a while;
-    /// what nobody reads does not.
+    /// Ends the sink and waits for the remaining lines. A file gets more time, because a busy disk eventually finishes
+    /// but an unread pipe does not.
     pub(super) fn close(&self) {
         let limit = if self.path.is_some() { CLOSE_FILE_TIME_MAX } else { CLOSE_TIME_MAX };
         self.end();
@@ -264,7 +267,7 @@ impl LineSink {
     }
 }
 
-/// A file to which lines are appended; made, where there is none.
+/// Opens a file for appending, and creates it if necessary.
 pub(super) fn open_append(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
@@ -286,17 +289,17 @@ mod tests {
         (reader, start(writer))
     }
 
-    /// A sink that takes nothing must neither stop the node nor lose lines in silence.
+    /// A blocked destination must neither block the node nor drop lines silently.
     #[test]
     fn a_reader_that_stands_still_loses_lines_which_are_counted_later() {
         let (mut reader, sink) = pipe();
         let line = format!("{}\n", "x".repeat(1023));
-        // More than a pipe holds: once a byte has come the thread is stuck, and takes nothing of what follows.
+        // This exceeds the pipe's capacity. Once one byte has arrived, the thread is blocked in this write.
         sink.take(format!("{}\n", "-".repeat(2 << 20)).as_bytes());
         io::Read::read_exact(&mut reader, &mut [0]).unwrap();
         let lines = 2 * BUFFER_BYTES_MAX / line.len();
         (0..lines).for_each(|_| sink.take(line.as_bytes()));
-        assert!(sink.lock().lost > 0, "the buffer is full and the pipe too");
+        assert!(sink.lock().lost > 0, "a full buffer and pipe must drop lines");
         let (what, why) = sink.blockage(Instant::START);
         assert_eq!((what.as_str(), why.is_some()), ("cannot write to a pipe", true), "{why:?}");
         let reading = std::thread::spawn(move || {
@@ -309,14 +312,14 @@ mod tests {
         let text = reading.join().unwrap();
         let kept = text.lines().filter(|line| line.starts_with('x')).count();
         let lost = text.lines().find_map(|line| line.split("LOST lines=").nth(1)).unwrap();
-        assert_eq!(sink.blockage(Instant::START).1, None, "it took some since");
+        assert_eq!(sink.blockage(Instant::START).1, None, "a successful write clears the warning");
         assert!(kept + lost.parse::<usize>().unwrap() >= lines, "{kept} kept, {lost} lost of {lines}");
     }
 
-    /// The next line was appended to the half that was written. Often it was the line that tells of the loss.
+    /// Without the line feed, the next line, often the count of dropped lines, would be appended to the partial one.
     #[test]
     fn a_half_written_line_is_ended_and_counts_as_lost() {
-        // Where it is full it takes a part and says so, as a disk does.
+        // A full non-blocking socket accepts a partial write and then fails, like a full disk.
         let (mut reader, writer) = UnixStream::pair().unwrap();
         writer.set_nonblocking(true).unwrap();
         let sink = start(writer);
@@ -329,13 +332,13 @@ mod tests {
                 is(&sink.lock())
             })
         };
-        assert!(comes_true(|state| state.lost > 0), "nothing is lost, though nobody reads");
+        assert!(comes_true(|state| state.lost > 0), "an unread socket must drop lines");
         let reading = std::thread::spawn(move || {
             let mut text = String::new();
             io::Read::read_to_string(&mut reader, &mut text).unwrap();
             text
         });
-        assert!(comes_true(|state| state.blocked.is_none()), "there is room again, and the loss is not told");
+        assert!(comes_true(|state| state.blocked.is_none()), "the sink must recover once it is read");
         sink.close();
         let text = reading.join().unwrap();
         let (whole, others): (Vec<&str>, Vec<&str>) =
@@ -348,11 +351,11 @@ mod tests {
         assert!(!halves.is_empty(), "no line was half written");
     }
 
-    /// Long before its buffer is full.
+    /// The warning comes long before the buffer is full.
     #[test]
     fn a_write_that_hangs_is_told_and_that_it_is_done() {
         let (mut reader, sink) = pipe();
-        // Time that passes a thousand times as fast.
+        // The simulated time runs 1,000 times faster than real time.
         let mut now = Instant::START;
         let mut comes_true = |what: bool| {
             (0..10_000).any(|_| {
@@ -362,11 +365,11 @@ mod tests {
             })
         };
         sink.take(&vec![b'x'; 256 << 10]);
-        assert_eq!(sink.blockage(Instant::START).1, None, "it has only begun");
-        assert!(comes_true(true), "a pipe holds less");
+        assert_eq!(sink.blockage(Instant::START).1, None, "a new write does not count as hung");
+        assert!(comes_true(true), "the write must hang on a full pipe");
         let reading =
             std::thread::spawn(move || io::Read::read_to_end(&mut reader, &mut Vec::new()).unwrap());
-        assert!(comes_true(false), "it was read");
+        assert!(comes_true(false), "reading must clear the warning");
         sink.close();
         drop(sink);
         assert_eq!(reading.join().unwrap(), 256 << 10);
@@ -380,7 +383,7 @@ mod tests {
         sink.close();
         let ending =
             sink.done.wait_timeout_while(sink.lock(), Duration::from_secs(30), |state| !state.finished);
-        assert!(ending.unwrap().0.finished, "its thread has ended");
+        assert!(ending.unwrap().0.finished, "the sink's thread must end");
         sink.take(b"and again\n");
         sink.close();
     }

@@ -1,4 +1,4 @@
-//! A connection: plain TCP, or TLS over it in a closed cluster.
+//! A byte stream: plain TCP, or TLS over TCP in a secure cluster.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use crate::{Address, Message, PublicKey, Wire, codec};
 #[cfg(feature = "tls")]
 type TlsStream = tokio_rustls::TlsStream<Beneath>;
 
-/// What is under TLS: a connection, but for while it goes from one runtime to another.
+/// The TCP stream under TLS. It is `None` while the connection moves between runtimes.
 #[cfg(feature = "tls")]
 #[derive(Debug)]
 pub(super) struct Beneath(Option<TcpStream>);
@@ -63,11 +63,11 @@ impl AsyncWrite for Beneath {
     }
 }
 
-/// A connection that is open.
+/// An open connection.
 #[derive(Debug)]
 pub struct Stream {
     transport: Transport,
-    /// The key that the other end has proven.
+    /// The key that the remote end proved in the TLS handshake.
     remote: Option<PublicKey>,
 }
 
@@ -78,7 +78,7 @@ enum Transport {
     Secured(Box<TlsStream>),
 }
 
-/// What reads it.
+/// The read half of a stream.
 #[derive(Debug)]
 pub(super) enum ReadHalf {
     Plain(tcp::OwnedReadHalf),
@@ -86,7 +86,7 @@ pub(super) enum ReadHalf {
     Secured(tokio::io::ReadHalf<TlsStream>),
 }
 
-/// What writes it.
+/// The write half of a stream.
 #[derive(Debug)]
 pub(super) enum WriteHalf {
     Plain(tcp::OwnedWriteHalf),
@@ -94,7 +94,7 @@ pub(super) enum WriteHalf {
     Secured(tokio::io::WriteHalf<TlsStream>),
 }
 
-/// One that goes on elsewhere.
+/// A stream that is moving to another runtime.
 #[derive(Debug)]
 pub(super) enum Detached {
     Plain(tcp::Detached),
@@ -109,13 +109,13 @@ impl From<TcpStream> for Stream {
 }
 
 impl Stream {
-    /// One at whose other end that key was proven.
+    /// Wraps a TLS stream whose remote end proved the key `remote`.
     #[cfg(feature = "tls")]
     pub(super) fn secured(stream: TlsStream, remote: PublicKey) -> Self {
         Stream { transport: Transport::Secured(Box::new(stream)), remote: Some(remote) }
     }
 
-    /// The key that the other end has proven; none in an open cluster.
+    /// Returns the key that the remote end proved, or `None` in an insecure cluster.
     pub fn remote(&self) -> Option<PublicKey> {
         self.remote
     }
@@ -128,23 +128,23 @@ impl Stream {
         }
     }
 
-    /// This end.
+    /// Returns the local address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.tcp()?.local_addr()
     }
 
-    /// The other end.
+    /// Returns the remote address.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.tcp()?.peer_addr()
     }
 
-    /// Says that, and has it on its way: what is encrypted could wait in the connection.
+    /// Writes `message` and flushes it, because TLS may buffer the data.
     pub async fn say(&mut self, message: &Message, wire: Wire, me: Address) -> io::Result<()> {
         self.write_all(&codec::encode(message, wire, me)).await?;
         self.flush().await
     }
 
-    /// It ends when the other end has vanished without a word, for so long.
+    /// Makes the kernel close the connection if the remote end acknowledges nothing for `after`.
     pub fn notice_vanishing(&self, after: Duration) {
         if let Ok(stream) = self.tcp() {
             tcp::notice_vanishing(stream, after);
@@ -167,7 +167,7 @@ impl Stream {
 }
 
 impl ReadHalf {
-    /// Both halves in one, for whoever goes on with them.
+    /// Reunites both halves, and detaches the stream from its runtime.
     pub(super) fn reunite(self, write: WriteHalf) -> Option<Detached> {
         match (self, write) {
             (ReadHalf::Plain(read), WriteHalf::Plain(write)) => {
@@ -186,7 +186,7 @@ impl ReadHalf {
 }
 
 impl Detached {
-    /// Gives it to the runtime on which this is called. Who is at its other end was looked at already.
+    /// Attaches the stream to the current runtime. The result has no remote key, because it is already authenticated.
     pub(super) fn attach(self) -> io::Result<Stream> {
         let transport = match self {
             Detached::Plain(detached) => Transport::Plain(tcp::attach(detached)?),
@@ -200,7 +200,7 @@ impl Detached {
     }
 }
 
-/// What is read, and written, by whichever kind it is.
+/// Evaluates an expression on the plain or the TLS variant.
 macro_rules! either {
     ($self:expr, $kind:ident, $stream:ident => $does:expr) => {
         match $self {

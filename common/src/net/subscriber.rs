@@ -1,5 +1,6 @@
-//! Where warnings and errors go that are told by `tracing`: to stderr, as `RUST_LOG` wishes. A program's own matter:
-//! who uses the library has a subscriber already, or wants none.
+//! The `tracing` subscriber of the programs, which writes to stderr and is filtered by `RUST_LOG`.
+//!
+//! The library does not install it, because an application has its own subscriber or wants none.
 
 use std::env::{self, VarError};
 use std::io::{self, Write};
@@ -10,7 +11,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use super::{Failure, diagnostics};
 
-/// Sends diagnostics to stderr, as `RUST_LOG` wishes.
+/// Installs the subscriber.
 pub(super) fn init() -> Result<(), Failure> {
     let wish = match env::var("RUST_LOG") {
         Ok(wish) => wish,
@@ -27,7 +28,7 @@ pub(super) fn init() -> Result<(), Failure> {
     Ok(())
 }
 
-/// `LEVEL` or `TARGET=LEVEL`, separated by commas; warnings if there is no wish.
+/// Parses comma-separated `LEVEL` or `TARGET=LEVEL` directives. The default is warnings, except from openraft.
 fn filter(wish: &str) -> Result<Targets, Failure> {
     let filter = if wish.is_empty() { "warn,openraft=off" } else { wish };
     // The released name of the integrations crate still selects it.
@@ -35,7 +36,7 @@ fn filter(wish: &str) -> Result<Targets, Failure> {
     filter.parse().map_err(|error| Failure::usage(format_args!("RUST_LOG={wish:?}: {error}")))
 }
 
-/// Where tracing writes: a line at a time.
+/// A writer that passes each line to the diagnostics sink.
 struct Stderr;
 
 impl Write for Stderr {

@@ -1,8 +1,8 @@
-//! Tasks for whose results somebody waits.
+//! Tasks whose result a core waits for.
 //!
-//! A task that panics, or that was never begun for want of a thread, says nothing; and whoever waits for its word waits
-//! for ever: the dial that is never repeated, the seed that never leads. So each of them reports in any case,
-//! but for two: a juror's answer and a change of the voters may never come, and whoever waits for them has a time-out.
+//! If such a task panicked or could not start a thread, the core would wait forever: a dial would never be retried, or
+//! a seed would never lead. These tasks therefore report a result even after a panic. The exceptions are a juror's
+//! answer and a change of voters, whose callers have timeouts.
 
 use std::future::Future;
 
@@ -26,13 +26,13 @@ pub fn report<T: Send + 'static>(
             Err(error) if error.is_panic() => otherwise(error.to_string()),
             Err(_) => return,
         };
-        // Who has ended waits no longer.
+        // The receiver may have shut down.
         let _ = to.send(result).await;
     });
     handle
 }
 
-/// Waits for a node to end; after `shutdown` it is told to `stop` first.
+/// Waits for a node's task to end. If `shutdown` completes first, calls `stop` and then waits.
 pub async fn until_stopped(
     mut running: JoinHandle<Result<(), Failure>>,
     shutdown: impl Future<Output = ()>,
@@ -60,6 +60,6 @@ mod tests {
         let said = reports.recv().await.unwrap_or_default();
         assert!(said.starts_with("otherwise: ") && said.contains("no thread"), "{said}");
         report(to, std::future::pending(), |_| "otherwise".to_owned()).abort();
-        assert_eq!(reports.recv().await, None, "nothing comes of what was given up");
+        assert_eq!(reports.recv().await, None, "an aborted task sends nothing");
     }
 }

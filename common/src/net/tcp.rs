@@ -1,7 +1,7 @@
-//! TCP: the operating system's, or, under `--cfg coterie_simulated`, that of a simulation.
+//! TCP from the operating system or, under `--cfg coterie_simulated`, from the turmoil simulator.
 //!
-//! Everything above names these types and no others, so that the very same nodes run on either. What a simulated
-//! network does not have, such as socket options, is left out here and nowhere else.
+//! All other code uses the types of this module, so the same nodes run on both. Only this module omits features that
+//! the simulated network lacks, such as socket options.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,16 +27,16 @@ pub use turmoil::net::{
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
 
-/// After so long without an acknowledgement the other end of a connection has vanished.
+/// The time without an acknowledgement after which the kernel closes a connection.
 pub const VANISHED_AFTER: Duration = Duration::from_secs(15);
 
-/// How long an address may stay in use that a node wants to listen at: by the process before it, or by a child of that.
+/// How long to retry binding an address that the previous process, or its child, still holds.
 const IN_USE_MAX: Duration = Duration::from_secs(1);
 
-/// How often it is tried meanwhile.
+/// The interval between those retries.
 const TRIED_EVERY: Duration = Duration::from_millis(20);
 
-/// Listens at `address`, as soon as that is free.
+/// Listens at `address`, and retries for up to a second while the address is in use.
 pub async fn bind_soon(address: SocketAddr) -> io::Result<Bound> {
     let clock = Clock::start();
     loop {
@@ -51,13 +51,13 @@ pub async fn bind_soon(address: SocketAddr) -> io::Result<Bound> {
     }
 }
 
-/// The first bytes that have come, which are read again later.
+/// Reads the first available bytes without consuming them.
 #[cfg(feature = "tls")]
 pub(super) async fn peek(stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize> {
     stream.peek(into).await
 }
 
-/// Where this host reaches a socket of its own: one that listens at every address is reached at the loopback.
+/// Returns the address at which this host reaches its own `listener`. A wildcard address becomes the loopback address.
 pub fn from_here(listener: SocketAddr) -> SocketAddr {
     let ip = match listener.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -78,31 +78,32 @@ mod real {
 
     use crate::net::platform::{give_up_unacknowledged, limit_segments};
 
-    /// Connections that may wait to be accepted: a thousand that arrive together, with room.
+    /// The listen backlog. It holds 1,000 simultaneous connections with a margin.
     const BACKLOG: i32 = 4_096;
 
-    /// Silence of a connection before the kernel asks whether the other end's is still there, and how often it asks, a
-    /// second apart. Where one packet in five is lost in either direction, three questions in a row go unanswered
-    /// every twenty times (0.36^3), and did; twelve once in 200,000.
+    /// The idle time before the first keepalive probe. Up to 12 probes follow, one second apart.
+    ///
+    /// At 20% loss in each direction, three probes in a row fail once in 20 times (0.36^3), and 12 once in 200,000.
     const ASK_AFTER: Duration = Duration::from_secs(3);
     const ASKS: u32 = 12;
     const ASK_EVERY: Duration = Duration::from_secs(1);
 
-    /// What a packet of ours carries at most. Every path of IPv6 takes packets of 1,280 bytes, of which 60 are headers,
-    /// and so does about every one of IPv4. Larger ones are lost on some, behind tunnels and firewalls, and nobody is
-    /// told: then pings pass, and a list of members never does.
+    /// The maximum TCP segment size: the 1,280 bytes that every IPv6 path and almost every IPv4 path carries, minus
+    /// headers.
+    ///
+    /// Some tunnels and firewalls silently drop larger packets. Pings would then pass, but a member list never would.
     const SEGMENT_BYTES: u32 = 1_220;
 
-    /// A socket that listens, before there is a runtime for it.
+    /// A listening socket that is not yet registered with a runtime.
     pub type Bound = std::net::TcpListener;
 
-    /// Listens at `address`. SO_REUSEADDR lets a restarted node have its port while old connections linger.
+    /// Listens at `address`. `SO_REUSEADDR` lets a restarted node bind its port while old connections linger.
     pub fn bind(address: SocketAddr) -> io::Result<Bound> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         // On Windows the option would let a second process bind a port that is in use.
         #[cfg(not(windows))]
         socket.set_reuse_address(true)?;
-        // Those that are accepted have it from this one.
+        // Accepted sockets inherit this option.
         limit_segments(&SockRef::from(&socket), SEGMENT_BYTES);
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
@@ -117,30 +118,30 @@ mod real {
         socket.connect(address).await
     }
 
-    /// Gives a bound socket to the runtime.
+    /// Registers a listening socket with the current runtime.
     pub fn adopt(bound: Bound) -> io::Result<TcpListener> {
         TcpListener::from_std(bound)
     }
 
-    /// A connection that no runtime looks after.
+    /// A connection that is not registered with a runtime.
     pub type Detached = std::net::TcpStream;
 
-    /// Takes a connection from the runtime that looks after it.
+    /// Deregisters a connection from its runtime.
     pub fn detach(stream: TcpStream) -> io::Result<Detached> {
         stream.into_std()
     }
 
-    /// Gives it to the runtime on which this is called.
+    /// Registers a connection with the current runtime.
     pub fn attach(detached: Detached) -> io::Result<TcpStream> {
         TcpStream::from_std(detached)
     }
 
-    /// Has the kernel end a connection whose other end has vanished without a word: after so long without an
-    /// acknowledgement. And has it repeat often what is lost.
+    /// Makes the kernel retransmit quickly, and close the connection if the remote end acknowledges nothing for
+    /// `after`.
     pub fn notice_vanishing(stream: &TcpStream, after: Duration) {
         let socket = SockRef::from(stream);
         let keepalive = TcpKeepalive::new().with_time(ASK_AFTER).with_interval(ASK_EVERY).with_retries(ASKS);
-        // A socket without this option still works; only such an end is noticed later.
+        // The socket works without this option. It only detects a dead connection later.
         let _ = socket.set_tcp_keepalive(&keepalive);
         give_up_unacknowledged(&socket, after);
     }
@@ -157,10 +158,10 @@ mod simulated {
 
     use turmoil::net::{TcpListener, TcpStream};
 
-    /// A listener of the host on which this runs.
+    /// A listener on the current simulated host.
     pub type Bound = TcpListener;
 
-    /// Listens at the port of `address`; the host is known.
+    /// Listens at the port of `address` on the current simulated host.
     pub fn bind(address: SocketAddr) -> io::Result<Bound> {
         let bound = pin!(TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())));
         match bound.poll(&mut Context::from_waker(Waker::noop())) {
@@ -174,25 +175,25 @@ mod simulated {
         TcpStream::connect(address).await
     }
 
-    /// It belongs to the host's runtime already.
+    /// Returns the listener, which already belongs to the host's runtime.
     pub fn adopt(bound: Bound) -> io::Result<TcpListener> {
         Ok(bound)
     }
 
-    /// A connection; it belongs to the host's runtime all the time.
+    /// A connection, which always belongs to the host's runtime.
     pub type Detached = TcpStream;
 
-    /// Nothing is to be done.
+    /// Returns the connection unchanged.
     pub fn detach(stream: TcpStream) -> io::Result<Detached> {
         Ok(stream)
     }
 
-    /// Nor here.
+    /// Returns the connection unchanged.
     pub fn attach(detached: Detached) -> io::Result<TcpStream> {
         Ok(detached)
     }
 
-    /// No kernel watches over a simulated connection. That is why simulated networks hold what they delay and deliver
-    /// it later, and lose nothing but what hosts lose when they end.
+    /// Does nothing, because simulated connections have no keepalive. Simulated networks therefore only delay data, and
+    /// lose it only when a host stops.
     pub fn notice_vanishing(_: &TcpStream, _: Duration) {}
 }

@@ -1,7 +1,7 @@
-//! What a node sleeps on until its core's deadline.
+//! The timer on which a shell sleeps until its core's next deadline.
 //!
-//! The runtime's timers wake twice for whatever is over 64 ms away: once to move it from one wheel to the next. An idle
-//! node does little but wake, so it takes a timer of the kernel's where it can have one.
+//! Tokio wakes twice for a deadline that is more than 64 ms away, because it first moves the timer to a finer wheel.
+//! Wake-ups dominate an idle node's CPU use, so the node uses a kernel timer if one is available.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,11 +10,11 @@ use super::platform::TaskAlarm;
 use crate::Instant;
 use crate::clock::{Clock, IS_THE_KERNELS};
 
-/// Whether a node of this process has taken one. Thousands in one process have no descriptors to spare, and share their
-/// wakes anyway.
+/// Whether a node in this process has the kernel timer. Only one gets it, because thousands of nodes in one process
+/// have no spare descriptors and share their wake-ups anyway.
 static IS_TAKEN: AtomicBool = AtomicBool::new(false);
 
-/// What is nearer than that takes the runtime one wake.
+/// The distance below which a Tokio timer needs only one wake-up.
 const FAR: Duration = Duration::from_millis(64);
 
 /// The timer of one node.
@@ -22,18 +22,18 @@ const FAR: Duration = Duration::from_millis(64);
 pub struct Timer {
     clock: Clock,
     alarm: Option<TaskAlarm>,
-    /// For when the alarm is set.
+    /// The deadline for which the alarm is set.
     set_for: Option<Instant>,
 }
 
 impl Timer {
-    /// One that goes by that clock, on the runtime on which this is called.
+    /// Creates a timer for `clock` on the current runtime.
     pub fn new(clock: Clock) -> Self {
         let is_first = IS_THE_KERNELS && !IS_TAKEN.swap(true, Ordering::Relaxed);
         Timer { clock, alarm: is_first.then(TaskAlarm::new).and_then(Result::ok), set_for: None }
     }
 
-    /// Sleeps until then. It may be given up at any time, and begun again.
+    /// Sleeps until `deadline`. The future is cancel-safe.
     pub async fn until(&mut self, deadline: Instant) {
         let left = deadline.since(self.clock.now());
         let is_set = self.set_for == Some(deadline);
@@ -44,11 +44,11 @@ impl Timer {
             alarm.set(left);
             self.set_for = Some(deadline);
         }
-        // It may have rung for a deadline that was given up.
+        // The alarm may have fired for an earlier, cancelled deadline.
         while self.clock.now() < deadline {
             alarm.wait().await;
         }
-        // What has come meanwhile is read first: after a standstill both are there at once.
+        // Let the reader tasks run first. After a stall, both input and the deadline are ready.
         tokio::task::yield_now().await;
     }
 }
@@ -72,14 +72,14 @@ mod tests {
         let clock = Clock::start();
         drop(Timer::new(clock));
         let mut timer = Timer::new(clock);
-        assert_eq!(timer.alarm.is_some(), cfg!(target_os = "linux"), "the one before has given it back");
+        assert_eq!(timer.alarm.is_some(), cfg!(target_os = "linux"), "dropping a timer releases the alarm");
         for given_up in [clock.now() + 2 * FAR, Instant::NEVER] {
             let _ = timeout(Duration::ZERO, timer.until(given_up)).await;
             sleep(3 * FAR).await;
             let deadline = clock.now() + 2 * FAR;
             tokio::select! {
                 biased;
-                () = sleep(Duration::from_secs(30)) => panic!("it does not wake"),
+                () = sleep(Duration::from_secs(30)) => panic!("the timer did not fire"),
                 () = timer.until(deadline) => assert!(clock.now() >= deadline),
             }
         }

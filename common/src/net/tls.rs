@@ -1,10 +1,9 @@
-//! TLS 1.3 between two keys: each end proves its own, and learns the other's. Whose key that is, is looked at above
-//! ([`super::guard`]).
+//! Mutual TLS 1.3, in which each end proves its key. [`super::auth`] checks whose key it is.
 //!
-//! Our own nodes show a bare key (RFC 7250). The TLS of most languages knows certificates alone, so programs that speak
-//! JSON are shown one, and show one, in which nothing counts but the key.
+//! Native nodes present raw public keys (RFC 7250). The TLS libraries of most languages support only certificates, so
+//! connections with JSON clients use certificates in which only the key matters.
 //!
-//! One suite and one exchange, which everybody has.
+//! There is one cipher suite (ChaCha20-Poly1305) and one key exchange (X25519). Both are widely supported.
 
 use std::io;
 use std::sync::Arc;
@@ -33,13 +32,13 @@ use crate::clock::entropy;
 use crate::codec::{from_bytes, to_bytes};
 use crate::{KeyChange, PublicKey, SecretKey, SeedKey, Signature, Wire};
 
-/// Both ends of conversations that go by one key.
+/// The client and server TLS configurations for one key.
 #[derive(Clone, Debug)]
 pub(super) struct Tls {
-    /// The public half of it.
+    /// The public key.
     pub(super) key: PublicKey,
     with_nodes: Configs,
-    /// With programs that speak JSON.
+    /// The configurations for JSON clients.
     with_programs: Configs,
 }
 
@@ -50,29 +49,29 @@ struct Configs {
 }
 
 impl Tls {
-    /// Goes by that key, and shows how it came by it.
+    /// Creates configurations that present `key` and its rotation history.
     pub(super) fn of(key: &SeedKey) -> Result<Self, Error> {
         let SeedKey { secret, changes } = key;
         let own = |shown: Vec<Vec<u8>>| {
             let shown = shown.into_iter().map(CertificateDer::from).collect();
             Arc::new(CertifiedKey::new(shown, Arc::new(OwnKey(secret.clone()))))
         };
-        // Where X.509 has the certificates of those who vouch for a key.
+        // The rotations take the place of the intermediate certificates in the chain.
         let changes = changes.iter().map(to_bytes);
         let bare = own([written(secret.public())].into_iter().chain(changes).collect());
         let certified = Arc::new(SingleCertAndKey::from(own(vec![certificate(secret)])));
         Ok(Tls {
             key: secret.public(),
             with_nodes: Configs::new(
-                AnyKey { is_bare: true },
+                AnyKey { is_raw: true },
                 Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&bare))),
                 Arc::new(AlwaysResolvesServerRawPublicKeys::new(bare)),
             )?,
-            with_programs: Configs::new(AnyKey { is_bare: false }, Arc::clone(&certified) as _, certified)?,
+            with_programs: Configs::new(AnyKey { is_raw: false }, Arc::clone(&certified) as _, certified)?,
         })
     }
 
-    /// Speaks first, on a connection that this end has opened. Returns what the other end has shown, too.
+    /// Runs the client handshake, and returns the stream and the server's key.
     pub(super) async fn dialled(
         &self,
         stream: TcpStream,
@@ -82,20 +81,21 @@ impl Tls {
             Wire::Native => &self.with_nodes,
             Wire::Json => &self.with_programs,
         };
-        // No name is sent, and none is looked at.
+        // The name is a placeholder: it is neither sent nor verified.
         let name = ServerName::try_from("coterie").map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::clone(client)).connect(name, stream.into()).await?;
         let shown = shown(stream.get_ref().1.peer_certificates())?;
         Ok((stream.into(), shown))
     }
 
-    /// The same on one that the other end has opened.
+    /// Runs the server handshake, and returns the stream and the client's key.
     pub(super) async fn accepted(&self, stream: TcpStream) -> io::Result<(TlsStream<Beneath>, ProvenKey)> {
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream.into()).await?;
         let kinds = begun.client_hello().server_cert_types().unwrap_or_default();
-        let Configs { server, .. } = match kinds.contains(&CertificateType::RawPublicKey) {
-            true => &self.with_nodes,
-            false => &self.with_programs,
+        let Configs { server, .. } = if kinds.contains(&CertificateType::RawPublicKey) {
+            &self.with_nodes
+        } else {
+            &self.with_programs
         };
         let stream = begun.into_stream(Arc::clone(server)).await?;
         let shown = shown(stream.get_ref().1.peer_certificates())?;
@@ -121,8 +121,8 @@ impl Configs {
         let client = client.with_protocol_versions(&[&TLS13])?.dangerous();
         let client = client.with_custom_certificate_verifier(Arc::clone(&any_key) as _);
         let mut client = client.with_client_cert_resolver(as_client);
-        // Nothing is kept of one connection for the next. Those of links and sessions last long; a question on one of
-        // its own costs a whole handshake.
+        // Session resumption is disabled, because links and sessions are long-lived. A single request therefore costs a
+        // full handshake.
         client.enable_sni = false;
         client.resumption = Resumption::disabled();
         let server = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
@@ -133,23 +133,23 @@ impl Configs {
     }
 }
 
-/// What the other end has shown of its key.
+/// The key that the remote end presented in the handshake.
 pub(super) struct ProvenKey {
-    /// The key, which it has proven.
+    /// The key, which the handshake proved.
     pub(super) key: PublicKey,
-    /// How it came by it, as it says.
+    /// The claimed rotations that led to the key. They are not verified yet.
     pub(super) changes: Vec<KeyChange>,
 }
 
-fn shown(told: Option<&[CertificateDer<'_>]>) -> io::Result<ProvenKey> {
-    let (key, changes) = told.and_then(<[_]>::split_first).unzip();
-    let key = key.and_then(|told| key_in(told));
+fn shown(der: Option<&[CertificateDer<'_>]>) -> io::Result<ProvenKey> {
+    let (key, changes) = der.and_then(<[_]>::split_first).unzip();
+    let key = key.and_then(|der| key_in(der));
     let key = key.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "presented no TLS key"))?;
     let changes = changes.unwrap_or_default().iter().filter_map(|change| from_bytes(change).ok());
     Ok(ProvenKey { key, changes: changes.collect() })
 }
 
-/// This end's key.
+/// This node's key, as a rustls signer.
 #[derive(Debug)]
 struct OwnKey(SecretKey);
 
@@ -178,36 +178,37 @@ impl Signer for OwnKey {
     }
 }
 
-/// Any key will do that is proven.
+/// A verifier that accepts any key whose possession the remote end proves.
 #[derive(Debug)]
 struct AnyKey {
-    /// Whether it is shown without a certificate.
-    is_bare: bool,
+    /// Whether the key is raw, without a certificate.
+    is_raw: bool,
 }
 
 impl AnyKey {
     fn verify(
         message: &[u8],
-        told: &CertificateDer<'_>,
+        der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let signature =
             Signature::from_slice(signed.signature()).filter(|_| signed.scheme == SignatureScheme::ED25519);
-        let is_proven = key_in(told).zip(signature).is_some_and(|(key, it)| key.has_signed(message, &it));
-        match is_proven {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        let is_proven = key_in(der).zip(signature).is_some_and(|(key, it)| key.has_signed(message, &it));
+        if is_proven {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 
-    /// Older versions have another way to sign, and are not spoken.
-    fn refuse() -> Result<HandshakeSignatureValid, Error> {
+    /// Rejects a TLS 1.2 signature.
+    fn reject_tls12() -> Result<HandshakeSignatureValid, Error> {
         Err(Error::General("only TLS 1.3 is supported".to_owned()))
     }
 }
 
-/// What both ends want of the other's key. The library asks each of them by a trait of its own.
-macro_rules! a_key_is_proven {
+/// Implements the methods that the client and server verifier traits of rustls have in common.
+macro_rules! verifier_methods {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -215,16 +216,16 @@ macro_rules! a_key_is_proven {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            AnyKey::refuse()
+            AnyKey::reject_tls12()
         }
 
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            told: &CertificateDer<'_>,
+            der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            AnyKey::verify(message, told, signed)
+            AnyKey::verify(message, der, signed)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -232,7 +233,7 @@ macro_rules! a_key_is_proven {
         }
 
         fn requires_raw_public_keys(&self) -> bool {
-            self.is_bare
+            self.is_raw
         }
     };
 }
@@ -249,7 +250,7 @@ impl ServerCertVerifier for AnyKey {
         Ok(ServerCertVerified::assertion())
     }
 
-    a_key_is_proven!();
+    verifier_methods!();
 }
 
 impl ClientCertVerifier for AnyKey {
@@ -266,10 +267,10 @@ impl ClientCertVerifier for AnyKey {
         Ok(ClientCertVerified::assertion())
     }
 
-    a_key_is_proven!();
+    verifier_methods!();
 }
 
-/// Chance, where TLS wants it; and no keys from files, which are read elsewhere.
+/// The source of randomness for TLS. It is also a stub key provider, because keys are loaded elsewhere.
 #[derive(Debug)]
 struct Entropy;
 

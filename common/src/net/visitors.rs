@@ -1,10 +1,10 @@
-//! Who may come, and who goes for it when there are too many connections.
+//! Limits a node's connections, and chooses which one to evict.
 //!
-//! Whoever asks whether a node lives opens a connection, and one that is closed without a word is no sign of life: a
-//! node that turned everybody away would be found dead for being busy. So a few more are taken in, each until a newer
-//! one takes its place. On any path of less than some milliseconds a ping is answered long before.
+//! A probe opens a new connection, and closing it unanswered looks like a failure. A node that rejected all connections
+//! at its limit would therefore be declared dead. Instead it accepts up to eight overflow connections, and each new one
+//! evicts the oldest. On a path of a few milliseconds, a ping is answered long before its eviction.
 //!
-//! Thousands may come within a second, and as many may be there: none of them is looked for among all others.
+//! Thousands of connections may arrive per second, so no operation scans all connections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,21 +13,21 @@ use super::listener::connections_max;
 use super::stream::Stream;
 use crate::limits::GUESTS_MAX;
 
-/// How full a node is, for one more connection.
+/// How full a node is when a connection arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fullness {
-    /// There is room.
+    /// No limit is reached.
     Free,
-    /// The host that it comes from has half of all that may be: no host keeps all others out.
+    /// The remote host has half of the allowed connections. This limit keeps one host from locking out the others.
     OfHost,
-    /// There are as many as may be.
+    /// The node is at its connection limit.
     OfAll,
-    /// And as many guests, of which some stay.
+    /// The node exceeds its limit by twice the overflow allowance, because some overflow connections stayed open.
     Beyond,
 }
 
 impl Fullness {
-    /// Of a node that may have `most` connections and has so many, some of them with the host that comes.
+    /// Classifies a node with a limit of `max` and `open` connections, `from_host` of them with the arriving host.
     fn of(most: usize, open: usize, of_host: usize) -> Self {
         let half = (most / 2).max(1);
         if open >= most + 2 * GUESTS_MAX {
@@ -42,7 +42,7 @@ impl Fullness {
     }
 }
 
-/// What stands for the host at an address: of IPv6 the first half, for a host has all addresses of the other.
+/// Returns the key under which `address` is counted. For IPv6 it is the /64 prefix, which one host usually owns.
 fn host_at(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),
@@ -50,49 +50,50 @@ fn host_at(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The host that a stream leads to. None, where it was gone as soon as it was there.
+/// Returns the key of the stream's remote host, or `None` if the connection has already ended.
 pub fn host_of(stream: &Stream) -> Option<IpAddr> {
     stream.peer_addr().ok().map(|remote| host_at(remote.ip()))
 }
 
-/// What there may be too many of.
+/// A connection limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// Connections with one host: it has half of all that may be.
+    /// The limit per remote host, which is half of the total.
     OfHost,
-    /// Connections.
+    /// The limit on all connections.
     OfAll,
 }
 
-/// What becomes of one more connection.
+/// The decision about a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// The limit that it is over.
+    /// The limit that the connection exceeds, if any.
     pub over: Option<Limit>,
-    /// Whether it may stay, be it for a moment.
+    /// Whether the connection is accepted, possibly as an overflow connection.
     pub is_let_in: bool,
-    /// Who has to go for it: one that has said nothing yet, or the oldest guest. It may be somebody who matters by now.
+    /// The connection to evict: one that has sent nothing, or the oldest overflow connection. The latter may have
+    /// become important since it arrived.
     pub leaves: Option<u64>,
 }
 
-/// The host of a connection, where it is known.
+/// The remote host of a connection, if it is known.
 type Host = Option<IpAddr>;
 
-/// All connections of a node, by their numbers: from where they are, and which have said nothing yet.
+/// Tracks a node's connections by ID, with their hosts and whether they have sent anything.
 #[derive(Debug, Default)]
 pub struct Visitors {
     hosts: BTreeMap<u64, Host>,
-    /// How many each host has.
+    /// The number of connections per host.
     of_host: BTreeMap<Host, usize>,
-    /// Those that have said nothing, all of them and by their hosts.
+    /// The connections that have sent nothing. `silent_by_host` indexes the same ones by host.
     silent: BTreeSet<u64>,
     silent_of: BTreeSet<(Host, u64)>,
-    /// Those that were taken in beyond what may be, the newest last. Some may have ended meanwhile.
+    /// The overflow connections, oldest first. Some may have ended.
     guests: VecDeque<u64>,
 }
 
 impl Visitors {
-    /// Somebody comes. Who came later has a greater number.
+    /// Decides about an inbound connection. Later connections must have higher keys.
     pub fn comes(&mut self, key: u64, host: IpAddr) -> Admission {
         self.comes_among(connections_max(), key, host)
     }
@@ -106,7 +107,7 @@ impl Visitors {
             Fullness::OfHost => Some(Limit::OfHost),
             Fullness::OfAll | Fullness::Beyond => Some(Limit::OfAll),
         };
-        // Who has nothing to say makes room for who may have: a neighbour, a seed and a prober speak at once.
+        // Evict the oldest connection that has sent nothing. Neighbours, seeds and probers all send at once.
         let silent = match fullness {
             Fullness::Free | Fullness::Beyond => None,
             Fullness::OfHost => {
@@ -117,7 +118,7 @@ impl Visitors {
         };
         let leaves = match fullness {
             Fullness::Free => {
-                // There is room again: who is there stays.
+                // The node is below its limit again, so the overflow connections become regular ones.
                 self.guests.clear();
                 None
             }
@@ -130,36 +131,36 @@ impl Visitors {
         Admission { over, is_let_in: true, leaves }
     }
 
-    /// One more guest; returns whose turn it is to go for it.
+    /// Adds an overflow connection, and returns the oldest one if it must be evicted.
     fn take_in(&mut self, key: u64) -> Option<u64> {
         self.guests.push_back(key);
         if self.guests.len() > GUESTS_MAX { self.guests.pop_front() } else { None }
     }
 
-    /// The node itself has opened a connection. Nobody goes for it.
+    /// Adds an outbound connection. It never causes an eviction.
     pub fn invited(&mut self, key: u64, host: Option<IpAddr>) {
         self.add(key, host);
     }
 
-    /// One more connection with the host of the open `with`.
+    /// Adds a connection to the same host as the open connection `with`.
     pub fn accompanies(&mut self, key: u64, with: u64) {
         self.add(key, self.hosts[&with]);
     }
 
     fn add(&mut self, key: u64, host: Host) {
         let before = self.hosts.insert(key, host);
-        assert!(before.is_none(), "a connection with {host:?} has the number of one with {before:?}");
+        assert!(before.is_none(), "duplicate connection key for {host:?} and {before:?}");
         *self.of_host.entry(host).or_default() += 1;
     }
 
-    /// Something was said on it.
+    /// Records that a message arrived on the connection.
     pub fn speaks(&mut self, key: u64) {
         if self.silent.remove(&key) {
             self.silent_of.remove(&(self.hosts[&key], key));
         }
     }
 
-    /// It has ended, or is to end.
+    /// Removes a connection that has ended or is being closed.
     pub fn leaves(&mut self, key: u64) {
         self.speaks(key);
         let Some(host) = self.hosts.remove(&key) else { return };
@@ -175,14 +176,14 @@ impl Visitors {
 mod tests {
     use super::*;
 
-    /// Of how many hosts those of a test come.
+    /// The number of hosts from which the test connections come.
     const HOSTS: u64 = 4;
 
     fn host(number: u64) -> IpAddr {
         IpAddr::from([10, 0, 0, (number % HOSTS) as u8])
     }
 
-    /// A node that may have 100 connections and has so many, of several hosts; all have spoken.
+    /// Returns a limiter for 100 connections with `open` of them, from several hosts. All have sent a message.
     fn with(open: u64) -> Visitors {
         let mut visitors = Visitors::default();
         for key in 1..=open {
@@ -210,7 +211,7 @@ mod tests {
         assert_eq!(visitors.comes_among(100, 200, host(0)).over, None);
         visitors.speaks(200);
         (201..=220).for_each(|key| visitors.invited(key, None));
-        assert_eq!(leaves_for(&mut visitors, 221), None, "those who were guests before stay");
+        assert_eq!(leaves_for(&mut visitors, 221), None, "former overflow connections stay");
     }
 
     #[test]
@@ -228,7 +229,7 @@ mod tests {
         (1..=80).filter(|key| host(*key) != crowded).for_each(|key| visitors.leaves(key));
         let admission = visitors.comes_among(100, 151, crowded);
         assert_eq!(admission.over, Some(Limit::OfHost));
-        assert_eq!(admission.leaves, Some(95), "the others that are silent are of other hosts");
+        assert_eq!(admission.leaves, Some(95), "only this host's silent connections qualify");
     }
 
     #[test]

@@ -1,15 +1,15 @@
-//! Wakes a thread, or a task, some time from now.
+//! One-shot timers that wake a thread or a task.
 //!
-//! Linux has a timer for that, and the thread sleeps through the setting of it. Elsewhere it is woken to hear for how
-//! long it is to sleep on. During a death that would be two dozen wakes on a machine whose cores have no pause.
+//! On Linux, a timerfd can be reset without waking the waiting thread. Other systems wake the thread at each reset,
+//! which costs about two dozen wake-ups per death, when the CPU is already busy.
 
-#[cfg(target_os = "linux")]
-pub use of_the_kernel::{Alarm, TaskAlarm};
 #[cfg(not(target_os = "linux"))]
 pub use portable::{Alarm, TaskAlarm};
+#[cfg(target_os = "linux")]
+pub use timerfd::{Alarm, TaskAlarm};
 
 #[cfg(target_os = "linux")]
-mod of_the_kernel {
+mod timerfd {
     use std::io;
     use std::os::fd::{AsFd, OwnedFd};
     use std::time::Duration;
@@ -18,59 +18,59 @@ mod of_the_kernel {
     use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
     use tokio::net::unix::pipe::Receiver;
 
-    /// An alarm for one thread.
+    /// A one-shot timer on which one thread waits.
     #[derive(Debug)]
     pub struct Alarm(OwnedFd);
 
     impl Alarm {
-        /// One that is not set. It takes a descriptor.
+        /// Creates an unset alarm. It uses one descriptor.
         pub fn new() -> io::Result<Self> {
             Ok(Alarm(rustix::time::timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?))
         }
 
-        /// It rings once, after that time, instead of when it would have.
+        /// Sets the alarm to fire once after `after`, replacing any earlier setting.
         pub fn set(&self, after: Duration) {
             set(&self.0, after);
         }
 
-        /// Waits until it rings, or has.
+        /// Blocks until the alarm fires. Returns at once if it has already fired.
         pub fn wait(&self) {
             let _ = retry_on_intr(|| read(&self.0, &mut [0_u8; 8]));
         }
     }
 
     fn set(timer: impl AsFd, after: Duration) {
-        // No time at all would mean never.
+        // A zero value would disarm the timer.
         let after = after.max(Duration::from_nanos(1));
         let it_value =
             Timespec { tv_sec: after.as_secs().cast_signed(), tv_nsec: after.subsec_nanos().into() };
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
-        // Only a time that is none is refused.
+        // The call fails only for an invalid time.
         let _ = rustix::time::timerfd_settime(timer, TimerfdTimerFlags::empty(), &once);
     }
 
-    /// The same for one task.
+    /// A one-shot timer on which one task waits.
     #[derive(Debug)]
     pub struct TaskAlarm(Receiver);
 
     impl TaskAlarm {
-        /// One that is not set, on the runtime on which this is called.
+        /// Creates an unset alarm on the current runtime.
         pub fn new() -> io::Result<Self> {
-            // To the runtime it is like a pipe: a descriptor that becomes readable.
+            // Tokio can treat a timerfd as a pipe, because both only need to become readable.
             Receiver::from_owned_fd_unchecked(Alarm::new()?.0).map(TaskAlarm)
         }
 
-        /// It rings once, after that time, instead of when it would have.
+        /// Sets the alarm to fire once after `after`, replacing any earlier setting.
         pub fn set(&self, after: Duration) {
             set(&self.0, after);
         }
 
-        /// Waits until it rings, or has since it was last waited for.
+        /// Waits until the alarm fires. Returns at once if it has fired since the last wait.
         pub async fn wait(&self) {
             match self.0.readable().await {
-                // The runtime is told that nothing is left. Nothing is read: the next setting empties it.
+                // Clear Tokio's readiness flag without a read, because the next `set` resets the timerfd.
                 Ok(()) => drop(self.0.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()))),
-                // The runtime ends, and this task with it.
+                // The runtime is shutting down and will drop this task.
                 Err(_) => std::future::pending().await,
             }
         }
@@ -83,7 +83,7 @@ mod portable {
     use std::sync::{Condvar, Mutex, PoisonError};
     use std::time::Duration;
 
-    /// An alarm for one thread.
+    /// A one-shot timer on which one thread waits.
     #[derive(Debug, Default)]
     pub struct Alarm {
         after: Mutex<Option<Duration>>,
@@ -91,18 +91,18 @@ mod portable {
     }
 
     impl Alarm {
-        /// One that is not set.
+        /// Creates an unset alarm.
         pub fn new() -> io::Result<Self> {
             Ok(Alarm::default())
         }
 
-        /// It rings once, after that time, instead of when it would have.
+        /// Sets the alarm to fire once after `after`, replacing any earlier setting.
         pub fn set(&self, after: Duration) {
             *self.after.lock().unwrap_or_else(PoisonError::into_inner) = Some(after);
             self.is_set.notify_one();
         }
 
-        /// Waits until it rings.
+        /// Blocks until the alarm fires.
         pub fn wait(&self) {
             let after = self.after.lock().unwrap_or_else(PoisonError::into_inner);
             let set = self.is_set.wait_while(after, |after| after.is_none());
@@ -114,22 +114,22 @@ mod portable {
         }
     }
 
-    /// There is none for tasks: they have the timers of their runtime.
+    /// An uninhabited type. On this platform, tasks use the runtime's timers.
     #[derive(Debug)]
     pub enum TaskAlarm {}
 
     impl TaskAlarm {
-        /// Always an error.
+        /// Always fails with `Unsupported`.
         pub fn new() -> io::Result<Self> {
             Err(io::ErrorKind::Unsupported.into())
         }
 
-        /// Never called.
+        /// Cannot be called, because the type has no values.
         pub fn set(&self, _after: Duration) {
             match *self {}
         }
 
-        /// Never called.
+        /// Cannot be called, because the type has no values.
         pub async fn wait(&self) {
             match *self {}
         }

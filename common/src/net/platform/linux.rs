@@ -1,20 +1,21 @@
-//! A socket option that no library has yet.
-#![allow(unsafe_code, reason = "a call of the C library, and no more than that")]
+//! A Linux socket option that `socket2` and `rustix` do not expose.
+#![allow(unsafe_code, reason = "setsockopt is only available through libc")]
 
 use std::os::fd::AsRawFd;
 
 use socket2::Socket;
 
-/// `TCP_RTO_MAX_MS` of the kernel's `linux/tcp.h`.
+/// `TCP_RTO_MAX_MS` from the kernel's `linux/tcp.h`.
 const TCP_RTO_MAX_MS: libc::c_int = 44;
 
-/// Has the kernel wait a second at most before it repeats what was not acknowledged. By itself it waits twice as long
-/// each time: for six seconds after a network has come back that was gone for six, and now and then for twenty where
-/// each fifth packet is lost. There is little under way on a connection of ours, and all of it matters now.
+/// Caps the TCP retransmission timeout at one second.
+///
+/// By default the timeout doubles each time. A connection then stays idle for 6 s after a 6 s outage, and sometimes for
+/// 20 s at 20% packet loss. Coterie's connections carry little data, and all of it is time-critical.
 pub(super) fn repeat_every_second(socket: &Socket) {
-    // The kernel takes no less.
+    // This is the lowest value that the kernel accepts.
     let millis: libc::c_int = 1_000;
-    // SAFETY: the socket is open while it is borrowed, and the kernel reads so many bytes of a number that lives.
+    // SAFETY: the borrow keeps the socket open, and the pointer and length describe `millis`, which outlives the call.
     let _ = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),

@@ -1,7 +1,7 @@
-//! What differs from one operating system to another.
+//! Code that differs between operating systems.
 //!
-//! The programs are tested on Linux, and compile for macOS and Windows. What only some of them have stands in this
-//! room, under one name for all; each half says what the others get instead.
+//! The programs are tested on Linux, and compile for macOS and Windows. Each function here has the same name on all
+//! systems, and its documentation states the fallback where a system lacks the feature.
 
 mod alarm;
 #[cfg(target_os = "linux")]
@@ -27,8 +27,9 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-/// Has the kernel send no more than so many bytes in one packet, and ask the other end for the same. Before there is a
-/// connection. Windows cannot, and other systems than Linux may refuse: there such paths are as bad as for everybody.
+/// Sets the maximum TCP segment size for both directions. Call this before the connection opens.
+///
+/// Windows lacks the option, and systems other than Linux may reject it.
 pub fn limit_segments(socket: &SockRef<'_>, bytes: u32) {
     #[cfg(unix)]
     {
@@ -39,14 +40,15 @@ pub fn limit_segments(socket: &SockRef<'_>, bytes: u32) {
     let _ = (socket, bytes);
 }
 
-/// Has the kernel give a connection up on which nothing was acknowledged for so long, and repeat soon what is lost.
-/// Only Linux has both; elsewhere the keepalive of an idle connection, and the pings of ours, have to do.
+/// Makes the kernel retransmit quickly, and close a connection whose data stays unacknowledged for `after`.
+///
+/// Only Linux supports this. Other systems rely on TCP keepalive and Coterie's pings.
 pub fn give_up_unacknowledged(socket: &SockRef<'_>, after: Duration) {
     #[cfg(target_os = "linux")]
     {
-        // A socket without these options still works; only such an end is noticed later, and a loss made good later.
+        // The socket works without these options. It only detects a dead connection and recovers from loss later.
         let _ = socket.set_tcp_user_timeout(Some(after));
-        // Before Linux 6.15 only while little is under way; since then, whatever is.
+        // The first option helps only with few packets in flight. The second always helps, but needs Linux 6.15.
         let _ = socket.set_tcp_thin_linear_timeouts(true);
         linux::repeat_every_second(socket);
     }
@@ -54,12 +56,11 @@ pub fn give_up_unacknowledged(socket: &SockRef<'_>, after: Duration) {
     let _ = (socket, after);
 }
 
-/// Has this thread, and the processes that it starts, stand behind the others of this host when they want a core too.
-/// Only Linux knows priorities of single threads.
+/// Lowers the CPU priority of this thread and of the processes that it starts. Only Linux has per-thread priorities.
 pub fn give_way() {
     #[cfg(target_os = "linux")]
     {
-        // Nobody is refused a lower one.
+        // Lowering the priority needs no privilege.
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
     }
 }

@@ -1,4 +1,4 @@
-//! Linux and macOS.
+//! The platform functions for Linux and macOS.
 
 use std::fs::File;
 use std::io;
@@ -12,38 +12,38 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::super::sink;
 
-/// Raises the soft limit of descriptors to the hard one.
+/// Raises the soft descriptor limit to the hard limit.
 pub fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
-/// Makes a file that nobody else may read. An error, if it is there.
+/// Creates a file that only its owner may access. Fails if the file exists.
 pub fn private_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Whether nobody else may read that file.
+/// Returns whether only the file's owner may access it.
 pub fn is_private(path: &Path) -> io::Result<bool> {
     Ok(path.metadata()?.mode() & 0o077 == 0)
 }
 
-/// How many descriptors the process may have open, if that is limited.
+/// Returns the process's descriptor limit, if it has one.
 pub fn descriptor_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Has a write beyond the limit of a file's size fail with an error that can be told, instead of ending the process
-/// without a word.
+/// Makes a write beyond the file size limit return an error, instead of killing the process with SIGXFSZ.
 pub fn survive_file_size_limit() -> io::Result<()> {
     const SIGXFSZ: i32 = 25;
-    // Once registered, the handler stays for the life of the process.
+    // The handler stays installed after the stream is dropped.
     signal(SignalKind::from_raw(SIGXFSZ)).map(drop)
 }
 
-/// Waits for SIGTERM, Ctrl-C, or the end of the terminal that this process was started at; for ever, where none of them
-/// can be waited for. Any other SIGHUP has the log files opened again.
+/// Waits for SIGTERM, Ctrl-C or the loss of the controlling terminal. Any other SIGHUP reopens the log files.
+///
+/// Never returns if the signal handlers cannot be installed.
 pub async fn stop_signal() {
     match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
         (Ok(mut terminate), Ok(mut interrupt)) => tokio::select! {
@@ -58,9 +58,9 @@ pub async fn stop_signal() {
     }
 }
 
-/// Waits until the terminal is gone; for ever, where there is none, or where nohup has this process outlive it.
+/// Waits until the controlling terminal is gone. Never returns if there is none, or under `nohup`.
 async fn hang_up() {
-    // Asked before the handler is there, which ends the ignoring.
+    // Check first, because installing the handler clears the ignored state.
     let ends_with_terminal = has_terminal() && !is_hang_up_ignored();
     let Ok(mut hang_up) = signal(SignalKind::hangup()) else { return std::future::pending().await };
     while hang_up.recv().await.is_some() {
@@ -71,31 +71,32 @@ async fn hang_up() {
     }
 }
 
-/// Whether this process has a terminal that can be opened.
+/// Returns whether this process has a controlling terminal.
 fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// Whether whoever started this process has it ignore SIGHUP. Only Linux tells; elsewhere it is taken to, for to
-/// outlive a terminal harms nobody.
+/// Returns whether this process inherited an ignored SIGHUP.
+///
+/// Only Linux exposes this. Other systems assume that it did, because outliving a terminal is harmless.
 fn is_hang_up_ignored() -> bool {
     let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return true };
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // A bit for each signal; SIGHUP is the first.
+    // The mask has one bit per signal, and SIGHUP is the lowest.
     ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
 
-/// Standard output as a file of its own, whose writes go out as they are.
+/// Returns an unbuffered duplicate of stdout.
 pub fn stdout_without_buffer() -> io::Result<File> {
     Ok(File::from(io::stdout().as_fd().try_clone_to_owned()?))
 }
 
-/// Standard error as a file of its own, whose writes go out as they are.
+/// Returns an unbuffered duplicate of stderr.
 pub fn stderr_without_buffer() -> io::Result<File> {
     Ok(File::from(io::stderr().as_fd().try_clone_to_owned()?))
 }
 
-/// Whether this process or host lacks the means for a connection: that says nothing about the other end.
+/// Returns whether `error` is caused by this process or host, and so shows nothing about the remote end.
 pub fn is_own_shortage(error: &io::Error) -> bool {
     let own = [
         Errno::MFILE,

@@ -1,35 +1,34 @@
-//! Windows. Compiled, and not tested.
+//! The platform functions for Windows. They are compiled but not tested.
 
 use std::fs::File;
 use std::io;
 use std::os::windows::io::AsHandle;
 use std::path::Path;
 
-/// There is no limit of sockets to be raised.
+/// Does nothing, because Windows has no descriptor limit to raise.
 pub fn raise_descriptor_limit() {}
 
-/// Makes a file, which has the rights of its directory. An error, if it is there.
+/// Creates a file that inherits its directory's permissions. Fails if the file exists.
 pub fn private_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).open(path)
 }
 
-/// Who may read a file is the directory's to say.
+/// Returns `true`, because access control is left to the directory.
 pub fn is_private(_: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// How many descriptors the process may have open, if that is limited.
+/// Returns `None`, because Windows has no descriptor limit.
 pub fn descriptor_limit() -> Option<u64> {
     None
 }
 
-/// A file's size has no limit of the process's, so nothing ends for that.
+/// Does nothing, because Windows has no per-process file size limit.
 pub fn survive_file_size_limit() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for Ctrl-C; for ever, where it cannot be waited for. There is no SIGTERM: who is to leave in order is sent
-/// Ctrl-C.
+/// Waits for Ctrl-C, which replaces SIGTERM for a graceful stop. Never returns if the handler cannot be installed.
 pub async fn stop_signal() {
     if let Err(error) = tokio::signal::ctrl_c().await {
         tracing::warn!("cannot install the Ctrl-C handler: {error}");
@@ -37,20 +36,20 @@ pub async fn stop_signal() {
     }
 }
 
-/// Standard output as a file of its own, whose writes go out as they are.
+/// Returns an unbuffered duplicate of stdout.
 pub fn stdout_without_buffer() -> io::Result<File> {
     Ok(File::from(io::stdout().as_handle().try_clone_to_owned()?))
 }
 
-/// Standard error as a file of its own, whose writes go out as they are.
+/// Returns an unbuffered duplicate of stderr.
 pub fn stderr_without_buffer() -> io::Result<File> {
     Ok(File::from(io::stderr().as_handle().try_clone_to_owned()?))
 }
 
-/// Whether this process or host lacks the means for a connection: that says nothing about the other end.
+/// Returns whether `error` is caused by this process or host, and so shows nothing about the remote end.
 pub fn is_own_shortage(error: &io::Error) -> bool {
-    /// WSAEMFILE, WSAENOBUFS, WSAEADDRINUSE, WSAEADDRNOTAVAIL, WSAENETDOWN, WSAENETUNREACH, WSAEACCES, as winsock
-    /// numbers them.
+    /// The Winsock codes WSAEMFILE, WSAENOBUFS, WSAEADDRINUSE, WSAEADDRNOTAVAIL, WSAENETDOWN, WSAENETUNREACH and
+    /// WSAEACCES.
     const OWN: [i32; 7] = [10_024, 10_055, 10_048, 10_049, 10_050, 10_051, 10_013];
     error.raw_os_error().is_some_and(|code| OWN.contains(&code))
 }
