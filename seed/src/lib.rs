@@ -1,7 +1,7 @@
 //! A seed of a Coterie cluster.
 //!
-//! [`core`] decides: what happened goes in, what is to be done comes out. [`raft`] keeps the log, and [`shell`]
-//! performs on sockets and timers what the core wants; both are behind the feature `net`.
+//! [`core`] is the deterministic state machine, which takes inputs and returns effects. [`raft`] replicates the log,
+//! and [`shell`] performs the effects with sockets and timers. Both need the feature `net`.
 
 pub mod core;
 #[cfg(feature = "net")]

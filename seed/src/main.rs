@@ -1,4 +1,4 @@
-//! The program `seed`.
+//! The `seed` binary.
 
 fn main() -> std::process::ExitCode {
     coterie_seed::shell::main()

@@ -1,42 +1,42 @@
-//! What openraft names of the library `base2histogram`.
+//! A stub for the parts of the `base2histogram` crate that openraft uses.
 //!
-//! It is there for `Raft::runtime_stats`, which nobody can call unless openraft is built with the feature of that name.
-//! With its first histogram the library itself makes tables for all widths, and 26 MiB of them stay in memory: two
-//! thirds of what a seed would take.
+//! openraft needs histograms only for `Raft::runtime_stats`, a feature that Coterie does not enable. The real crate
+//! builds lookup tables for all widths when the first histogram is created. They take 26 MiB, which would be two thirds
+//! of a seed's memory.
 //!
-//! The workspace's `[patch.crates-io]` puts it in the library's place. Programs that have a seed in them, by the
-//! library, have to do so as well.
+//! The workspace substitutes this crate through `[patch.crates-io]`. A program that embeds a seed needs the same patch
+//! to save that memory.
 
 use std::fmt;
 use std::marker::PhantomData;
 
 pub use self::Forgetful as Histogram;
 
-/// A histogram that stays empty.
+/// A histogram that discards every value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forgetful<T = ()>(PhantomData<T>);
 
 impl<T> Forgetful<T> {
-    /// One of them.
-    #[allow(clippy::new_without_default, reason = "nobody asks for a default")]
+    /// Creates an empty histogram.
+    #[allow(clippy::new_without_default, reason = "openraft does not use `Default`")]
     pub fn new() -> Self {
         Forgetful(PhantomData)
     }
 
-    /// Forgets a value.
+    /// Discards a value.
     pub fn record(&mut self, _value: u64) {}
 
-    /// Forgets a value that came several times.
+    /// Discards a repeated value.
     pub fn record_n(&mut self, _value: u64, _times: u64) {}
 
-    /// What is known of the values.
+    /// Returns statistics that are all zero.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// Nothing is known of them: all of this is 0.
-#[allow(missing_docs, reason = "nobody reads them")]
+/// Percentiles of a histogram. Every field is 0.
+#[allow(missing_docs, reason = "the fields exist only so that openraft compiles")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,
@@ -52,17 +52,17 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// A chart that stays empty.
+/// A chart that is always empty.
 #[derive(Debug, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// One of them.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         AsciiChart
     }
 
-    /// Leaves that histogram out.
+    /// Discards the histogram.
     #[must_use]
     pub fn add<T>(self, _name: &str, _histogram: Histogram<T>) -> Self {
         self

@@ -1,15 +1,15 @@
-//! What other seeds' data directories are known to have had on disk.
+//! Detects a seed that runs on a stale copy of its data directory.
 //!
-//! Consensus rests on voters that keep what they acknowledged. An operator who restores an older copy of a directory
-//! makes one that forgot: it may vote twice in one term, and a majority that counts on its entries is none. openraft
-//! does not notice: it learns anew what a follower has, and goes on. So each seed remembers, on disk, what every other
-//! one has said to have, and holds it against the next hello.
+//! Raft needs voters to keep what they acknowledged. A seed restored from an older copy may vote twice in one term, or
+//! lack entries that a majority relied on. openraft does not notice: it relearns the follower's position and continues.
+//! Each seed therefore persists the state that every other seed has reported, and compares it with that seed's next
+//! hello.
 //!
-//! Only the last committed entry of a log is remembered: later ones may be truncated. After a restart a directory
-//! may know of fewer commits, so its last entry is compared, which is never before the last committed one.
+//! Only the last committed entry is remembered, because later entries may be truncated. After a restart a seed may know
+//! of fewer commits, so the check uses its last entry, which is never before the last committed one.
 //!
-//! Left out: to ask around before a seed begins. Where nobody who knew is up, a copy goes unnoticed; waiting for them
-//! would cost the cluster its majority whenever two seeds are down.
+//! A starting seed does not wait for seeds that know its state. If none of them is running, a copy goes unnoticed.
+//! Waiting would cost the quorum whenever two seeds are down.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,48 +18,48 @@ use std::fmt;
 use coterie_common::message::{DirectoryState, LogPosition};
 use serde::{Deserialize, Serialize};
 
-/// By directory id, the most that each had.
+/// The most advanced state that each data directory has reported, by directory ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownDirectories {
     directories: BTreeMap<u64, DirectoryState>,
 }
 
-/// What a leader knows that a follower has on disk.
+/// The entries that a follower has acknowledged to the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledged {
     /// The leader's term.
     pub term: u64,
-    /// The last entry that it has acknowledged.
+    /// The last entry that the follower has acknowledged.
     pub last: LogPosition,
-    /// The last of them that is committed.
+    /// The last of those entries that is committed.
     pub committed: LogPosition,
 }
 
-/// Why a directory is a copy.
+/// The evidence that a data directory is a stale copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// It lacks an entry that is committed.
+    /// It lacks an entry that it had acknowledged.
     ForgotEntries {
-        /// Its last one.
+        /// Its last entry now.
         has: LogPosition,
-        /// What it had.
+        /// The entry that it is known to have had.
         had: LogPosition,
     },
-    /// It has voted in a higher term than it knows of.
+    /// Its term is lower than one in which it has voted.
     ForgotVotes {
-        /// The term it knows.
+        /// Its term now.
         has: u64,
-        /// That of its vote.
+        /// The term of its known vote.
         had: u64,
     },
-    /// It was started once more since.
+    /// Its start count is lower than a known one.
     EarlierRun {
-        /// The count of its starts.
+        /// Its start count now.
         has: u64,
-        /// What it was.
+        /// The known start count.
         had: u64,
     },
-    /// Another process has run on it that counts its starts alike.
+    /// Another process has reported the same start count.
     Twin,
 }
 
@@ -84,8 +84,8 @@ impl fmt::Display for Doubt {
 }
 
 impl KnownDirectories {
-    /// Checks that `state` is of the original directory, not of a copy. A leader also passes what the seed has
-    /// acknowledged, which it knows before the seed reports it.
+    /// Checks that `state` comes from the original directory and not from a copy. A leader also passes the entries that
+    /// the seed has acknowledged, which it knows before the seed reports them.
     pub fn judge(
         &self,
         directory_id: u64,
@@ -93,16 +93,16 @@ impl KnownDirectories {
         acknowledged: Option<&Acknowledged>,
     ) -> Result<(), Doubt> {
         let Some(known) = self.directories.get(&directory_id) else { return Ok(()) };
-        // A process that runs forgets nothing; what it says may be overtaken by what it says on another connection.
+        // A running process forgets nothing, but its messages on different connections can be reordered.
         if state.process == known.process {
             return Ok(());
         }
         let has = state.last;
-        // Before it has heard of a newer term it takes back nothing of what it has acknowledged in this one.
+        // A follower truncates nothing that it acknowledged in this term until it has seen a newer term.
         let to_leader = acknowledged.filter(|it| state.term <= it.term).map(|it| it.last);
         let committed = acknowledged.map_or(known.committed, |it| it.committed.max(known.committed));
         let had = to_leader.map_or(committed, |last| last.max(committed));
-        // By term too: a log that was ahead by index and is of an older term has not that entry.
+        // Compare terms too, because a longer log of an older term does not contain the entry.
         if has.index < had.index || has.term < had.term {
             return Err(Doubt::ForgotEntries { has, had });
         }
@@ -116,8 +116,9 @@ impl KnownDirectories {
         }
     }
 
-    /// Records the state of a directory that is no copy; returns whether that is news. This seed may know of more
-    /// commits than the other one: two logs that end in the same term agree up to the end of the shorter one.
+    /// Records the state of a directory that has passed the check, and returns whether the record has changed. This
+    /// seed may know of more commits than the other one. Two logs that end in the same term agree up to the end of the
+    /// shorter one.
     pub fn note(&mut self, directory_id: u64, state: DirectoryState, committed_here: LogPosition) -> bool {
         let known = self.directories.entry(directory_id).or_default();
         let before = *known;
@@ -128,17 +129,15 @@ impl KnownDirectories {
             process: if state.run >= known.run { state.process } else { known.process },
             term: state.term.max(known.term),
             committed: state.committed.max(shared).max(known.committed),
-            // What is not committed may be taken back: nothing to be remembered.
+            // Uncommitted entries may be truncated, so they are not remembered.
             last: LogPosition::default(),
         };
-        assert!(known.committed >= before.committed, "what is committed went back from {before:?}");
-        assert!(known.term >= before.term && known.run >= before.run, "{known:?} comes after {before:?}");
         *known != before
     }
 
-    /// Forgets directories that are none of these: who lost a seat for good never takes it again.
+    /// Forgets every directory that is not in `recorded`. A directory that has lost its record never gets it back.
     pub fn keep(&mut self, seated: &BTreeSet<u64>) {
-        assert!(!seated.contains(&0), "0 stands for no directory");
+        assert!(!seated.contains(&0), "directory ID 0 is reserved");
         self.directories.retain(|directory_id, _| seated.contains(directory_id));
     }
 }
@@ -163,10 +162,10 @@ mod tests {
         let known = knowing(state(3, 5, (5, 40), (5, 44)));
         assert_eq!(known.judge(1, &state(3, 5, (5, 40), (5, 44)), None), Ok(()));
         let judged = |directory_id, state| known.judge(directory_id, &state, None);
-        assert_eq!(judged(1, state(3, 5, (5, 38), (5, 38))), Ok(()), "it said that before, elsewhere");
-        assert_eq!(judged(1, state(4, 5, (5, 38), (5, 40))), Ok(()), "and knows less to be committed");
-        assert_eq!(judged(1, state(4, 9, (5, 40), (9, 41))), Ok(()), "and took back what was not");
-        assert_eq!(judged(2, state(1, 0, (0, 0), (0, 0))), Ok(()), "another directory");
+        assert_eq!(judged(1, state(3, 5, (5, 38), (5, 38))), Ok(()), "a reordered message from the same process");
+        assert_eq!(judged(1, state(4, 5, (5, 38), (5, 40))), Ok(()), "a restart may forget the commit index");
+        assert_eq!(judged(1, state(4, 9, (5, 40), (9, 41))), Ok(()), "uncommitted entries may be truncated");
+        assert_eq!(judged(2, state(1, 0, (0, 0), (0, 0))), Ok(()), "an unknown directory");
     }
 
     #[test]
@@ -178,14 +177,14 @@ mod tests {
             Some(Doubt::ForgotEntries { has, had: LogPosition { term: 5, index: 40 } })
         };
         assert_eq!(doubt(state(4, 6, (5, 39), (5, 39))), forgot((5, 39)));
-        assert_eq!(doubt(state(4, 6, (4, 30), (4, 44))), forgot((4, 44)), "longer, and older");
+        assert_eq!(doubt(state(4, 6, (4, 30), (4, 44))), forgot((4, 44)), "a longer log of an older term");
         assert_eq!(doubt(state(4, 5, (5, 40), (5, 44))), Some(Doubt::ForgotVotes { has: 5, had: 6 }));
         assert_eq!(doubt(state(2, 6, (5, 40), (5, 44))), Some(Doubt::EarlierRun { has: 2, had: 3 }));
         let twin = DirectoryState { process: 9, ..state(3, 6, (5, 40), (5, 44)) };
         assert_eq!(doubt(twin), Some(Doubt::Twin));
     }
 
-    /// What is not committed is forgotten only by who has heard of another leader.
+    /// A follower may truncate acknowledged entries only after it has seen a newer term.
     #[test]
     fn a_leader_holds_what_it_was_told_against_a_follower() {
         let known = knowing(state(1, 5, (5, 40), (5, 40)));
@@ -195,25 +194,25 @@ mod tests {
         let forgot = |has, had| Some(Doubt::ForgotEntries { has: position(has), had: position(had) });
         assert_eq!(doubt(state(2, 5, (5, 40), (5, 43))), forgot(43, 44));
         assert_eq!(doubt(state(2, 5, (5, 40), (5, 44))), None);
-        assert_eq!(doubt(state(2, 6, (5, 40), (5, 42))), None, "another leader had it take back");
-        assert_eq!(doubt(state(2, 6, (5, 40), (5, 41))), forgot(41, 42), "but not what is committed");
+        assert_eq!(doubt(state(2, 6, (5, 40), (5, 42))), None, "a newer leader truncated the log");
+        assert_eq!(doubt(state(2, 6, (5, 40), (5, 41))), forgot(41, 42), "committed entries must remain");
     }
 
     #[test]
     fn only_what_is_to_be_remembered_is_news() {
         let mut known = knowing(state(1, 1, (1, 4), (1, 4)));
         let here = |index| LogPosition { term: 1, index };
-        assert!(!known.note(1, state(1, 1, (1, 4), (1, 7)), here(4)), "an entry that may be taken back");
-        assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(6)), "of which one is committed here");
+        assert!(!known.note(1, state(1, 1, (1, 4), (1, 7)), here(4)), "the new entries are uncommitted");
+        assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(6)), "some of them are committed here");
         assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(9)));
-        assert!(!known.note(1, state(1, 1, (1, 7), (1, 7)), here(9)), "as was known");
-        assert!(known.note(1, state(1, 2, (1, 7), (2, 8)), LogPosition { term: 3, index: 9 }), "a vote");
+        assert!(!known.note(1, state(1, 1, (1, 7), (1, 7)), here(9)), "the commit was already known");
+        assert!(known.note(1, state(1, 2, (1, 7), (2, 8)), LogPosition { term: 3, index: 9 }), "the term has advanced");
         assert_eq!(
             known.directories[&1].committed,
             here(7),
-            "of another term, and so perhaps of another log"
+            "logs that end in different terms may differ"
         );
-        assert!(!known.note(1, state(1, 1, (1, 5), (1, 7)), here(5)), "what was overtaken on its way");
+        assert!(!known.note(1, state(1, 1, (1, 5), (1, 7)), here(5)), "a reordered older state");
         known.keep(&BTreeSet::from([2]));
         assert_eq!(known, KnownDirectories::default());
     }

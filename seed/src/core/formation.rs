@@ -1,11 +1,12 @@
-//! Whether a seed without a history may begin, and with whom.
+//! The bootstrap decision of a seed with an empty log.
 //!
-//! A voter that forgets what it acknowledged breaks consensus, so an empty directory is not enough to take part:
-//! it may belong to a seed that lost its disk. A seed whose log has no Found asks the others first. The answer
-//! follows from what their logs tell of this seed's directory id, the number drawn when its directory was made.
+//! An empty directory may belong to a seed that lost its disk, and a voter that forgets what it acknowledged breaks
+//! Raft. A seed without a bootstrap entry therefore first collects the other seeds' hellos. Each hello carries a
+//! *history*: the cluster ID and the seed records in the sender's log. The decision depends on the directory ID that
+//! the histories record for this seed's address.
 //!
-//! The directory id is that of Kafka's KIP-853. Nobody has to say that a cluster is new, as with etcd's
-//! `initial-cluster-state`: it follows from what the others answer, so nobody can say it wrongly.
+//! Directory IDs follow Kafka's KIP-853. The hellos determine whether the cluster is new, so there is no flag like
+//! etcd's `initial-cluster-state` that an operator could set wrongly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,38 +16,38 @@ use coterie_common::message::{ClusterId, History, Seat, SeedHello, SeedId};
 use super::entry::{Body, Entry};
 use super::registry::{Registry, Seats};
 
-/// What a seed without a history should do.
+/// The next step for a seed without a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The log of a cluster has this seat with this very directory id: take part.
+    /// A cluster records this seed's ID with this directory ID. Start Raft as a part of that cluster.
     GoOn(Founding),
-    /// Every seed of the list has answered and is as empty as this one: begin a cluster. All that begin it give it the
-    /// same name: one that leads first and dies with its Found on its own disk alone is no stranger afterwards.
+    /// Every listed seed has answered and is empty. Bootstrap a cluster. All seeds derive the same cluster ID, so a
+    /// first leader that crashes with the bootstrap entry only on its own disk can still rejoin.
     Form(Founding),
-    /// A cluster keeps this seat for this address: take it, and wait until the leader has recorded it.
+    /// A cluster has reserved this ID for this address. Adopt it, and wait until the leader records the directory ID.
     Take(SeedId),
-    /// A cluster has another directory of this seed in its log: this one is not it. It stops: the operator gives the
-    /// seat to another directory.
+    /// This cluster records another directory for this seed, so the seed has lost its data. Exit; the operator must
+    /// replace the seed.
     Lost(ClusterId),
-    /// Wait until enough of these seeds have answered; or, where none is named, for a leader to record this seed's
-    /// directory id.
+    /// Wait until enough of these seeds have answered. If the list is empty, wait until a leader records this seed's
+    /// directory ID.
     Wait(Vec<SeedId>),
-    /// A cluster has a history without this seed. It waits until the operator adds it.
+    /// This cluster has no seed at this address. Wait until the operator adds it.
     Stranger(ClusterId),
 }
 
-/// The founders of a cluster. The first leader records them in the log, and the next one again if that is lost: so
-/// a directory that took part keeps its seat, even if it is away then.
+/// The contents of a cluster's bootstrap entry. The first leader proposes it, and the next one does if it is lost. A
+/// seed that bootstrapped therefore keeps its record even if it is down by then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founding {
-    /// The name of the cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// The directory of each seat, as far as it is known. Who was left out, or comes later, has none yet.
+    /// The known directory ID of each seed. A seed that was left out or is late has none yet.
     pub directories: BTreeMap<SeedId, u64>,
 }
 
 impl Founding {
-    /// That which a log tells of.
+    /// Extracts the cluster ID and the directory IDs from a history.
     pub fn of(history: &History) -> Self {
         let directory = |(id, seat): (&SeedId, &Seat)| Some((*id, seat.directory_id?));
         Founding {
@@ -56,23 +57,24 @@ impl Founding {
     }
 }
 
-/// What an operator says of seeds that will never come: the cluster begins without them.
+/// The operator's permission to bootstrap without some listed seeds.
 ///
-/// For these very directories alone. Left in a unit file, it would make a second history when disks are lost again.
+/// It applies only to the named directories. Otherwise, if it were left in a unit file, it would create a second
+/// cluster the next time the disks were lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waiver {
-    /// Whom nobody is to wait for.
+    /// The seeds not to wait for.
     pub without: BTreeSet<SeedId>,
-    /// The directories of all that begin.
+    /// The directory IDs of all seeds that bootstrap.
     pub directories: BTreeSet<u64>,
 }
 
-/// Decides for the seed `me` at `address`, whose directory has the number `directory id`, among so many `seeds`. What
-/// counts is what each of the others said last and, of those that were not heard, what the operator said.
+/// Decides the next step for seed `me`, from the latest hellos of the `others` and the operator's `waiver`. `seeds` are
+/// the IDs in the seed list.
 ///
-/// Asked again whenever another seed has said something new or could not be reached, until the log has begun. The
-/// answers are looked for in the order of their certainty: what a log says of this very directory is beyond doubt; that
-/// there is no cluster yet is never certain, and comes last.
+/// The shell calls it after every hello and every failed dial, until Raft starts. The cases are checked in order of
+/// certainty. A record of this exact directory is conclusive, so it comes first. The absence of a cluster is never
+/// certain, so it comes last.
 pub fn decide(
     (me, address, directory_id): (SeedId, &str, u64),
     seeds: &[SeedId],
@@ -80,8 +82,8 @@ pub fn decide(
     waiver: &Waiver,
 ) -> Decision {
     let histories = || others.values().filter_map(|hello| hello.history.as_ref());
-    // Where one history has a seat and another has its holder removed, the latter is the newer. That of another cluster
-    // tells nothing of this one: its ids are those of other seeds.
+    // If one history has a seed and another has removed it, the removal is newer. Only histories of the same cluster
+    // count, because other clusters use the same IDs for other seeds.
     let is_removed = |of: ClusterId, id: SeedId| {
         histories().any(|history| history.cluster == of && history.removed.contains_key(&id))
     };
@@ -94,15 +96,16 @@ pub fn decide(
     if let Some((history, ..)) = seats().find(is_own) {
         return Decision::GoOn(Founding::of(history));
     }
-    // Whoever tells of a seat that is free knows more than one who tells of its last holder.
+    // A history with a free record at this address is newer than one with the previous seed's record.
     if let Some((history, id, _)) =
         seats().find(|(_, _, seat)| seat.directory_id.is_none_or(|known| known == directory_id))
     {
-        // If two addresses claim the seat, wait: the uncommitted entry is soon replaced by the committed one.
+        // If two addresses claim the ID, wait. The committed entry will soon replace the uncommitted one.
         let must_wait = id == me || is_contested((history.cluster, id), address, others);
         return if must_wait { Decision::Wait(Vec::new()) } else { Decision::Take(id) };
     }
-    // Each cluster that has another directory here is judged by what its own seeds tell; one that is sure is enough.
+    // Judge each cluster that records another directory here by its own seeds' hellos. One conclusive cluster is
+    // enough.
     let doubt_of = |cluster: ClusterId| {
         let mut told = seats().filter(|(history, ..)| history.cluster == cluster);
         told.find_map(|(history, holder, _)| unheard(history, holder, others))
@@ -114,12 +117,12 @@ pub fn decide(
     if let Some(unheard) = held_in.into_iter().find_map(doubt_of) {
         return Decision::Wait(unheard);
     }
-    // There is a cluster, and no seat of it at this address. To begin another beside it is the last that anybody wants.
+    // A cluster exists without this address. Never bootstrap a second one beside it.
     if let Some(history) = histories().next() {
         return Decision::Stranger(history.cluster);
     }
-    // After a cluster has grown, a majority of its seeds has its history, but perhaps few seeds of this list. So
-    // any silent seed may know of a cluster that would be founded a second time.
+    // After a cluster has grown, the majority that holds its log may include few seeds of this list. Any silent seed
+    // could therefore know of an existing cluster.
     let is_heard = |seed: &SeedId| *seed == me || others.contains_key(seed);
     let missing: Vec<SeedId> = seeds.iter().copied().filter(|seed| !is_heard(seed)).collect();
     let heard =
@@ -128,18 +131,17 @@ pub fn decide(
     let founders: BTreeMap<&str, u64> = names.chain([(address, directory_id)]).collect();
     let is_waived = missing.iter().all(|seed| waiver.without.contains(seed))
         && founders.values().copied().collect::<BTreeSet<_>>() == waiver.directories;
-    match missing.is_empty() || is_waived {
-        true => {
-            let seats = heard().map(|(seed, hello)| (seed, hello.directory_id));
-            let directories = seats.chain([(me, directory_id)]).collect();
-            Decision::Form(Founding { cluster: ClusterId::of(&founders), directories })
-        }
-        false => Decision::Wait(missing),
+    if missing.is_empty() || is_waived {
+        let seats = heard().map(|(seed, hello)| (seed, hello.directory_id));
+        let directories = seats.chain([(me, directory_id)]).collect();
+        Decision::Form(Founding { cluster: ClusterId::of(&founders), directories })
+    } else {
+        Decision::Wait(missing)
     }
 }
 
-/// Whether that seat is another address's, too, by what somebody tells: two entries of one index gave it to both, of
-/// which at most one is committed.
+/// Whether some history gives this seed ID to another address. Two entries at the same index then conflict, and at most
+/// one of them is committed.
 fn is_contested((of, id): (ClusterId, SeedId), address: &str, others: &BTreeMap<SeedId, SeedHello>) -> bool {
     let histories = others.values().filter_map(|hello| hello.history.as_ref());
     let seats =
@@ -147,27 +149,25 @@ fn is_contested((of, id): (ClusterId, SeedId), address: &str, others: &BTreeMap<
     seats.into_iter().any(|seat| seat.address != address)
 }
 
-/// The seeds that may still know of a change of `holder`'s seat; none once a change is ruled out. A committed
-/// change is in the logs of a majority of all seeds with logs, so every majority of them has one that knows.
+/// Returns the seeds that may still know of a replacement of `holder`, or `None` once that is ruled out. A committed
+/// change is on a majority of the seeds with logs, so every majority includes a seed that knows of it.
 fn unheard(history: &History, holder: SeedId, others: &BTreeMap<SeedId, SeedHello>) -> Option<Vec<SeedId>> {
     let born = history.seats.iter().filter(|(_, seat)| seat.directory_id.is_some()).map(|(id, _)| *id);
     let rest: Vec<SeedId> = born.filter(|id| *id != holder).collect();
-    // A change of the holder's seat was committed by a majority of those that have logs: of `rest` and the holder,
-    // hence + 1. The holder itself cannot be asked: it is the one in doubt. With one other left a majority of two is
-    // two, more than can be asked, hence the minimum: then all of `rest` must have spoken.
-    // A seed of another cluster counts as one that has not come yet.
+    // A seed of another cluster counts as one that has not answered.
     let is_own = |hello: &&SeedHello| hello.cluster().is_none_or(|theirs| theirs == history.cluster);
     let own = |id: &SeedId| others.get(id).filter(is_own);
     let tells = |id: &SeedId| own(id).is_some_and(|hello| hello.history.is_some());
     let (heard, missing): (Vec<SeedId>, Vec<SeedId>) = rest.iter().copied().partition(tells);
+    // The majority is of `rest` plus the holder, which cannot be asked. If only one other seed is left, a majority is
+    // more than can answer, so all of `rest` is enough.
     let enough = majority(rest.len() + 1).min(rest.len());
     let are_all_there = rest.iter().all(|id| own(id).is_some());
     (heard.len() < enough && !are_all_there).then_some(missing)
 }
 
-/// What an entry, applied or not, tells of the cluster and its seeds. Called by the store for each entry in the order
-/// of the log. It tells of entries before they are committed, for a seed that asks wants to hear of a change that this
-/// one cannot know to be decided yet.
+/// Updates a history with one entry. The store calls it for each entry in log order, even before the entry is
+/// committed. An empty seed must learn of a change that may be committed without this seed knowing it yet.
 pub fn note_entry(history: &mut Option<History>, index: u64, entry: &Entry) {
     match (&entry.body, history) {
         (Body::Found { cluster, seeds }, history @ None) => {
@@ -177,7 +177,7 @@ pub fn note_entry(history: &mut Option<History>, index: u64, entry: &Entry) {
             let predecessors = Vec::new();
             *history = Some(History { cluster, seats, removed, predecessors });
         }
-        // The registry refuses what is refused here, too. What is about members tells nothing of seeds.
+        // This uses the registry's rules, so it rejects the same changes. Entries about members have no effect.
         (body, Some(History { seats, removed, .. })) => {
             let _ = Seats { taken: seats, left: removed }.apply(index, body);
         }
@@ -185,8 +185,8 @@ pub fn note_entry(history: &mut Option<History>, index: u64, entry: &Entry) {
     }
 }
 
-/// What a registry tells of the cluster and its seeds. For a snapshot, whose entries are not there to be noted. None
-/// before the founding.
+/// Returns the history in a registry, or `None` before the bootstrap. A snapshot needs this, because its entries are
+/// gone.
 pub fn history_of(registry: &Registry) -> Option<History> {
     Some(History {
         cluster: registry.cluster()?,
@@ -206,7 +206,7 @@ mod tests {
         format!("s{id}:1")
     }
 
-    /// A seed whose log, if it has one, tells of these seats: id, address, directory id.
+    /// Builds the hello of seed `id`. Its history, if any, has these records of ID, address number and directory ID.
     fn hello(id: u64, seats: Option<&[(u64, u64, Option<u64>)]>) -> (SeedId, SeedHello) {
         let seat = |(id, at, directory_id): &(u64, u64, Option<u64>)| {
             (SeedId(*id), Seat { address: name(*at), directory_id: *directory_id, key: None })
@@ -269,15 +269,14 @@ mod tests {
         };
         let waits = Decision::Wait(vec![SeedId(2)]);
         assert_eq!(decision_with(&waiver(&[2], &[70, 1]), [hello(1, None)]), begun(&[(0, 70), (1, 1)]));
-        assert_eq!(decision_with(&waiver(&[2], &[70, 9]), [hello(1, None)]), waits, "another directory");
-        assert_eq!(decision_with(&waiver(&[1], &[70, 1]), [hello(1, None)]), waits, "another seed");
+        assert_eq!(decision_with(&waiver(&[2], &[70, 9]), [hello(1, None)]), waits, "the waiver names another directory");
+        assert_eq!(decision_with(&waiver(&[1], &[70, 1]), [hello(1, None)]), waits, "the waiver names another seed");
         let held = [(0, 0, Some(69)), (1, 1, Some(1)), (2, 2, Some(2))];
         let decided = decision_with(&waiver(&[2], &[70, 1]), [hello(1, Some(&held))]);
-        assert_eq!(decided, Decision::Wait(vec![SeedId(2)]), "where there is a history, none begins");
+        assert_eq!(decided, Decision::Wait(vec![SeedId(2)]), "a history overrides the waiver");
     }
 
-    /// One seed led first, and died when its Found was on its own disk alone; the others began under another name, and
-    /// it was refused for ever.
+    /// Otherwise a first leader that crashed with the bootstrap entry only on its own disk would be rejected for ever.
     #[test]
     fn all_that_begin_a_cluster_give_it_the_same_name() {
         let seen_by_the_second = {
@@ -291,7 +290,7 @@ mod tests {
         assert_eq!(decision([hello(1, None), hello(2, None)]), seen_by_the_second);
         let mut emptied = hello(2, None);
         emptied.1.directory_id = 9;
-        assert_ne!(decision([hello(1, None), emptied]), seen_by_the_second, "of other directories");
+        assert_ne!(decision([hello(1, None), emptied]), seen_by_the_second, "the ID depends on the directories");
     }
 
     #[test]
@@ -308,8 +307,8 @@ mod tests {
         assert_eq!(decision([hello(1, None), hello(2, Some(&held))]), Decision::Lost(ClusterId([1; 16])));
     }
 
-    /// A seed was removed and added again. Of the others one had not heard of it when it answered, and answered first:
-    /// the new seed took its own seat for one that it had lost, and stopped.
+    /// A seed is removed and added again, and a lagging seed answers first. The new seed must not conclude that it has
+    /// lost its data.
     #[test]
     fn one_that_may_be_behind_is_not_enough_to_have_lost_a_disk() {
         let before = [(0, 0, Some(69)), (1, 1, Some(1)), (2, 2, Some(2))];
@@ -319,10 +318,11 @@ mod tests {
             history.removed.insert(SeedId(0), Some(69));
         }
         let decided = decision([hello(1, Some(&before)), after]);
-        assert_eq!(decided, Decision::Stranger(ClusterId([1; 16])), "until it is told that it was added");
+        assert_eq!(decided, Decision::Stranger(ClusterId([1; 16])), "the seed waits to be added");
     }
 
-    /// The cluster has grown since its list was written. A seat that nobody has taken yet has nothing to tell.
+    /// The cluster has grown beyond the seed list. A seed without a recorded directory has no log, so its answer is not
+    /// needed.
     #[test]
     fn of_seeds_that_it_has_not_heard_of_it_waits_for_those_that_have_a_log() {
         let grown =
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(decision(all), Decision::Lost(ClusterId([1; 16])));
     }
 
-    /// A list names seeds of two clusters, or another cluster's seed stands at the address of one of this.
+    /// The seed list mixes two clusters, or a seed of another cluster answers at a listed address.
     #[test]
     fn what_another_cluster_tells_counts_for_that_cluster_alone() {
         let seats = [(0, 0, Some(70)), (1, 1, Some(1)), (2, 2, Some(2))];
@@ -347,19 +347,19 @@ mod tests {
         };
         let elsewhere = of_another(2, &[(2, 2, Some(9)), (5, 5, Some(5))], &[0]);
         let decided = decision([hello(1, Some(&seats)), elsewhere]);
-        assert_eq!(decided, goes_on(&seats), "another seed 0 was removed there");
+        assert_eq!(decided, goes_on(&seats), "the removal of seed 0 concerns the other cluster");
         let held = [(0, 0, Some(69)), (1, 1, Some(1)), (2, 2, Some(2))];
         let elsewhere = of_another(2, &[(0, 0, Some(90)), (1, 1, Some(91)), (2, 2, Some(92))], &[]);
         let decided = decision([hello(1, Some(&held)), elsewhere.clone()]);
-        assert_eq!(decided, Decision::Wait(vec![SeedId(2)]), "seed 2 of its own cluster was not heard");
+        assert_eq!(decided, Decision::Wait(vec![SeedId(2)]), "seed 2 of this cluster has not answered");
         let grown = [&held[..], &[(3, 3, Some(3)), (4, 4, Some(4))]].concat();
         let own = [1, 3, 4].map(|id| hello(id, Some(&grown)));
         let decided = decision(own.into_iter().chain([elsewhere.clone()]));
-        assert_eq!(decided, Decision::Lost(ClusterId([1; 16])), "its own cluster is sure, the other is not");
+        assert_eq!(decided, Decision::Lost(ClusterId([1; 16])), "one conclusive cluster is enough");
         let kept = [(1_007, 0, None), (1, 1, Some(1)), (2, 2, Some(2))];
         assert_eq!(decision([hello(1, Some(&kept)), elsewhere]), Decision::Take(SeedId(1_007)));
         let neither = of_another(2, &[(2, 2, Some(92))], &[]);
-        assert_eq!(decision([neither]), Decision::Stranger(ClusterId([2; 16])), "it begins no third one");
+        assert_eq!(decision([neither]), Decision::Stranger(ClusterId([2; 16])), "no third cluster is bootstrapped");
     }
 
     #[test]
@@ -370,7 +370,7 @@ mod tests {
         assert_eq!(decided, Decision::Take(SeedId(1_007)));
     }
 
-    /// The leader of two additions died before they were committed, and the next one made them in another order.
+    /// A leader crashes before two additions are committed, and the next leader appends them in the other order.
     #[test]
     fn a_seat_that_two_addresses_have_is_taken_by_neither() {
         let held = [(1, 1, Some(1)), (2, 2, Some(2))];
@@ -378,7 +378,7 @@ mod tests {
         let taken_back = [&held[..], &[(1_007, 9, None), (1_008, 0, None)]].concat();
         assert_eq!(decision([hello(1, Some(&committed))]), Decision::Take(SeedId(1_007)));
         let told = [hello(1, Some(&taken_back)), hello(2, Some(&committed))];
-        assert_eq!(decision(told), Decision::Wait(vec![]), "until the first has heard of the second");
+        assert_eq!(decision(told), Decision::Wait(vec![]), "the seed waits until the histories agree");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Whether a seed that says who it is can be of one cluster with this one.
+//! Checks whether the sender of a hello can be in this seed's cluster.
 //!
-//! Asked at both ends of every connection between two seeds, of every hello. What follows from the hellos alone is
-//! here; whether the other one runs on a copy of its directory is a question of what is remembered: see `directories`.
+//! Both ends of a mesh connection check every hello. These checks use only the two hellos and the registry. The check
+//! for a stale copy of a data directory needs remembered state, and is in `directories`.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,16 @@ use coterie_common::message::{CloseReason, History, SeedHello, SeedId};
 
 use super::registry::Registry;
 
-/// The hello of another seed, with the id that this one knows it by; or why it is not let in.
+/// Validates another seed's hello. Returns it with the ID that this seed knows the sender by, or the reason for
+/// rejecting it.
 pub fn welcome(own: &SeedHello, registry: &Registry, other: SeedHello) -> Result<SeedHello, CloseReason> {
-    assert!(own.directory_id != 0, "{} has drawn a number for its directory", own.address);
+    assert!(own.directory_id != 0, "{} has no directory ID", own.address);
     let other = seated(own.history.as_ref(), registry, other)?;
     check(own, &other).map_err(CloseReason::Refused)?;
     Ok(other)
 }
 
-/// What is said to a seed at that address, which is none any more.
+/// Returns the close reason for a former seed: `Replaced` if another seed has its address, otherwise `Removed`.
 pub fn parting(registry: &Registry, seed: SeedId, address: &str) -> CloseReason {
     match registry.seed_at(address) {
         Some(_) => CloseReason::Replaced(seed),
@@ -27,8 +28,8 @@ pub fn parting(registry: &Registry, seed: SeedId, address: &str) -> CloseReason 
     }
 }
 
-/// Gives a seed with an empty log the id of its seat in this seed's log, which it does not know yet. Or returns
-/// why it is not of this cluster.
+/// Checks a hello against the recorded seeds. A sender with an empty log does not know its ID yet, so it gets the one
+/// recorded for its address.
 fn seated(
     history: Option<&History>,
     registry: &Registry,
@@ -36,13 +37,13 @@ fn seated(
 ) -> Result<SeedHello, CloseReason> {
     let Some(history) = history else { return Ok(other) };
     if other.cluster().is_some_and(|theirs| theirs != history.cluster) {
-        // Its id is one of another cluster's. `check` refuses it by both names.
+        // The ID belongs to another cluster. `check` rejects the hello and names both clusters.
         return Ok(other);
     }
     if other.history.is_none() {
         match history.seat_at(&other.address) {
             Some((id, _)) => other.id = id,
-            // It was removed before it had anything of the log: it will not get any.
+            // The seed was removed before it received any entries, and will never receive any.
             None if had_seat(registry, &other) => {
                 return Err(parting(registry, other.id, &other.address));
             }
@@ -55,25 +56,25 @@ fn seated(
             }
         }
     } else if registry.is_gone(other.id) {
-        // By what is committed: an entry that is merely in the log may never be.
+        // Use the registry and not the history, because an uncommitted removal may be truncated.
         return Err(parting(registry, other.id, &other.address));
     } else if let Some(seat) = registry.seeds().get(&other.id)
         && seat.address != other.address
     {
-        // By what is committed, too: an entry that the next leader took back gave that seat to another address.
+        // Use the registry here too, because an uncommitted entry may give this ID to another address.
         let text = format!("seed {} has the address {}, not {}", other.id, seat.address, other.address);
         return Err(CloseReason::Refused(text));
     }
     Ok(other)
 }
 
-/// Whether that very directory had the seat of that id, and is none of the cluster any more.
+/// Whether the sender's ID and directory belong to a seed whose removal is complete.
 fn had_seat(registry: &Registry, other: &SeedHello) -> bool {
     let had = registry.removed_seeds().get(&other.id).copied().flatten();
     had == Some(other.directory_id) && registry.is_gone(other.id)
 }
 
-/// A seed list, as hellos have it.
+/// A seed list as a hello carries it: addresses and optional keys.
 type SeedKeys = BTreeMap<String, Option<PublicKey>>;
 
 fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
@@ -86,29 +87,27 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
     if other.directory_id == 0 {
         return Err("data directory ID 0 is invalid".to_owned());
     }
-    // Ids follow from the lists: that the lists differ is the better reason, where they do.
+    // Compare the lists before the IDs. IDs derive from the lists, so a difference there is the more useful error.
     match (&own.history, &other.history) {
         (Some(a), Some(b)) if a.cluster != b.cluster => {
             let ours = a.cluster;
             let theirs = b.cluster;
             let empty = "empty its data directory and run coterie seed-add";
-            return Err(match () {
-                () if b.predecessors.contains(&ours) => {
-                    format!(
-                        "cluster {theirs} has replaced cluster {ours} and does not include {}; {empty} {0}",
-                        own.address
-                    )
-                }
-                () if a.predecessors.contains(&theirs) => {
-                    format!(
-                        "cluster {ours} has replaced cluster {theirs} and does not include {}; {empty} {0}",
-                        other.address
-                    )
-                }
-                () => format!(
+            return Err(if b.predecessors.contains(&ours) {
+                format!(
+                    "cluster {theirs} has replaced cluster {ours} and does not include {}; {empty} {0}",
+                    own.address
+                )
+            } else if a.predecessors.contains(&theirs) {
+                format!(
+                    "cluster {ours} has replaced cluster {theirs} and does not include {}; {empty} {0}",
+                    other.address
+                )
+            } else {
+                format!(
                     "cluster {theirs} does not match cluster {ours}; check the seed lists and data \
                      directories"
-                ),
+                )
             });
         }
         (None, None) if own.list != other.list => {
@@ -117,33 +116,30 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
             };
             let ours = only(&own.list, &other.list);
             let theirs = only(&other.list, &own.list);
-            return Err(match ours.is_empty() && theirs.is_empty() {
-                true => format!(
-                    "the seed list of {} has different keys; give every seed the same list",
+            return Err(if ours.is_empty() && theirs.is_empty() {
+                format!("the seed list of {} has different keys; give every seed the same list", other.address)
+            } else {
+                format!(
+                    "seed lists differ: only here [{ours}], only at {} [{theirs}]; give every seed the \
+                     same list",
                     other.address
-                ),
-                false => {
-                    format!(
-                        "seed lists differ: only here [{ours}], only at {} [{theirs}]; give every seed the \
-                         same list",
-                        other.address
-                    )
-                }
+                )
             });
         }
         _ => {}
     }
-    // Before it has a seat, a seed goes by its rank in its own list, which may be anybody's id.
+    // A seed without a history uses its rank in its own list as its ID, which may collide with a recorded ID.
     if other.id == own.id && own.history.is_some() == other.history.is_some() {
         return Err(format!(
             "{} claims the same seed ID as {}; check the seed lists",
             other.address, own.address
         ));
     }
-    // Who has a history knows better than a list who the seeds are.
-    match own.list.contains_key(&other.address) || own.history.is_some() || other.history.is_some() {
-        true => Ok(()),
-        false => Err(format!("{} is not in the seed list", other.address)),
+    // A history overrides the seed list.
+    if own.list.contains_key(&other.address) || own.history.is_some() || other.history.is_some() {
+        Ok(())
+    } else {
+        Err(format!("{} is not in the seed list", other.address))
     }
 }
 
@@ -162,7 +158,7 @@ mod tests {
         ClusterId([number; 16])
     }
 
-    /// Seed `id` at the address of that number, of a cluster if one is named, which has seats for seeds 0 to 2.
+    /// Builds the hello of seed `id`. If `of` names a cluster, its history records seeds 0 to 2.
     fn hello(id: u64, of: Option<u8>) -> SeedHello {
         let seat = |id: u64| (SeedId(id), Seat { address: name(id), directory_id: Some(10 + id), key: None });
         let history = of.map(|number| History {
@@ -183,7 +179,7 @@ mod tests {
         }
     }
 
-    /// What is committed about the seats that a seed tells of.
+    /// Builds a registry in which the seed records of `own` are committed.
     fn registry_of(own: &SeedHello) -> Registry {
         let mut registry = Registry::default();
         if let Some(history) = &own.history {
@@ -193,7 +189,7 @@ mod tests {
         registry
     }
 
-    /// What a seed says to another, or the id that it knows it by.
+    /// Returns the ID under which `own` accepts `other`, or the text of the rejection.
     fn said(own: &SeedHello, other: SeedHello) -> Result<u64, String> {
         let welcomed = welcome(own, &registry_of(own), other);
         welcomed.map(|hello| hello.id.0).map_err(|reason| reason.to_string())
@@ -207,9 +203,9 @@ mod tests {
     fn seeds_of_one_cluster_and_seeds_of_one_list_let_each_other_in() {
         assert_eq!(said(&hello(0, Some(1)), hello(1, Some(1))), Ok(1));
         assert_eq!(said(&hello(0, None), hello(1, None)), Ok(1));
-        assert_eq!(said(&hello(0, None), hello(1, Some(1))), Ok(1), "one that lost its directory asks");
+        assert_eq!(said(&hello(0, None), hello(1, Some(1))), Ok(1), "an empty seed may query a cluster");
         let by_its_list = SeedHello { id: SeedId(7), ..hello(1, None) };
-        assert_eq!(said(&hello(0, Some(1)), by_its_list), Ok(1), "who has the seat is known by it");
+        assert_eq!(said(&hello(0, Some(1)), by_its_list), Ok(1), "the recorded ID overrides the rank");
     }
 
     #[test]
@@ -248,7 +244,7 @@ mod tests {
         );
     }
 
-    /// It stood still from before the founding until after it was removed, and waited for ever to be added.
+    /// A seed that stalls from before the bootstrap until after its removal must not wait for ever to be added.
     #[test]
     fn who_was_removed_with_an_empty_log_is_told_so() {
         let own = hello(0, Some(1));
@@ -265,8 +261,8 @@ mod tests {
         assert!(matches!(told(another), Err(CloseReason::Refused(_))), "another directory may be added");
     }
 
-    /// The leader of two additions died before they were committed, and the next one made them in another order. The
-    /// first one's log gave each the seat of the other, so it refused the leader of whom it would have learnt better.
+    /// A leader crashes before two additions are committed, and the next leader appends them in the other order. The
+    /// old leader must not reject the new one, whose entries would correct its log.
     #[test]
     fn a_seat_that_is_not_committed_is_held_against_nobody() {
         let mut own = hello(0, Some(1));

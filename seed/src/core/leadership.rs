@@ -1,16 +1,11 @@
-//! Who leads, in which term, and who is connected; and which seed this is.
+//! This seed's view of the seeds: its own ID, the leader, the term and the connected seeds.
 //!
-//! Raft elects (Ongaro and Ousterhout, *In search of an understandable consensus algorithm*, 2014). Here stands what
-//! came of it, and what follows for who may answer.
+//! Raft elects the leader (Ongaro and Ousterhout, *In search of an understandable consensus algorithm*, 2014). This
+//! module records the outcome and derives whether the seed is ready. It also proposes the entries that a leader
+//! originates itself: the bootstrap entry, directory IDs, keys and the lease duration.
 //!
-//! *Owns.* This seed's id, its cluster and list of seeds, the leader and the term, the connected seeds with the numbers
-//! of their data directories and when they were heard last, and whether the founding was proposed.
-//!
-//! *May read.* The context and the registry.
-//!
-//! *Never.* Decides who leads: the log tells it. Nor does it know what a leader has under way.
-//!
-//! Left out: a lease, by which a leader could answer reads alone for a while. It would rest on clocks that run alike.
+//! It reads only the context and the registry, and knows nothing of the leader's ballots. There is no leader lease for
+//! local reads, because that would depend on clock rates.
 
 mod quorum;
 mod recording;
@@ -31,62 +26,61 @@ use crate::core::progress::LogProgress;
 use crate::core::registry::Registry;
 use succession::Succession;
 
-/// The seeds as this one sees them.
+/// The leader, the term and the state of the other seeds, as this seed knows them.
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {
-    /// Not that of the configuration any more, once it took a seat.
+    /// This seed's ID. It differs from the configured one after the seed has adopted an ID from a cluster.
     me: SeedId,
-    /// All seeds, as the list names them; or, once this one has taken an id that a cluster keeps for it, as that
-    /// cluster does.
+    /// The seeds' addresses from the seed list, or from the cluster once this seed has adopted an ID.
     list: BTreeMap<SeedId, String>,
-    /// Of which cluster this seed is, by its log; none while that is empty.
+    /// The cluster that this seed's log belongs to, or `None` while the log is empty.
     cluster: Option<ClusterId>,
-    /// The name of the cluster that this seed begins or takes part in.
+    /// The cluster that this seed is bootstrapping or resuming.
     forms: Option<Founding>,
-    /// None between two leaders, as far as is heard here.
+    /// The current leader, if one is known.
     leader: Option<SeedId>,
-    /// Whether there was a leader at any time since this seed started: before, what its own disk says may be old.
+    /// Whether this process has ever known a leader. Until then, the state on its disk may be stale.
     was_led: bool,
     term: u64,
-    /// The connected seeds. By this seed's own connections: who merely dialled it cannot be spoken to, and is not here.
+    /// The seeds with an outbound connection. A seed with only an inbound one cannot be sent to, and is not listed.
     others: BTreeMap<SeedId, OtherSeed>,
-    /// What seeds were called that are in no registry: not yet, or not any more.
+    /// The addresses of seeds that the registry does not contain yet, or no longer contains.
     names: BTreeMap<SeedId, String>,
     progress: LogProgress,
-    /// Whether a majority of the voters was available when that was looked at last; nothing before it was for once.
+    /// Whether a quorum was available at the last check, or `None` if there has never been one.
     had_quorum: Option<bool>,
-    /// Whether this leader's heartbeats have long been answered too late: then the log takes no entry, though all seeds
-    /// are there.
+    /// Whether this leader's heartbeats have been answered too late for some time. Raft then accepts no entries,
+    /// although all seeds are connected.
     is_unacknowledged: bool,
     /// Why the log cannot commit, if the shell has found that it cannot.
     commit_stall: Option<String>,
-    /// The term in which the founding was proposed. None also when it failed, and is to be proposed again.
+    /// The term in which the bootstrap entry was proposed. A failed proposal resets it, so that it is retried.
     founded_in: Option<u64>,
     succession: Succession,
 }
 
-/// A seed that is connected.
+/// The state of a connected seed.
 #[derive(Clone, Debug)]
 struct OtherSeed {
-    /// The number of its data directory.
+    /// The ID of its data directory.
     directory_id: u64,
-    /// When it last said anything.
+    /// The time of its last message.
     heard: Instant,
-    /// The last entry that it has and knows to be committed, as it said.
+    /// The last index that it has reported as stored and committed.
     committed: u64,
-    /// How it came by its key.
+    /// The rotations that led to its current key.
     key_changes: Vec<KeyChange>,
 }
 
-/// What the log's word of a leader changes. A leader that is lost and comes back within a term is told as well.
+/// A change of leader or term. Losing and regaining the same leader within a term counts too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Election {
-    /// Whether it is another term, and not merely another leader of the same.
+    /// Whether the term has changed.
     pub(crate) is_new_term: bool,
 }
 
 impl Leadership {
-    /// Nothing is known of a leader yet.
+    /// Creates the state of a seed that knows no leader yet.
     pub(crate) fn new(config: &Config, registry: &Registry) -> Self {
         Leadership {
             me: config.id,
@@ -107,40 +101,40 @@ impl Leadership {
         }
     }
 
-    /// This seed.
+    /// Returns this seed's ID.
     pub(crate) fn me(&self) -> SeedId {
         self.me
     }
 
-    /// The cluster that this seed is of; none as long as nothing says so, not even its disk.
+    /// Returns this seed's cluster, or `None` if neither its disk nor its log names one.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// The leader, as far as this seed has heard.
+    /// Returns the current leader, if one is known.
     pub(crate) fn leader(&self) -> Option<SeedId> {
         self.leader
     }
 
-    /// The latest term that the log told of, with a leader or without one; 0 before any.
+    /// Returns the latest term that Raft has reported, with or without a leader, or 0 before the first.
     pub(crate) fn term(&self) -> u64 {
         self.term
     }
 
-    /// Whether this seed leads. The log says so only when an entry of this term is applied here. That it leads no
-    /// longer is heard late, so what it proposes then is refused by the log, not here.
+    /// Whether this seed leads. It becomes true only after an entry of this term is applied. It becomes false with a
+    /// delay, during which Raft rejects the proposals.
     pub(crate) fn leads(&self) -> bool {
         self.leader == Some(self.me)
     }
 
-    /// Whether there was a leader since this seed started. Without one it tells no observer anything: a view never goes
-    /// back, and that of its own disk may be older than one that the observer has.
+    /// Whether this process has ever known a leader. Until then it serves no observers, because the view on its disk
+    /// may be older than one that an observer already has.
     pub(crate) fn was_led(&self) -> bool {
         self.was_led
     }
 
-    /// Whether a seed can take part in what is decided: it is connected and not silent, with the very directory that
-    /// the log has for it. One that lost its directory may be connected too, and wait; it decides nothing.
+    /// Whether `seed` can vote now: it is connected, is not silent, and has the directory that the log records. A seed
+    /// that lost its directory may be connected, but does not count.
     pub(crate) fn is_available(&self, now: Instant, registry: &Registry, seed: SeedId) -> bool {
         let takes_part = |other: &OtherSeed| {
             let is_the_recorded = registry.directory_id_of(seed) == Some(other.directory_id);
@@ -149,14 +143,13 @@ impl Leadership {
         seed == self.me || self.others.get(&seed).is_some_and(takes_part)
     }
 
-    /// Whether requests are answered: the cluster is founded and has a leader.
+    /// Whether this seed accepts requests, which needs a bootstrapped cluster and a leader.
     pub(crate) fn is_ready(&self, registry: &Registry) -> bool {
         registry.cluster().is_some() && self.leader.is_some()
     }
 
-    /// Whether it can have anything decided, for health checks: the leader and a majority are available, and this
-    /// seed has what they decided. Of each set, where there are two. It is what an answer to a ping and a seed's status
-    /// tell.
+    /// Whether this seed passes its health check, as pongs and its status report. The leader and a quorum of each voter
+    /// set must be available, the log must be able to commit, and this seed must not lag.
     pub(crate) fn takes_part(&self, now: Instant, registry: &Registry) -> bool {
         let of_set = |set: &BTreeSet<SeedId>| self.available(now, registry, set) >= majority(set.len());
         self.is_ready(registry)
@@ -167,61 +160,61 @@ impl Leadership {
             && self.progress.lacks(now).is_none()
     }
 
-    /// How many of these seeds can take part in what is decided.
+    /// Returns how many of `seeds` are available.
     pub(crate) fn available(&self, now: Instant, registry: &Registry, seeds: &BTreeSet<SeedId>) -> usize {
         seeds.iter().filter(|seed| self.is_available(now, registry, **seed)).count()
     }
 
-    /// A seed's name, for people: as the log has it, or else its own list.
+    /// Returns a seed's address for messages, from the registry, an earlier record or the seed list.
     pub(crate) fn name(&self, registry: &Registry, seed: SeedId) -> String {
         let recorded = registry.seeds().get(&seed).map(|record| record.address.clone());
         let known = recorded.or_else(|| self.names.get(&seed).cloned());
         known.or_else(|| self.list.get(&seed).cloned()).unwrap_or_else(|| format!("seed {seed}"))
     }
 
-    /// Whoever is a seed now keeps its name, also when it is none any more.
+    /// Remembers the current seeds' addresses, so that messages can still name them after their removal.
     pub(crate) fn learn_names(&mut self, registry: &Registry) {
         self.names.extend(registry.seeds().iter().map(|(id, record)| (*id, record.address.clone())));
     }
 
-    /// Whether an entry was decided since this seed takes part.
+    /// Whether the entry at `index` was committed after this seed joined, and so belongs in its event log.
     pub(crate) fn is_news(&self, index: u64) -> bool {
         self.progress.is_news(self.cluster, index)
     }
 
-    // ---- what happens ----
+    // ---- inputs ----
 
-    /// What that cluster decided up to that index is no news, if this seed has not known a leader yet.
+    /// Marks the entries of `cluster` up to `index` as old, unless this process has already known a leader.
     pub(crate) fn learn_decided(&mut self, cluster: ClusterId, index: u64) {
         if !self.was_led {
             self.progress.learn_decided(cluster, index);
         }
     }
 
-    /// This seed, whose log is empty, takes the id that a cluster keeps for it.
+    /// Adopts the ID that a cluster has reserved for this seed, whose log is empty.
     pub(crate) fn take_id(&mut self, id: SeedId, list: BTreeMap<SeedId, String>) {
-        assert!(!self.leads(), "a seed that leads takes the id {id}");
-        assert!(list.contains_key(&id), "the seed takes the id {id}, which none of these has: {list:?}");
+        assert!(!self.leads(), "a leader cannot adopt the ID {id}");
+        assert!(list.contains_key(&id), "the adopted ID {id} is not among the seeds: {list:?}");
         self.me = id;
         self.list = list;
-        // Who went by that id was given it by an entry that was never committed.
+        // Any other seed with this ID got it from an entry that was never committed.
         self.others.remove(&id);
     }
 
-    /// This seed begins a cluster, together with others, or takes part in it.
+    /// Records the cluster that this seed is bootstrapping or resuming.
     pub(crate) fn forms(&mut self, founding: Founding) {
         self.forms = Some(founding);
     }
 
-    /// The log says which cluster this is; returns whether that was not known. It may be another than the disk named: a
-    /// founding that was on it was never committed.
+    /// Records the committed cluster ID, and returns whether it has changed. It can differ from the ID on disk if that
+    /// bootstrap entry was never committed.
     #[must_use]
     pub(crate) fn learn_cluster(&mut self, cluster: ClusterId) -> bool {
         self.cluster.replace(cluster) != Some(cluster)
     }
 
-    /// The log tells who leads, and in which term; none if that was known. The same may be told again, and must not
-    /// count as an election: whatever is under way would be thrown away for nothing.
+    /// Records the leader and the term that Raft reports. Returns `None` if both are unchanged, because treating a
+    /// repeat as an election would discard the work in progress.
     #[must_use]
     pub(crate) fn follow(&mut self, leader: Option<SeedId>, term: u64) -> Option<Election> {
         assert!(term >= self.term, "the term went back from {} to {term}", self.term);
@@ -236,8 +229,8 @@ impl Leadership {
         Some(Election { is_new_term })
     }
 
-    /// Another seed is connected, with that data directory. One line, though it may be told twice. The directory is
-    /// taken anew each time: who answers at that address may be another than before.
+    /// Records that another seed is connected. A repeated call logs nothing but updates the directory ID, because
+    /// another process may now answer at that address.
     pub(crate) fn seed_up(
         &mut self,
         cx: &mut Context,
@@ -246,7 +239,8 @@ impl Leadership {
         (directory_id, address, key_changes): (u64, String, Vec<KeyChange>),
     ) {
         if seed == self.me {
-            // With an empty log this one goes by its rank in a list, or by a seat that was never committed.
+            // With an empty log, this seed's ID is its rank in the seed list or comes from an uncommitted entry, so it
+            // can collide.
             return cx.count("seeds_of_the_same_id");
         }
         self.names.insert(seed, address);
@@ -257,7 +251,7 @@ impl Leadership {
         }
     }
 
-    /// Another seed has said something.
+    /// Records a message from another seed.
     pub(crate) fn heard(&mut self, now: Instant, seed: SeedId) {
         self.is_there(seed);
         if let Some(other) = self.others.get_mut(&seed) {
@@ -265,19 +259,19 @@ impl Leadership {
         }
     }
 
-    /// This seed stood still for so long: what others said meanwhile waits in its sockets.
+    /// Discounts a stall of this seed from the others' silence. Their messages are still in the socket buffers.
     pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
         self.others.values_mut().for_each(|other| other.heard = (other.heard + time).min(now));
     }
 
-    /// Another seed has so much of the log, and knows it to be committed.
+    /// Records that `seed` has stored the log up to `index` and knows it to be committed.
     pub(crate) fn has_committed(&mut self, seed: SeedId, index: u64) {
         if let Some(other) = self.others.get_mut(&seed) {
             other.committed = index.max(other.committed);
         }
     }
 
-    /// Whether no majority has acknowledged for long that this seed leads.
+    /// Records whether this leader has gone too long without a quorum acknowledgement.
     pub(crate) fn note_unacknowledged(&mut self, is_so: bool) {
         self.is_unacknowledged = is_so;
     }
@@ -287,49 +281,50 @@ impl Leadership {
         self.commit_stall = why;
     }
 
-    /// Keeps when this seed could last have anything decided. Asked at each upkeep.
+    /// Records the current time if this seed is ready. Called in each upkeep pass.
     pub(crate) fn note_taking_part(&mut self, now: Instant, registry: &Registry) {
         if self.takes_part(now, registry) {
             self.progress.takes_part(now);
         }
     }
 
-    /// For how long this seed has not known what is decided; none while it takes part.
+    /// Returns the time since this seed was last ready, or `None` if it is ready now.
     pub(crate) fn as_of(&self, now: Instant, registry: &Registry) -> Option<Duration> {
         (!self.takes_part(now, registry)).then(|| self.progress.idle_for(now))
     }
 
-    /// Whether this seed has what the leader has committed. Asked at each upkeep.
+    /// Compares the applied index with the leader's commit index. Called in each upkeep pass.
     pub(crate) fn note_progress(&mut self, now: Instant, registry: &Registry) {
         let committed = self.leader.and_then(|leader| self.others.get(&leader)).map_or(0, |o| o.committed);
         self.progress.note(now, registry.applied(), committed);
     }
 
-    /// Another seed is connected no longer.
+    /// Records that another seed has disconnected.
     pub(crate) fn seed_down(&mut self, cx: &mut Context, registry: &Registry, seed: SeedId) {
-        // A majority that was there for less than the time between two looks can be lost, too.
+        // Check first, so that the loss of a quorum is logged even if it existed only between two upkeep passes.
         self.note_quorum(cx, registry);
         if self.others.remove(&seed).is_some() {
             cx.log(Line::new("SEED_LOST").with("seed", self.name(registry, seed)));
         }
     }
 
-    // ---- what a leader proposes of its own accord ----
+    // ---- the leader's own proposals ----
 
-    /// The first leader's first entry, once a term: the cluster's name, and the seeds of its list with the directories
-    /// that it knew when it started its log. Asked at each election, each batch of entries and each upkeep.
+    /// If this seed leads a cluster without a bootstrap entry, proposes one, at most once per term. The entry holds the
+    /// cluster ID, the listed seeds and the directory IDs known when Raft started. Called after each election, each
+    /// batch of commits and each upkeep pass.
     pub(crate) fn found_if_first(&mut self, cx: &mut Context, registry: &Registry) {
         if !self.leads() || registry.cluster().is_some() {
             return;
         }
-        // Nobody leads who was not told of which cluster.
+        // The shell reports the bootstrap decision before it starts Raft, so a leader always has one.
         let Some(Founding { cluster, directories }) = &self.forms else { return };
-        // Proposed in this term already: it is applied, or comes back as failed.
+        // An entry proposed in this term is either applied or comes back as failed.
         if self.founded_in.replace(self.term) == Some(self.term) {
             return;
         }
         let own = directories.get(&self.me);
-        assert!(own.is_none_or(|own| *own == cx.config.directory_id), "another directory began this cluster");
+        assert!(own.is_none_or(|own| *own == cx.config.directory_id), "the bootstrap names another directory");
         let keys = &cx.config.keys.listed;
         let record = |(id, address): (&SeedId, &String)| {
             (
@@ -345,22 +340,22 @@ impl Leadership {
         cx.propose(Body::Found { cluster: *cluster, seeds });
     }
 
-    /// The founding was not taken: it is proposed again.
+    /// Allows the bootstrap entry to be proposed again after it has failed.
     pub(crate) fn founding_failed(&mut self) {
         self.founded_in = None;
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// If an invariant is violated.
     pub(crate) fn verify(&self) {
-        assert!(self.leader.is_none() || self.term > 0, "{:?} leads before any election", self.leader);
-        assert!(self.leader.is_none() || self.was_led, "{:?} leads, and none ever did", self.leader);
+        assert!(self.leader.is_none() || self.term > 0, "{:?} leads in term 0", self.leader);
+        assert!(self.leader.is_none() || self.was_led, "{:?} leads, but no leader was recorded", self.leader);
         assert!(
             !self.leads() || self.stands_at() == Instant::NEVER,
-            "a leader is about to stand for election"
+            "the leader has scheduled an election"
         );
-        assert!(!self.others.contains_key(&self.me), "seed {} is connected with itself", self.me);
+        assert!(!self.others.contains_key(&self.me), "seed {} is connected to itself", self.me);
     }
 }

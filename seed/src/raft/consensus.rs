@@ -1,4 +1,4 @@
-//! What the shell sees of the log.
+//! The shell's interface to Raft: proposals, reads, voter changes and leadership transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,45 +26,46 @@ use super::{LogId, Raft, Types, pulse, ticks};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
 
-/// A leader takes no entries just after its election, nor while its heartbeats are answered late. Its own entries are
-/// tried again after this time.
+/// The pause before a proposal is retried. A leader rejects entries just after its election, and while its heartbeats
+/// are answered late.
 const NEW_LEADER_WAIT: Duration = Duration::from_millis(5);
 
-/// How often, before the entry counts as failed.
+/// The number of retries before a proposal counts as failed.
 const NEW_LEADER_TRIES: u32 = 60;
 
-/// How long a linearizable read may take to find its index.
+/// The timeout for obtaining the index of a linearizable read.
 const READ_INDEX_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long a new seed may take to catch up before it is given a vote.
+/// The timeout for a learner to catch up before it becomes a voter.
 const LEARN_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// How long the hand-over of leadership may take at an orderly stop: a failover takes half a second.
+/// The timeout for a leadership transfer. An ordinary failover takes about as long.
 const HAND_OVER_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Entries by which a seed may be behind and still be given a vote, or be handed the leadership: as many as it can take
-/// in well within [`HAND_OVER_TIME_MAX`], for it stands for election only once it has them. A guess.
+/// The number of entries by which a seed may lag and still become a voter or the target of a leadership transfer. The
+/// target starts its election only after it has caught up, which must fit well within [`TRANSFER_TIMEOUT`]. The value
+/// is not measured.
 const LAG_MAX: u64 = 64;
 
-/// What becomes of a batch of entries, one after the other.
+/// The results of a batch of proposals, in order.
 type Written = Result<BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, Fatal<Types>>;
 
-/// What the log tells the shell.
+/// A notification from Raft to the shell.
 #[derive(Debug)]
 pub enum Notice {
-    /// The leader it knows of, and the term.
+    /// The known leader, if any, and the term.
     Leader(Option<SeedId>, u64),
-    /// This entry was not taken, and will not be in the log.
+    /// The entry was rejected and will never be in the log.
     Failed(Entry),
-    /// This entry was not taken, or it was, and is the next leader's: it may be in the log.
+    /// The outcome of the proposal is unknown. The next leader may still commit the entry.
     Lost(Entry),
-    /// A question whether the core still takes notices. It leads.
+    /// The leader watchdog's check that the core's task is responsive. The task replies on the channel.
     Pulse(oneshot::Sender<()>),
-    /// The log has stopped for good: a disk, mostly.
+    /// Raft has stopped permanently, usually because of a disk error.
     Fatal(String),
 }
 
-/// The running log.
+/// A handle to this seed's running Raft instance.
 #[derive(Clone)]
 pub struct Consensus {
     me: SeedId,
@@ -83,7 +84,8 @@ impl std::fmt::Debug for Consensus {
 }
 
 impl Consensus {
-    /// Starts the log of seed `me`. `form` begins a new cluster of these seeds; a log that has begun ignores it.
+    /// Starts Raft on seed `me`. If `initial_voters` is set, bootstraps a cluster of those seeds. A log that is already
+    /// initialised ignores it.
     pub async fn start(
         (me, options): (SeedId, &Options),
         store: Store,
@@ -103,7 +105,7 @@ impl Consensus {
                 Err(error) => return Err(io::Error::other(error)),
             }
         }
-        // Bounded by what the core has under way: its ballots.
+        // The number of open ballots in the core bounds this queue.
         let (proposals, proposed) = mpsc::unbounded_channel();
         let server = Server::new(raft.clone());
         tokio::spawn(tell_of_leaders(me, raft.clone(), server.led_in(), notices.clone()));
@@ -114,30 +116,30 @@ impl Consensus {
         Ok(consensus)
     }
 
-    /// Appends entries, in this order; but newer ones may overtake those that a leader does not take yet. Those that
-    /// are not taken at all come back as notices; the others, as commits.
+    /// Proposes entries in order. Later entries may overtake those that are retried. An entry that fails comes back as
+    /// a `Notice`; the others come back as commits.
     pub fn propose(&self, entries: Vec<Entry>) {
         let _ = self.proposals.send(entries);
     }
 
-    /// The leader of that term is gone: another may be elected at once.
+    /// Records that the leader of `term` has crashed, so that this seed may vote for another at once.
     pub fn pass_over(&self, term: u64) {
         self.server.pass_over(term);
     }
 
-    /// Stands for election now, if that term is still the latest: the leader of a newer one is not to be unseated.
+    /// Starts an election if `term` is still current. The check avoids deposing the leader of a newer term.
     pub async fn stand(&self, term: u64) {
         if self.metrics().current_term == term {
             let _ = self.raft.trigger().elect(false).await;
         }
     }
 
-    /// Answers what another seed's log asks.
+    /// Handles an encoded Raft request from another seed and returns the encoded reply.
     pub async fn answer(&self, request: Bytes) -> Bytes {
         self.server.answer(request).await
     }
 
-    /// The index that a linearizable read must wait for, asked of `leader`.
+    /// Obtains from `leader` the index that a linearizable read must wait for.
     pub async fn read_index(&self, leader: Option<SeedId>) -> Option<u64> {
         match leader {
             Some(leader) if leader != self.me => {
@@ -151,8 +153,8 @@ impl Consensus {
         }
     }
 
-    /// Changes the voters to these, by joint consensus: those that are new catch up first, without a vote. Asked again,
-    /// it goes on from wherever the last attempt came to, a joint configuration included.
+    /// Changes the voters by joint consensus. New seeds first catch up as learners. A repeated call resumes where the
+    /// last attempt stopped, even in a joint configuration.
     pub async fn change_voters(&self, voters: BTreeSet<SeedId>) -> Result<(), String> {
         let text = |error: RaftError<Types, ClientWriteError<Types>>| error.to_string();
         let membership = self.metrics().membership_config.membership().clone();
@@ -167,8 +169,8 @@ impl Consensus {
         self.raft.change_membership(voters, false).await.map(drop).map_err(text)
     }
 
-    /// The learners that `is_seed` rejects, if this seed leads and no change of voters is in progress. A seed that was
-    /// added and then removed before it got a vote stays behind as a learner.
+    /// Returns the learners that `is_seed` rejects, if this seed leads and no change of voters is in progress. A seed
+    /// that was added and then removed before it became a voter stays behind as a learner.
     pub fn stale_learners(&self, is_seed: impl Fn(SeedId) -> bool) -> BTreeSet<SeedId> {
         if !self.leads() {
             return BTreeSet::new();
@@ -188,8 +190,8 @@ impl Consensus {
         self.raft.change_membership(change, false).await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Waits until a new seed has about all of the log. While the log is short, openraft would give
-    /// a vote to a seed that has nothing. If that seed then goes away, every change may need its vote.
+    /// Waits until a learner lags by at most `LAG_MAX` entries. While the log is short, openraft would promote a
+    /// learner that has nothing. If that seed then failed, the cluster could lose its quorum.
     async fn catches_up(&self, seed: u64) -> Result<(), String> {
         let is_near = |metrics: &RaftMetrics<Types>| {
             let matched = metrics.replication.as_ref().and_then(|all| *all.get(&seed)?);
@@ -203,7 +205,8 @@ impl Consensus {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// For how long no majority has acknowledged that this seed leads. Nothing, if it does not, or has the only vote.
+    /// Returns the time since a quorum last acknowledged this leader, or `None` if this seed does not lead or is the
+    /// only voter.
     pub fn unacknowledged_for(&self) -> Option<Duration> {
         if !self.leads() {
             return None;
@@ -223,7 +226,7 @@ impl Consensus {
                 == self.raft.metrics().borrow_watched().current_term
     }
 
-    /// What a follower has acknowledged, as far as this seed knows because it leads.
+    /// Returns the entries that a follower has acknowledged. Only a leader knows them.
     pub fn acknowledged_by(&self, seed: SeedId) -> Option<Acknowledged> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -237,12 +240,12 @@ impl Consensus {
         })
     }
 
-    /// Takes a snapshot now.
+    /// Triggers a snapshot.
     pub async fn snapshot(&self) {
         let _ = self.raft.trigger().snapshot().await;
     }
 
-    /// Whether this seed leads, and has heard of no later leader.
+    /// Whether this seed leads and has received nothing from a later leader.
     pub(super) fn leads(&self) -> bool {
         let metrics = self.raft.metrics();
         let heard = *self.server.led_in().borrow();
@@ -250,7 +253,7 @@ impl Consensus {
         metrics.current_leader == Some(self.me.0) && heard.is_none_or(|(term, _)| term < metrics.current_term)
     }
 
-    /// Waits until this seed leads, or leads no more; false, if the log has ended.
+    /// Waits until this seed is the leader, or is not if `leads` is false. Returns false if Raft has stopped.
     pub(super) async fn until(&self, leads: bool) -> bool {
         let mut metrics = self.raft.server_metrics();
         while (metrics.borrow_watched().current_leader == Some(self.me.0)) != leads {
@@ -261,8 +264,8 @@ impl Consensus {
         true
     }
 
-    /// Hands leadership to the voter that has the most of the log, if this seed leads. Returns when another does, or
-    /// when that takes too long.
+    /// If this seed leads, transfers leadership to the voter with the longest log, provided that it lags by at most
+    /// `lag_max` entries. Returns when this seed has stepped down, or after `TRANSFER_TIMEOUT`.
     pub(super) async fn hand_over(&self, lag_max: u64) {
         let Some(transfer_target) = self.transfer_target(lag_max) else { return };
         self.transferred_in.store(self.metrics().current_term, Ordering::Relaxed);
@@ -273,15 +276,15 @@ impl Consensus {
         let _ = timeout(HAND_OVER_TIME_MAX, moved).await;
     }
 
-    /// Hands leadership over, and stops the log.
+    /// Transfers leadership and shuts Raft down.
     pub async fn stop(&self) {
         self.hand_over(LAG_MAX).await;
         let _ = self.raft.shutdown().await;
     }
 
-    /// The voter that has the most of the log, which is mostly one that is alive: handing over to a dead one would
-    /// leave the cluster without a leader for longer than a plain failover. A learner cannot be elected, and a seed that
-    /// is losing its vote would have to step down again.
+    /// Picks the voter with the longest log, because it is most likely alive. A transfer to a dead seed would leave the
+    /// cluster without a leader for longer than an ordinary failover. A learner cannot be elected, and a seed that is
+    /// losing its vote would have to step down again.
     fn transfer_target(&self, lag_max: u64) -> Option<u64> {
         if !self.leads() {
             return None;
@@ -296,9 +299,11 @@ impl Consensus {
     }
 }
 
-/// Tells of leaders, and of the end. A leader that this seed knows from its disk alone is none: it counts once it has
-/// spoken. This seed itself counts once it has applied an entry of its own term: by then its registry is as new as
-/// everything that was ever committed, and what it is asked can be judged by it.
+/// Notifies the shell of each change of leader, and when Raft stops.
+///
+/// Another seed counts as leader only after it has sent a message, because a leader read from disk may be stale. This
+/// seed counts as leader only after it has applied an entry of its own term. Only then does its registry contain every
+/// committed entry.
 async fn tell_of_leaders(
     me: SeedId,
     raft: Raft,
@@ -314,7 +319,8 @@ async fn tell_of_leaders(
             let is_caught_up = now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term);
             let leads = now.current_leader == Some(me.0) && is_caught_up;
             match *led_in.borrow_and_update() {
-                // The metrics tell of a term when it is written down. Where the disk hangs they stay at "I lead".
+                // The metrics show a new term only after it is persisted. If the disk hangs, they still name this seed
+                // as leader.
                 Some((term, leader)) if term >= now.current_term => (Some(leader), term, fatal),
                 Some(_) | None => (leads.then_some(me), now.current_term, fatal),
             }
@@ -334,15 +340,15 @@ async fn tell_of_leaders(
             Ok(()) = led_in.changed() => true,
         };
         if !changed {
-            // In an orderly stop nobody minds.
+            // The shell ignores this notice during a graceful shutdown.
             let _ = notices.send(Notice::Fatal("the Raft task exited unexpectedly".to_owned())).await;
             return;
         }
     }
 }
 
-/// Appends what comes, in the order in which it comes, without waiting for one batch to be committed before the
-/// next is appended. So what [`follow`] has to write again may come after newer entries.
+/// Submits batches in arrival order, without waiting for the previous batch to commit. Entries that [`track_batch`]
+/// retries may therefore follow newer ones.
 async fn propose_loop(
     raft: Raft,
     mut proposed: mpsc::UnboundedReceiver<Vec<Entry>>,
@@ -357,12 +363,12 @@ async fn propose_loop(
     }
 }
 
-/// Waits for what becomes of a batch. What is refused only because the leader is new is written again, all of it
-/// together; whoever proposed the others is told that they failed.
+/// Waits for the results of a batch. Retries together the entries that were rejected only because the leader lacks a
+/// recent quorum acknowledgement. Notifies the shell of all other failures.
 async fn follow(raft: Raft, mut entries: Vec<Entry>, mut written: Written, notices: mpsc::Sender<Notice>) {
     let mut tries = 0;
     while let Ok(results) = written {
-        // They end after the first entry that gets no answer, however many follow.
+        // The stream ends after the first entry that gets no result, even if more entries follow.
         let mut results = results.fuse();
         let mut refused = Vec::new();
         let mut lost = Vec::new();
@@ -385,8 +391,8 @@ async fn follow(raft: Raft, mut entries: Vec<Entry>, mut written: Written, notic
     tell(Notice::Failed, entries, &notices).await;
 }
 
-/// Not at once: who hears it proposes again, and would hear it again before anything else can happen, such as that it
-/// hears who leads.
+/// Sends a notice for each entry after a short pause. The core proposes the entries again at once, so without the pause
+/// it would spin before it could learn of the new leader.
 async fn tell(how: fn(Entry) -> Notice, entries: Vec<Entry>, notices: &mpsc::Sender<Notice>) {
     if !entries.is_empty() {
         sleep(NEW_LEADER_WAIT).await;

@@ -1,30 +1,30 @@
-//! Whether a leader's disk has stopped, while those of the others work.
+//! Detects that the leader's disk has stalled while the followers' disks work.
 //!
-//! Nothing in Raft sees that: such a leader goes on, by the disks of the others, until it has to wait for its own.
-//! Where no majority writes without it, nothing is committed, and no other seed would do better.
+//! Raft does not notice this, because the followers commit entries until the leader has to wait for its own disk. If no
+//! majority can write, nothing is committed and the check does not fire. Another leader would do no better.
 
 use std::time::Duration;
 
 use coterie_common::Instant;
 
-/// At so many looks in a row the disk lacks one and the same committed entry. Looks are counted, not time: where the
-/// whole process stood still, its disk was not asked.
+/// The number of consecutive checks in which the disk must lack the same committed entry. The limit is a count and not
+/// a time, because a pause of the whole process says nothing about the disk.
 const LOOKS: u32 = 4;
 
-/// For so long after a seed has handed over it does not again. Where all disks are slow by turns, each election would
-/// cost more than it gains. A guess.
+/// The minimum time between two leadership transfers. If all disks are slow in turn, elections would cost more than
+/// they gain. The value is not measured.
 const AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// What was seen of this seed's disk while it led.
+/// A detector for a stalled disk on the leader.
 #[derive(Debug, Default)]
 pub(super) struct HungDisk {
-    /// The committed entry that it lacks, and at how many looks it did.
+    /// The first committed entry that is not on disk, and the number of consecutive checks that found it missing.
     lacks: Option<(u64, u32)>,
     found_at: Option<Instant>,
 }
 
 impl HungDisk {
-    /// This is the first committed entry that the disk `lacks`. Returns whether another seed is to lead.
+    /// Records the index of the first committed entry that is not on disk. Returns whether to transfer leadership.
     pub(super) fn look(&mut self, now: Instant, lacks: Option<u64>) -> bool {
         let before = self.lacks.filter(|(entry, _)| Some(*entry) == lacks).map_or(0, |(_, looks)| looks);
         self.lacks = lacks.map(|entry| (entry, before + 1));
@@ -40,7 +40,7 @@ impl HungDisk {
 mod tests {
     use super::*;
 
-    /// The seconds at which it hands over, where it is looked at once in each.
+    /// Checks once a second for 100 s, and returns the seconds at which a transfer is requested.
     fn hands_over(lacks: impl Fn(u64) -> Option<u64>) -> Vec<u64> {
         let mut disk = HungDisk::default();
         (0..100)

@@ -1,7 +1,7 @@
-//! Committed entries to the core, the core's registry to snapshots.
+//! openraft's state machine, as a proxy for the registry.
 //!
-//! The registry has one owner, the task that runs the core. openraft's state machine is a messenger: it hands over
-//! what is committed and waits until it is applied, and asks for a copy when a snapshot is due.
+//! The core's task owns the registry. The state machine sends it committed entries and waits until they are applied.
+//! When a snapshot is due, it requests a copy of the registry.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,21 +19,21 @@ use super::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, Types};
 use crate::core::registry::Registry;
 use crate::core::{Commit, Payload};
 
-/// Entries that are handed over at once.
+/// The maximum number of entries in one `StateRequest::Apply`.
 const HAND_OVER_MAX: usize = 1_024;
 
-/// What the log asks of the owner of the registry.
+/// A request from Raft to the task that owns the registry.
 #[derive(Debug)]
 pub enum StateRequest {
-    /// Apply these.
+    /// Apply committed entries, then reply.
     Apply(Vec<Commit>, oneshot::Sender<()>),
-    /// Give a copy.
+    /// Reply with a copy of the registry.
     Copy(oneshot::Sender<Registry>),
-    /// Take this instead.
+    /// Replace the registry with one from a snapshot, then reply.
     Replace(Box<Registry>, oneshot::Sender<()>),
 }
 
-/// The state machine as openraft sees it.
+/// The implementation of openraft's `RaftStateMachine`.
 pub struct Machine {
     owner: mpsc::Sender<StateRequest>,
     store: Store,
@@ -41,7 +41,7 @@ pub struct Machine {
     membership: Membership,
 }
 
-/// One snapshot in the making.
+/// A copy of the registry from which one snapshot is built.
 pub struct Builder {
     registry: Option<Registry>,
     meta: SnapshotMeta,
@@ -53,7 +53,8 @@ fn gone<E>(_: E) -> io::Error {
 }
 
 impl Machine {
-    /// A machine whose registry, owned elsewhere, is that of the last snapshot in `store`.
+    /// Creates a state machine that resumes from the last snapshot in `store`. The owner's registry must have been
+    /// loaded from the same snapshot.
     pub fn new(owner: mpsc::Sender<StateRequest>, store: Store) -> io::Result<Self> {
         let meta = store.snapshot_bytes()?.map(|(meta, _)| meta);
         let (applied, membership) =
@@ -75,7 +76,7 @@ impl Machine {
 
     fn commit(&mut self, entry: LogEntry) -> Commit {
         let is_next = self.applied.is_none_or(|applied| entry.log_id.index > applied.index);
-        assert!(is_next, "{} is committed after {:?}", entry.log_id, self.applied);
+        assert!(is_next, "entry {} was committed out of order, after {:?}", entry.log_id, self.applied);
         self.applied = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = Membership::new(Some(entry.log_id), membership.clone());
@@ -84,7 +85,7 @@ impl Machine {
     }
 }
 
-/// An entry of the log, as the core takes it.
+/// Converts an openraft entry to the core's `Commit`.
 pub(super) fn commit(entry: LogEntry) -> Commit {
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -125,7 +126,7 @@ impl RaftStateMachine<Types> for Machine {
         Some(self.get_snapshot_builder().await)
     }
 
-    /// Nothing is applied while this runs, so the copy and what is said about it belong together.
+    /// openraft applies nothing while this runs, so the copy matches the metadata.
     async fn get_snapshot_builder(&mut self) -> Builder {
         let (reply, copy) = oneshot::channel();
         let asked = self.owner.send(StateRequest::Copy(reply)).await;

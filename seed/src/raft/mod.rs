@@ -1,8 +1,10 @@
-//! The replicated log: openraft's traits, thin.
+//! The replicated log: a thin adapter between openraft and the seed.
 //!
-//! Nothing is decided here. [`store`] keeps log, vote and snapshots in one redb file, [`machine`] hands committed
-//! entries to the core and takes snapshots of its registry, [`network`] carries openraft's messages over the
-//! seeds' mesh, and [`Consensus`] is what the shell sees of it all. No type of openraft leaves this module.
+//! [`store`] keeps the log, the vote and the snapshot in one redb file. [`machine`] passes committed entries to the
+//! core and takes snapshots of its registry. [`network`] carries openraft's messages between seeds. The shell uses all
+//! of them through [`Consensus`].
+//!
+//! This module makes no membership decisions, and no other module names an openraft type.
 
 mod consensus;
 mod hung_disk;
@@ -25,7 +27,7 @@ pub use runtime::LogThread;
 pub use store::Store;
 
 openraft::declare_raft_types!(
-    /// The types of the log.
+    /// Coterie's type configuration for openraft.
     pub Types:
         D = Entry,
         R = (),

@@ -1,4 +1,4 @@
-//! openraft's messages over the seeds' mesh.
+//! openraft's RPCs, encoded as bytes and sent between seeds through a `Transport`.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -25,23 +25,23 @@ use tokio::time::timeout;
 use super::patient::VOTE_TIME_MAX;
 use super::{Raft, Snapshot, SnapshotMeta, Types, Vote};
 
-/// How long an append of entries may take: openraft's own limit, one heartbeat, is shorter than a busy disk's fsync.
-/// The answer to a heartbeat still has to come within one heartbeat: openraft waits no longer.
+/// The timeout for appending entries. openraft's own timeout is one heartbeat interval, which is shorter than an fsync
+/// on a busy disk. Heartbeats keep openraft's timeout.
 const APPEND_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long one piece of a snapshot may take; the last one includes its installation.
+/// The timeout for one snapshot fragment. For the last fragment it includes installing the snapshot.
 const SNAPSHOT_PIECE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How long to leave a seed alone that could not be reached.
+/// The pause before an unreachable seed is tried again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Carries requests to other seeds and their replies back.
+/// A request-reply transport to the other seeds.
 pub trait Carrier: Send + Sync + 'static {
-    /// Sends a request; the reply comes on the receiver, which fails when the seed cannot be reached.
+    /// Sends a request and returns a receiver for the reply. The receiver fails if the seed is unreachable.
     fn call(&self, to: SeedId, request: Bytes) -> oneshot::Receiver<Bytes>;
 }
 
-/// What one seed's log asks of another's.
+/// A Raft request between seeds.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 enum Request {
@@ -53,7 +53,7 @@ enum Request {
     ReadIndex,
 }
 
-/// The answers.
+/// The reply to a `Request`.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 enum Reply {
@@ -66,17 +66,17 @@ enum Reply {
     Failed(String),
 }
 
-/// Answers what other seeds' logs ask of this one's.
+/// The handler for Raft requests from other seeds.
 #[derive(Clone)]
 pub(super) struct Server {
     raft: Raft,
-    /// Snapshots that are arriving, by the vote of who sends them.
+    /// Partly received snapshots, keyed by the sender's encoded vote.
     arriving: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
-    /// The latest term whose leader has spoken to this seed since it started, and that leader.
+    /// The latest term and leader from which this process has received entries, a heartbeat or a snapshot.
     led_in: watch::Sender<Option<(u64, SeedId)>>,
-    /// Changes whenever the log has taken a leader's word.
+    /// Signals each time Raft accepts an append or a heartbeat from a leader.
     followed: watch::Sender<()>,
-    /// The term whose leader is known to be gone; 0 while none is.
+    /// The term whose leader is known to have crashed, or 0.
     gone_in: Arc<AtomicU64>,
 }
 
@@ -87,25 +87,25 @@ impl Server {
         Server { raft, arriving: Arc::default(), led_in, followed, gone_in: Arc::default() }
     }
 
-    /// The leader of that term is gone: whoever stands for election may be voted for at once.
+    /// Records that the leader of `term` has crashed, so that a candidate can get this seed's vote at once.
     pub(super) fn pass_over(&self, term: u64) {
         self.gone_in.store(term, Ordering::Relaxed);
     }
 
-    /// The latest term whose leader has spoken to this seed since it started, and that leader.
+    /// Subscribes to the latest term and leader from which this process has received a message.
     pub(super) fn led_in(&self) -> watch::Receiver<Option<(u64, SeedId)>> {
         self.led_in.subscribe()
     }
 
-    /// Changes whenever the log has taken a leader's word.
+    /// Subscribes to a signal that fires each time Raft accepts an append or a heartbeat.
     pub(super) fn followed(&self) -> watch::Receiver<()> {
         self.followed.subscribe()
     }
 
-    /// A leader of `term` has spoken.
+    /// Records a message from the leader that `vote` names.
     fn note_leader(&self, vote: &Vote) {
         let term = vote.leader_id.term;
-        // The last words of one that is gone may be read after its end is known: only a later leader ends that.
+        // A crashed leader's last messages may be read after the crash is known. Only a later leader clears the flag.
         if term > self.gone_in.load(Ordering::Relaxed) {
             self.gone_in.store(0, Ordering::Relaxed);
         }
@@ -138,8 +138,9 @@ impl Server {
                 Ok(Reply::Append(response))
             }
             Request::Vote(mut request) => {
-                // A voter that has heard a leader lately votes for no other, unless that leader wants it; nor for as
-                // long as it would be waited for, if it is gone. Nothing is read by that time, here or elsewhere.
+                // openraft rejects votes for one election timeout after a leader's message, except in a leadership
+                // transfer. Skip that wait if the leader has crashed. This is safe because no read relies on a leader
+                // lease.
                 let term = raft.metrics().borrow_watched().current_term;
                 request.leadership_transfer |= term != 0 && self.gone_in.load(Ordering::Relaxed) == term;
                 raft.vote(request).await.map(Reply::Vote).map_err(text)
@@ -163,7 +164,7 @@ impl Server {
         }
     }
 
-    /// Adds a piece of a snapshot; the whole of it, once it is whole.
+    /// Appends a snapshot fragment. Returns the whole snapshot after the last one.
     fn assemble(
         &self,
         vote: &Vote,
@@ -174,7 +175,7 @@ impl Server {
         let mut arriving = self.arriving.lock().unwrap_or_else(PoisonError::into_inner);
         let key = to_bytes(vote);
         if offset == 0 {
-            // A new one from this leader, or a new leader: nobody else's will ever be whole.
+            // A new transfer has begun, so no earlier one will complete.
             arriving.clear();
         }
         let so_far = arriving.entry(key.clone()).or_default();
@@ -193,17 +194,17 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Makes clients for openraft.
+/// openraft's factory for a `Client` per seed.
 pub(super) struct RaftNetwork {
     pub(super) me: SeedId,
     pub(super) carrier: Arc<dyn Carrier>,
 }
 
-/// openraft's way to one other seed.
+/// An RPC client for one other seed.
 pub struct Client {
     me: SeedId,
     to: SeedId,
-    /// How long an append may take where openraft's own limit is shorter.
+    /// The minimum timeout for an append. openraft's own timeout applies if it is longer.
     append_time: Duration,
     carrier: Arc<dyn Carrier>,
 }
@@ -217,14 +218,14 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
         Client { me: self.me, to, append_time: APPEND_TIME_MAX, carrier }
     }
 
-    /// A heartbeat is given up when the next one is due: a seed that writes answers all of them late, and must go on
-    /// hearing from its leader meanwhile.
+    /// A heartbeat times out when the next one is due. A follower that is busy writing answers late, and must keep
+    /// receiving heartbeats meanwhile.
     async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Client {
         Client { append_time: Duration::ZERO, ..self.new_client(target, node).await }
     }
 }
 
-/// Asks the leader for the index that a linearizable read must wait for.
+/// Requests from the leader the index that a linearizable read must wait for.
 pub(super) async fn ask_read_index(carrier: &dyn Carrier, leader: SeedId, patience: Duration) -> Option<u64> {
     let reply = carrier.call(leader, Bytes::from(to_bytes(&Request::ReadIndex)));
     match from_bytes(&timeout(patience, reply).await.ok()?.ok()?) {

@@ -1,4 +1,4 @@
-//! The times and sizes of the log.
+//! Raft's timeouts and snapshot interval.
 
 use std::io;
 use std::sync::Arc;
@@ -7,36 +7,35 @@ use std::time::Duration;
 use coterie_common::Patience;
 use openraft::{Config, SnapshotPolicy};
 
-/// Timings of the log.
+/// The Raft settings of a seed.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Between heartbeats.
+    /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// Nobody votes against a leader that was heard within the second of these times. After it another seed stands for
-    /// election, at a time drawn between them.
+    /// The minimum and maximum election timeout. After a leader's last message, a follower rejects votes for the
+    /// maximum. It then waits a random time in this range before it starts an election.
     pub election: (Duration, Duration),
-    /// Entries between two snapshots.
+    /// The number of entries between two snapshots.
     pub snapshot_every: u64,
 }
 
-/// Time between heartbeats, where nothing else is said. It is enough for seeds within some thousand kilometres. Half of
-/// it finds a silent leader no sooner, and a quiet seed would work twice as much.
+/// The default heartbeat interval. It suits seeds up to a few thousand kilometres apart. Half the interval would not
+/// find a silent leader sooner, and would double an idle seed's work.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
 impl Options {
-    /// With this time between heartbeats. A majority must answer each of them within it. When a leader has been silent
-    /// for four to five and a half times as long, another seed stands for election: nobody votes before the longer of
-    /// the two times here is over, and who stands waits for a time between them after that.
+    /// Derives the settings from a heartbeat interval. A quorum must answer each heartbeat within one interval. A
+    /// follower starts an election after the leader has been silent for about 4 to 5.5 intervals.
     pub fn new(heartbeat: Duration) -> Self {
         Options { heartbeat, election: (heartbeat * 3 / 2, heartbeat * 11 / 4), snapshot_every: 5_000 }
     }
 
-    /// For a cluster that is so patient: its network is slower than most, and never quicker.
+    /// Scales the heartbeat interval with the failure timeout, but never below the default.
     pub fn of(patience: Patience) -> Self {
         Options::new(patience.scale(HEARTBEAT).max(HEARTBEAT))
     }
 
-    /// As openraft wants them.
+    /// Converts the settings to openraft's configuration.
     pub(super) fn config(&self) -> io::Result<Arc<Config>> {
         let millis = |time: Duration| time.as_millis() as u64;
         let config = Config {
@@ -68,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    /// openraft refuses times that do not fit each other, and then no log begins.
+    /// openraft rejects inconsistent timeouts, and the seed would then fail to start.
     #[test]
     fn a_log_begins_with_whatever_patience_may_be_said() {
         for patience in [*RANGE.start(), Duration::from_secs(3), *RANGE.end()] {

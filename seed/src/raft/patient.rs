@@ -1,20 +1,20 @@
-//! A runtime for openraft that gives votes the time which a slow disk takes.
+//! A wrapper for openraft's runtime that gives voters time to write to a slow disk.
 //!
-//! Whoever is asked for its vote writes it down before it answers. openraft waits for that as long as for a silent
-//! leader, and then asks for a vote in the next term, which takes the disk as long again: where each write takes longer
-//! than that, nobody is ever elected. It has one time for both. What else passes through [`AsyncRuntime::timeout`] has
-//! an end of its own, in `network`: heartbeats, the question whether to stand at all, and the hand-over of leadership.
+//! A voter persists its vote before it answers. openraft waits only one election timeout for the answer, and then
+//! starts the next term, which needs another write. If every write takes longer than the timeout, no leader is ever
+//! elected. openraft has one setting for both waits, so this wrapper lengthens [`AsyncRuntime::timeout`]. The other
+//! RPCs that use it have their own timeouts in `network`: heartbeats, pre-votes and leadership transfers.
 
 use std::future::Future;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-/// How long an answer to a request for a vote is waited for. Nothing waits meanwhile: another may ask, and so may this
-/// seed again.
+/// The timeout for a vote request. Waiting blocks nothing: any seed, including this one, may start another election
+/// meanwhile.
 pub(super) const VOTE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// That runtime, but for one time.
+/// The runtime `R`, with every relative timeout raised to at least `VOTE_TIMEOUT`.
 #[derive(Debug)]
 pub struct Patient<R>(R);
 
@@ -35,7 +35,7 @@ impl<R: AsyncRuntime> AsyncRuntime for Patient<R> {
         R::timeout(time.max(VOTE_TIME_MAX), future)
     }
 
-    // ---- as it is ----
+    // ---- delegated unchanged ----
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where

@@ -1,6 +1,6 @@
-//! Feels the pulse of the core, and of the disk, while this seed leads.
+//! The leader's watchdog, which checks its core, its disk and its share of CPU time.
 //!
-//! The log has a thread of its own, whose heartbeats would keep in office a leader that decides nothing any more.
+//! Raft runs on its own thread, so its heartbeats would keep a leader in office that can no longer decide anything.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use super::hung_disk::HungDisk;
 use super::starvation::Starvation;
 use super::store::Store;
 
-/// Between two questions (a guess); two heartbeats, where that is longer.
+/// The interval between checks, unless two heartbeats take longer. The value is not measured.
 const EVERY: Duration = Duration::from_millis(200);
 
-/// So many times, one after the other, the core has for its answer: longer than it ever works at one thing (a guess).
-/// Where the whole process stood still, that is one of them.
+/// The core's time to answer, as a number of consecutive waits and the length of each. The total should exceed the
+/// core's longest step, but is not measured. A pause of the whole process uses up only one wait.
 const TIMES: (usize, Duration) = (10, Duration::from_millis(50));
 
-/// Where a core was late twice within this time, it has twice as long, up to eight times: what keeps all seeds busy is
-/// not to move the leadership around.
+/// If the core is late twice within this time, its allowance doubles, up to `WAIT_MULTIPLIER_MAX` times. Otherwise a
+/// load that keeps every seed busy would pass leadership around.
 const CALM_AFTER: Duration = Duration::from_secs(60);
 const LENIENT_MOST: usize = 8;
 
-/// Hands over whenever the core or the disk does not answer, or the process is starved, until the log ends.
+/// Transfers leadership whenever the core or the disk stalls, or the process is starved of CPU. Runs until Raft stops.
 pub(super) async fn watch(
     consensus: Consensus,
     store: Store,
@@ -40,7 +40,7 @@ pub(super) async fn watch(
     let mut looks = interval(EVERY.max(2 * heartbeat));
     let mut disk = HungDisk::default();
     let mut starvation = Starvation::default();
-    // So they are counted from the election, as heartbeats are, and one wake serves both.
+    // Checks then count from the election, as heartbeats do, so that one wake-up serves both.
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !notices.is_closed() && consensus.until(true).await {
         looks.tick().await;
@@ -50,7 +50,7 @@ pub(super) async fn watch(
         }
         let answered = async {
             let (pulse, felt) = oneshot::channel();
-            // There may be no room left among what the core should have taken.
+            // The send is inside the timeout, because a stalled core leaves the queue full.
             notices.send(Notice::Pulse(pulse)).await.ok()?;
             felt.await.ok()
         };
@@ -58,7 +58,7 @@ pub(super) async fn watch(
             let is_again = late_at.replace(clock.now()).is_some_and(|at| clock.now().since(at) < CALM_AFTER);
             lenient = if is_again { (lenient * 2).min(LENIENT_MOST) } else { 1 };
             tracing::warn!("the leader is too busy to process requests; transferring leadership");
-            // However much that one has of the log: nothing is decided here.
+            // Accept a target with any lag, because this seed makes no progress.
             consensus.hand_over(u64::MAX).await;
         }
         if starvation.look(&clock, store.last_index(), heartbeat).await && consensus.leads() {

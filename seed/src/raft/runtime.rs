@@ -1,5 +1,7 @@
-//! What the log runs on: the operating system's threads, or, under `--cfg coterie_simulated`, nothing but the one
-//! thread on which everything is simulated.
+//! The threads and the random numbers that Raft uses.
+//!
+//! Normal builds use OS threads. With `--cfg coterie_simulated`, everything runs deterministically on the simulation's
+//! single thread.
 
 #[cfg(not(coterie_simulated))]
 pub use real::LogThread;
@@ -24,7 +26,7 @@ mod real {
     /// openraft's runtime.
     pub(in crate::raft) use openraft::impls::TokioRuntime as Runtime;
 
-    /// The thread on which the log runs, and what it says to others. It waits behind nothing else that a seed does.
+    /// The thread that runs Raft and its connections, so that they never queue behind a seed's other work.
     #[derive(Debug)]
     pub struct LogThread {
         tasks: Handle,
@@ -33,20 +35,20 @@ mod real {
     }
 
     impl LogThread {
-        /// Starts one.
+        /// Spawns the thread with its own tokio runtime.
         pub fn start() -> io::Result<Self> {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let tasks = runtime.handle().clone();
             let (end, ended) = oneshot::channel();
             let thread = std::thread::Builder::new().name("log".to_owned()).spawn(move || {
                 let _ = runtime.block_on(ended);
-                // Not dropped, which would wait for look-ups of names.
+                // Dropping the runtime would wait for DNS lookups.
                 runtime.shutdown_background();
             })?;
             Ok(LogThread { tasks, end: Some(end), thread: Some(thread) })
         }
 
-        /// Where its tasks are begun.
+        /// Returns the handle for spawning tasks on this thread.
         pub fn tasks(&self) -> &Handle {
             &self.tasks
         }
@@ -56,20 +58,20 @@ mod real {
         fn drop(&mut self) {
             self.end.take();
             if let Some(thread) = self.thread.take() {
-                // Nothing holds the store when this returns, so it can be opened again.
+                // Joining ensures that no task holds the store, so that it can be reopened.
                 let _ = thread.join();
             }
         }
     }
 
-    /// A queue, and the one thread that does what comes through it. It may wait for a disk as long as it likes.
+    /// A queue with a dedicated worker thread, which may block on the disk.
     pub(in crate::raft) struct Writer<T> {
         queue: Option<Sender<T>>,
         thread: Option<JoinHandle<()>>,
     }
 
     impl<T: Send + 'static> Writer<T> {
-        /// Does `work` with whatever has gathered, up to `most` at a time.
+        /// Spawns a thread that calls `work` with batches of at most `batch_max` queued items.
         pub(in crate::raft) fn start(
             most: usize,
             mut work: impl FnMut(Vec<T>) + Send + 'static,
@@ -84,7 +86,7 @@ mod real {
             Ok(Writer { queue: Some(queue), thread: Some(thread) })
         }
 
-        /// Queues this; false, if it never will be done.
+        /// Queues an item. Returns false if the worker has stopped.
         pub(in crate::raft) fn send(&self, it: T) -> bool {
             self.queue.as_ref().is_some_and(|queue| queue.send(it).is_ok())
         }
@@ -94,13 +96,13 @@ mod real {
         fn drop(&mut self) {
             self.queue.take();
             if let Some(thread) = self.thread.take() {
-                // All is done when this returns, so the file is closed and can be opened again.
+                // Joining finishes the queued writes and closes the file, so that it can be reopened.
                 let _ = thread.join();
             }
         }
     }
 
-    /// Does long `work` beside everything else.
+    /// Runs slow `work` on a thread of its own.
     pub(in crate::raft) async fn aside<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
@@ -109,20 +111,20 @@ mod real {
         let taken = Arc::clone(&work);
         let begun = std::thread::Builder::new().name("aside".to_owned()).spawn(move || {
             if let Some(work) = taken.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                // Who asked may have ended.
+                // The caller may have been cancelled.
                 let _ = reply.send(work());
             }
         });
         match begun {
             Ok(_) => done.await.map_err(io::Error::other),
-            // Without a thread it is done here: everything waits for it a moment, and then goes on.
+            // If no thread can be spawned, run the work here. That blocks Raft briefly, but does not fail.
             Err(error) => {
                 work.lock().unwrap_or_else(PoisonError::into_inner).take().map(|work| work()).ok_or(error)
             }
         }
     }
 
-    /// Runs `work` with real random numbers.
+    /// Runs `work`. Only the simulated version seeds openraft's RNG.
     pub(in crate::raft) async fn scope<T>(work: impl Future<Output = T>) -> T {
         work.await
     }
@@ -139,39 +141,39 @@ mod simulated {
     use tokio::sync::mpsc::{self, UnboundedSender};
     use tokio::time::sleep;
 
-    /// The thread on which everything is simulated.
+    /// A stand-in for the Raft thread that uses the simulation's runtime.
     #[derive(Debug)]
     pub struct LogThread(Handle);
 
     impl LogThread {
-        /// Starts none.
+        /// Captures the current runtime. No thread is spawned.
         pub fn start() -> io::Result<Self> {
             Ok(LogThread(Handle::current()))
         }
 
-        /// Where its tasks are begun.
+        /// Returns the handle for spawning tasks.
         pub fn tasks(&self) -> &Handle {
             &self.0
         }
     }
 
-    /// openraft's runtime, whose draws follow from a number.
+    /// openraft's runtime with a seeded RNG.
     pub(in crate::raft) type Runtime =
         openraft::rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
 
-    /// How long a disk takes to write: now and then as long as a bad one.
+    /// The simulated write latencies, from which each write samples one.
     const PACES_MS: [u64; 8] = [1, 1, 1, 2, 2, 3, 5, 16];
 
-    /// One write in 4,096 hangs for so long.
+    /// The latency of a hung write. One write in 4,096 hangs.
     const HANGS_MS: u64 = 5_000;
 
-    /// A queue, and the task that does what comes through it, at the pace of a disk.
+    /// A queue with a worker task that simulates disk latency.
     pub(in crate::raft) struct Writer<T> {
         queue: UnboundedSender<T>,
     }
 
     impl<T: Send + 'static> Writer<T> {
-        /// Does `work` with whatever has gathered, up to `most` at a time.
+        /// Spawns a task that calls `work` with batches of at most `batch_max` queued items.
         pub(in crate::raft) fn start(
             most: usize,
             mut work: impl FnMut(Vec<T>) + Send + 'static,
@@ -190,20 +192,20 @@ mod simulated {
             Ok(Writer { queue })
         }
 
-        /// Queues this; false, if it never will be done.
+        /// Queues an item. Returns false if the worker has stopped.
         pub(in crate::raft) fn send(&self, it: T) -> bool {
             self.queue.send(it).is_ok()
         }
     }
 
-    /// Does `work` here and now: no time passes meanwhile.
+    /// Runs `work` inline, in no simulated time.
     pub(in crate::raft) async fn aside<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         Ok(work())
     }
 
-    /// Whatever openraft draws in it follows from what this simulation was given.
+    /// Runs `work` with openraft's RNG seeded from the simulation.
     pub(in crate::raft) async fn scope<T>(work: impl Future<Output = T>) -> T {
         let chance = entropy();
         Runtime::scope(u64::from_le_bytes(chance[..8].try_into().unwrap_or_default()), work).await

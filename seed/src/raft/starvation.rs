@@ -1,10 +1,10 @@
-//! Whether a leader hardly gets a turn on a processor, as under a quota that it has used up.
+//! Detects that the leader is starved of CPU, for example by an exhausted cgroup quota.
 //!
-//! Its heartbeats still get through, so nobody votes it out, and each decision waits for its next turn. A thread that
-//! sleeps is woken in time even on a busy machine. So a few short naps tell one from the other.
+//! Such a leader still sends heartbeats, so it stays in office, but every decision waits for its next time slice. A
+//! machine that is merely busy still wakes a sleeping thread on time. A few short sleeps therefore distinguish the two.
 //!
-//! Not found: a quota of more than some 15 % of a core, or any where heartbeats are 170 ms apart or more. There the
-//! wait is short beside what an election costs.
+//! The check misses quotas above about 15% of a core, and any quota if heartbeats are at least 170 ms apart. In those
+//! cases the delay is small compared with the cost of an election.
 
 use std::time::Duration;
 
@@ -12,17 +12,18 @@ use coterie_common::Instant;
 use coterie_common::clock::Clock;
 use tokio::time::sleep;
 
-/// Longer than the turn of a process that has a tenth of a core: Linux grants its quota anew every 100 ms.
+/// The length of one test sleep. It exceeds the time slice of a process with a tenth of a core, because Linux refills
+/// quotas every 100 ms.
 const NAP: Duration = Duration::from_millis(15);
 
-/// So many in a row have to be overslept. One or two are a standstill that is over.
+/// The number of consecutive sleeps that must overrun. One or two indicate only a pause that has ended.
 const NAPS: u32 = 4;
 
-/// For so long after a seed has handed over it does not again: where all have the same quota, the lead goes round once
-/// and then stays. A guess.
+/// The minimum time between two leadership transfers. If all seeds have the same quota, leadership goes round once and
+/// then stays. The value is not measured.
 const AGAIN_AFTER: Duration = Duration::from_secs(3_600);
 
-/// What was seen of this seed's turns while it led.
+/// A detector for CPU starvation on the leader.
 #[derive(Debug, Default)]
 pub(super) struct Starvation {
     last_index: u64,
@@ -30,8 +31,8 @@ pub(super) struct Starvation {
 }
 
 impl Starvation {
-    /// Whether another seed is to lead: the log has grown to `last_index`, and each nap takes most of a `heartbeat`.
-    /// Where nothing is decided nobody waits, and no wake is spent on the question.
+    /// Returns whether to transfer leadership: the log has grown since the last check, and every test sleep overruns by
+    /// half a `heartbeat`. An idle leader skips the test, because it delays no decision.
     pub(super) async fn look(&mut self, clock: &Clock, last_index: u64, heartbeat: Duration) -> bool {
         if std::mem::replace(&mut self.last_index, last_index) == last_index || clock.now() < self.rests_until
         {
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
     use crate::raft::options::HEARTBEAT;
 
-    /// One look, during which the process stands still so many times.
+    /// Runs one check, during which the process stalls `stalls` times.
     async fn look(starvation: &mut Starvation, clock: &Clock, last_index: u64, standstills: u32) -> bool {
         let stand_still = async {
             for _ in 0..standstills {
@@ -72,10 +73,10 @@ mod tests {
     async fn a_leader_with_work_that_oversleeps_each_time_hands_over_once_an_hour() {
         let starvation = &mut Starvation::default();
         let clock = &Clock::start();
-        assert!(!look(starvation, clock, 1, NAPS - 1).await, "it was over");
-        assert!(!look(starvation, clock, 1, NAPS).await, "nothing was to be decided");
+        assert!(!look(starvation, clock, 1, NAPS - 1).await, "the stalls ended before the last sleep");
+        assert!(!look(starvation, clock, 1, NAPS).await, "the log has not grown");
         assert!(look(starvation, clock, 2, NAPS).await);
-        assert!(!look(starvation, clock, 3, NAPS).await, "it has just handed over");
+        assert!(!look(starvation, clock, 3, NAPS).await, "the last transfer was too recent");
         advance(AGAIN_AFTER).await;
         assert!(look(starvation, clock, 4, NAPS).await);
     }

@@ -1,12 +1,13 @@
-//! Log, vote and snapshots of one seed, in one redb file.
+//! A seed's Raft log, vote and snapshot, stored in one redb file.
 //!
-//! openraft's loop must not wait for the disk with each entry. (It does for votes, and where entries are taken back or
-//! purged.) So one thread writes the log, from one queue. It writes all that has gathered with one durable commit, and
-//! then tells whoever waits: many entries share the cost of one fsync (group commit). What was appended can be read at
-//! once, from memory, for it is sent to the other seeds while it is still being written here.
+//! One thread performs the writes. It takes all queued requests, writes them in one durable commit and then notifies
+//! the waiters, so many entries share one fsync (group commit). openraft therefore does not wait for the disk on an
+//! append. It does wait for votes, truncations and purges.
 //!
-//! After a failed commit nothing is written any more and everything that follows fails: the seed stops rather
-//! than go on with a log that has a hole.
+//! An appended entry is readable from memory at once, so the leader replicates it while it is still being written.
+//!
+//! After a failed commit, every later write fails too. The seed then exits, because continuing would leave a hole in
+//! the log.
 
 mod directory;
 mod file;
@@ -42,63 +43,63 @@ use writer::{BatchWriter, COMMIT_MAX, Done, Write};
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 
-/// What is kept beside the log.
+/// The identity of a data directory, stored beside the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Identity {
-    /// The seed's id.
+    /// The ID of the seed that owns the directory.
     pub id: SeedId,
-    /// The number drawn when the directory was made.
+    /// The random ID that was generated when the directory was created.
     pub directory_id: u64,
 }
 
-/// Tells whether something was written, once that is known.
+/// A receiver for the result of a queued write.
 pub type Written = oneshot::Receiver<io::Result<()>>;
 
-/// The store. Clones share it; the file is closed with the last.
+/// A shared handle to the store. Dropping the last clone closes the file.
 #[derive(Clone)]
 pub struct Store {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// Dropped first: waiting writes finish before the file is closed.
+    /// Declared first so that it is dropped first: queued writes finish before the file is closed.
     writer: Writer<(Write, Option<LogId>)>,
     database: Arc<Database>,
     memory: Arc<Mutex<Memory>>,
 }
 
-/// What is known without asking the disk.
+/// The store's in-memory state.
 #[derive(Default)]
 struct Memory {
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// The same until the writer is told, which is with the next write: it is not worth a wake.
+    /// A commit position that the writer has not received yet. It goes with the next write, to save a wake-up.
     committed_unsent: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// The end of the log without a gap; everything that is not on disk yet is in it.
+    /// A contiguous suffix of the log. It includes every entry that is not on disk yet.
     tail: BTreeMap<u64, LogEntry>,
-    /// The last entry on disk; all before it is there, too.
+    /// The last entry on disk. All earlier entries have been written too.
     written: Option<LogId>,
-    /// The last entry of the snapshot on disk. One from another seed may be ahead of the log for a moment.
+    /// The last entry of the snapshot on disk. A snapshot from the leader may briefly be ahead of the log.
     snapshot: Option<LogId>,
     history: Option<History>,
-    /// The last entry that names the voters, applied or not; 0 before any.
+    /// The index of the last membership entry, applied or not, or 0 if there is none.
     voters_at: u64,
-    /// How many commits to disk have begun since the start, and how many of them are done.
+    /// The numbers of disk commits begun and finished since the store was opened.
     commits: (u64, u64),
-    /// How long they took.
+    /// The durations of the disk commits.
     writes: Histogram,
 }
 
 impl Memory {
-    /// All before this index is on disk.
+    /// Returns the first index that is not on disk.
     fn written_to(&self) -> u64 {
         after(self.written)
     }
 }
 
-/// The first index after an entry.
+/// Returns the index that follows `last`, or 0 for `None`.
 fn after(last: Option<LogId>) -> u64 {
     last.map_or(0, |last| last.index + 1)
 }
@@ -115,7 +116,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     from_own_bytes(bytes).map_err(|e| invalid(e.to_string()))
 }
 
-/// The registry in a snapshot, if it is one that a log could have made.
+/// Decodes a snapshot and checks that its registry is consistent.
 pub(super) fn read_registry(snapshot: &[u8]) -> io::Result<Registry> {
     let registry: Registry = read(snapshot)?;
     registry.check().map_err(|why| invalid(format!("inconsistent snapshot: {why}")))?;
@@ -127,12 +128,12 @@ pub(super) fn invalid(why: String) -> io::Error {
 }
 
 impl Store {
-    /// Opens the log in `directory`, which is made if it is not there. Refuses a damaged file: see [`is_damaged`].
+    /// Opens the store in `directory`, creating it if necessary. Rejects a damaged file; see [`is_damaged`].
     pub fn open(directory: &Path) -> io::Result<Self> {
         Self::start(file::open(directory)?)
     }
 
-    /// Opens the log on something that behaves like a file, or misbehaves like a disk.
+    /// Opens the store on a custom backend, such as a simulated disk with injected faults.
     pub fn open_on(backend: impl StorageBackend) -> io::Result<Self> {
         Self::start(file::open_on(backend)?)
     }
@@ -148,64 +149,64 @@ impl Store {
         Ok(store)
     }
 
-    /// Writes at once, and waits: before the log has begun, or where it is to end.
+    /// Writes a metadata row synchronously. Use it only before Raft starts, or just before the seed exits.
     fn write_meta(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
         let write = self.shared.database.begin_write().map_err(disk)?;
         write.open_table(META).map_err(disk)?.insert(key, bytes).map_err(disk)?;
         write.commit().map_err(disk)
     }
 
-    /// What the log tells of its cluster, applied or not.
+    /// Returns the cluster ID and the seed records according to the whole log, including uncommitted entries.
     pub fn history(&self) -> Option<History> {
         lock(&self.shared.memory).history.clone()
     }
 
-    /// Whether it tells something else than `told`.
+    /// Whether the log's history differs from `known`.
     pub fn has_other_history(&self, told: Option<&History>) -> bool {
         lock(&self.shared.memory).history.as_ref() != told
     }
 
-    /// The last entry of the log that names the voters, applied or not; 0 where there is none.
+    /// Returns the index of the last membership entry, applied or not, or 0 if there is none.
     pub fn voters_at(&self) -> u64 {
         lock(&self.shared.memory).voters_at
     }
 
-    /// A snapshot has come: what it tells of the cluster's seeds is history too.
+    /// Updates the history from a snapshot that was just installed.
     pub(super) fn note_snapshot(&self, registry: &Registry) {
         if let Some(history) = history_of(registry) {
             lock(&self.shared.memory).history = Some(history);
         }
     }
 
-    /// How many commits to disk have begun since the start, and how many of them are done.
+    /// Returns the numbers of disk commits begun and finished since the store was opened.
     pub fn commits(&self) -> (u64, u64) {
         lock(&self.shared.memory).commits
     }
 
-    /// How long the commits to disk took.
+    /// Returns a histogram of the durations of disk commits.
     pub fn writes(&self) -> Histogram {
         lock(&self.shared.memory).writes.clone()
     }
 
-    /// The index of the last entry that is known to be committed.
+    /// Returns the index of the last entry that is known to be committed.
     pub fn committed_index(&self) -> u64 {
         let memory = lock(&self.shared.memory);
         memory.committed.max(memory.snapshot).map_or(0, |last| last.index)
     }
 
-    /// The index of the last entry.
+    /// Returns the index of the last entry.
     pub fn last_index(&self) -> u64 {
         let memory = lock(&self.shared.memory);
         memory.last.max(memory.snapshot).map_or(0, |last| last.index)
     }
 
-    /// The registry as the last snapshot has it.
+    /// Loads the registry from the stored snapshot, if there is one.
     pub fn snapshot(&self) -> io::Result<Option<Registry>> {
         self.meta("snapshot")?.map(|data| read_registry(&data)).transpose()
     }
 
     pub(super) fn snapshot_bytes(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
-        // In one transaction, for the writer may replace both meanwhile.
+        // Read both rows in one transaction, because the writer may replace them concurrently.
         let transaction = self.shared.database.begin_read().map_err(disk)?;
         let table = transaction.open_table(META).map_err(disk)?;
         let get = |key| table.get(key).map_err(disk);
@@ -233,13 +234,14 @@ impl Store {
 
     fn send(&self, request: Write) -> io::Result<()> {
         let committed = lock(&self.shared.memory).committed_unsent.take();
-        match self.shared.writer.send((request, committed)) {
-            true => Ok(()),
-            false => Err(io::Error::other("the log writer has stopped")),
+        if self.shared.writer.send((request, committed)) {
+            Ok(())
+        } else {
+            Err(io::Error::other("the log writer has stopped"))
         }
     }
 
-    /// Reads what the snapshot and the whole log tell of the cluster's seeds.
+    /// Rebuilds the history and `voters_at` from the snapshot and the whole log.
     fn refresh_history(&self) -> io::Result<()> {
         let snapshot = self.snapshot()?;
         let entries = self.entries(.., usize::MAX)?;
@@ -247,7 +249,7 @@ impl Store {
         entries.iter().for_each(|entry| note_history(&mut history, entry));
         let names_voters = |entry: &&LogEntry| matches!(entry.payload, EntryPayload::Membership(_));
         let voters_at = entries.iter().rev().find(names_voters).map_or(0, |entry| entry.log_id.index);
-        // At once: other threads read it meanwhile, and would take a seed with a past for an empty one.
+        // Publish only the finished result. Another thread that read a partial one would take this seed for empty.
         let mut memory = lock(&self.shared.memory);
         memory.history = history;
         memory.voters_at = voters_at;
@@ -293,7 +295,7 @@ impl Store {
         Ok(entries)
     }
 
-    /// Where the part in memory begins, and what it has of the range.
+    /// Returns the first index held in memory, and the entries of `start..end` that are in memory.
     fn tail(&self, start: u64, end: u64) -> (u64, Vec<LogEntry>) {
         let memory = lock(&self.shared.memory);
         let tail_start = memory.tail.keys().next().copied().unwrap_or(memory.written_to());
@@ -307,7 +309,7 @@ impl Store {
     }
 }
 
-/// About how long an entry is when written; exact for those that carry evidence.
+/// Estimates the encoded size of an entry. The size of a `Deaths` body, which carries evidence, is exact.
 fn size(entry: &LogEntry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(e) => match &e.body {

@@ -1,7 +1,7 @@
-//! Lets openraft's clock tick only while an election may be due.
+//! Runs openraft's ticker only while an election may be due.
 //!
-//! By itself it wakes five times between two heartbeats to look at the time, which was half of what an idle seed took.
-//! A leader needs one wake for each heartbeat, and a follower none for as long as it hears these.
+//! The ticker wakes five times per heartbeat, which would be half of an idle seed's work. A leader needs one wake-up
+//! per heartbeat, and a follower needs none while heartbeats arrive.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{Options, Raft};
 
-/// Keeps the time for the log, until it ends. `followed` changes whenever it has taken a leader's word.
+/// Drives heartbeats and the ticker until Raft stops. `leader_contact` signals each accepted append or heartbeat.
 pub(super) async fn keep(raft: Raft, options: Options, mut followed: watch::Receiver<()>) {
     let mut metrics = raft.server_metrics();
     loop {
@@ -30,7 +30,7 @@ pub(super) async fn keep(raft: Raft, options: Options, mut followed: watch::Rece
     }
 }
 
-/// Sends heartbeats until the log ends.
+/// Sends heartbeats until Raft stops.
 async fn beat(raft: &Raft, every: Duration) {
     let mut beats = interval(every);
     beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -42,7 +42,7 @@ async fn beat(raft: &Raft, every: Duration) {
     }
 }
 
-/// Stops the clock while a leader was heard `lately`: for so long nobody would vote for another.
+/// Disables the ticker until the leader has been silent for `silence_max`. No seed would grant a vote before then.
 async fn listen(raft: &Raft, lately: Duration, followed: &mut watch::Receiver<()>) {
     loop {
         match timeout(lately, followed.changed()).await {

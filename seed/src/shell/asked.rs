@@ -1,4 +1,4 @@
-//! What a seed answers over HTTP: what it tells every observer, on a session with itself.
+//! The seed's implementation of `NodeApi`. It answers HTTP queries through an observer session with itself.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use tokio::sync::watch;
 use super::metrics::metrics;
 use super::node::Handle;
 
-/// On whose behalf a peer says what came this way.
+/// The `via` label of a broadcast that was submitted through this API.
 const VIA: &str = "http";
 
-/// A seed that is asked.
+/// The interface through which the HTTP server and the hooks query a seed.
 #[derive(Debug)]
 pub(super) struct AskedSeed {
     pub(super) handle: Handle,
-    /// Where it speaks with others.
+    /// The address at which this host reaches the seed's protocol port.
     pub(super) local: SocketAddr,
     pub(super) guard: Guard,
 }

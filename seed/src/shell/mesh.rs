@@ -1,4 +1,4 @@
-//! The way to the other seeds.
+//! The outbound connections to the other seeds, and the check for a crashed seed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,25 +18,25 @@ use tokio::time::timeout;
 use super::replication::Route;
 use crate::raft::network::Carrier;
 
-/// How long one dial of another seed may take.
+/// The timeout for dialling another seed.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Milliseconds between tries of a port that takes connections and closes them: a process that is killed may wait for a
-/// processor before it comes to its port.
+/// The pauses, in milliseconds, before each try of a port that accepts connections and closes them. A killed process
+/// may have to wait for a CPU before it closes its port.
 const TRY_AGAIN_AFTER: [u64; 6] = [0, 1, 2, 4, 8, 16];
 
-/// How soon a process that is being killed closes a connection that it has just taken. Whoever still has it open by
-/// then is taken to live: then the leader is replaced when it has been silent for long enough.
+/// The time within which a dying process closes a connection that it has just accepted. A process that keeps it open
+/// longer counts as alive, and Raft's election timeout applies as usual.
 const CLOSES_WITHIN: Duration = Duration::from_millis(20);
 
-/// After so long without an acknowledgement a connection to another seed is given up, and dialled anew. A kernel before
-/// Linux 6.15 repeats what it sent 0.2, 0.6, 1.4, 3 and 6.2 s after the network went, and then only after 12.6 s: after
-/// a split that lasted a little over six seconds nobody would hear this seed for six more.
+/// The time without a TCP acknowledgement after which a mesh connection is dropped and redialled. Before Linux 6.15,
+/// the kernel retransmits 0.2, 0.6, 1.4, 3 and 6.2 s after the network fails, and then only at 12.6 s. Without this
+/// limit, a partition of just over 6 s would silence this seed for 6 s more.
 const UNHEARD_MAX: Duration = Duration::from_secs(7);
 
 /// The connections that this seed has dialled.
 ///
-/// Shared with openraft's tasks, which ask without passing through the core; it holds routes, no state of the protocol.
+/// openraft's tasks share it and send requests without passing through the core. It holds no protocol state.
 #[derive(Debug)]
 pub(super) struct Mesh {
     me: Address,
@@ -45,12 +45,13 @@ pub(super) struct Mesh {
 
 #[derive(Debug)]
 struct SeedLink {
-    /// The number of the connection.
+    /// The connection ID.
     id: u64,
     outbox: Outbox,
-    /// To its log, for as long as this connection lasts.
+    /// The Raft connection to the same seed. It is closed with this link.
     log: Route,
-    /// Whether the log may be sent there. If it tells of a cluster, it must record the directory of that seed.
+    /// Whether Raft may send to this seed. If the local log belongs to a cluster, it must record the seed's directory
+    /// ID.
     takes_log: bool,
 }
 
@@ -63,7 +64,7 @@ impl Mesh {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A dialled seed has said who it is on the connection of that number, perhaps once more.
+    /// Registers connection `id` after the dialled seed has sent its hello. A repeated hello changes nothing.
     pub(super) fn connect(&self, seed: SeedId, id: u64, outbox: &Outbox, log: impl FnOnce() -> Route) {
         let mut links = self.links();
         if links.get(&seed).is_none_or(|link| link.id != id) {
@@ -71,19 +72,19 @@ impl Mesh {
         }
     }
 
-    /// Whether the log may be sent to a seed.
+    /// Sets whether Raft may send to `seed`.
     pub(super) fn set_takes_log(&self, seed: SeedId, takes_log: bool) {
         if let Some(link) = self.links().get_mut(&seed) {
             link.takes_log = takes_log;
         }
     }
 
-    /// A connection has ended, and whatever the log asked there goes unanswered.
+    /// Removes the link to `seed`. Pending Raft requests to it fail.
     pub(super) fn disconnect(&self, seed: SeedId) {
         self.links().remove(&seed);
     }
 
-    /// Says something to a seed, if it is connected.
+    /// Sends a message to a seed, if it is connected.
     pub(super) fn say(&self, to: SeedId, message: MeshMessage) {
         if let Some(link) = self.links().get(&to)
             && link.outbox.say(&Message::Mesh(message), Wire::Native, self.me).is_err()
@@ -92,13 +93,13 @@ impl Mesh {
         }
     }
 
-    /// Says the same to all.
+    /// Sends a message to every connected seed.
     pub(super) fn say_to_all(&self, message: &MeshMessage) {
         let seeds: Vec<SeedId> = self.links().keys().copied().collect();
         seeds.into_iter().for_each(|seed| self.say(seed, message.clone()));
     }
 
-    /// Which seeds are connected, and their logs are not, and why.
+    /// Describes the seeds that have a mesh connection but no Raft connection, if there are any.
     pub(super) fn trouble_with_logs(&self) -> Option<String> {
         let troubles: Vec<String> = self.links().values().filter_map(|link| link.log.trouble()).collect();
         (!troubles.is_empty()).then(|| troubles.join(", "))
@@ -115,7 +116,7 @@ impl Carrier for Mesh {
     }
 }
 
-/// Opens a connection to another seed after `pause`, or `at_once` when that is said.
+/// Dials another seed after `pause`, or as soon as `at_once` is notified.
 pub(super) async fn dial(
     guard: &Guard,
     seed: SeedEntry,
@@ -132,7 +133,7 @@ pub(super) async fn dial(
     Ok(stream)
 }
 
-/// Whether no process listens where that seed is: its host refuses connections.
+/// Whether every address of `seed` refuses connections, which means that its process is gone.
 pub(super) async fn refuses(seed: &SeedEntry) -> bool {
     let Ok(addresses) = resolve_all(&seed.host, seed.port).await else { return false };
     for address in addresses {
@@ -143,14 +144,15 @@ pub(super) async fn refuses(seed: &SeedEntry) -> bool {
     true
 }
 
-/// A process that is killed closes its connections one by one, and may take another before it closes its port.
+/// Tries several times, because a killed process closes its sockets one by one and may accept another connection before
+/// it closes its port.
 async fn is_refused(address: Address) -> bool {
     for pause in TRY_AGAIN_AFTER.map(Duration::from_millis) {
         tokio::time::sleep(pause).await;
         match connection::dial(address, DIAL_TIME_MAX).await {
             Ok(mut stream) => match timeout(CLOSES_WITHIN, stream.read_u8()).await {
                 Ok(Err(_)) => {}
-                // It speaks, or has left the connection open.
+                // The process sent data or kept the connection open, so it is alive.
                 Ok(Ok(_)) | Err(_) => return false,
             },
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
@@ -174,7 +176,7 @@ mod tests {
         at_once.notify_one();
         let guard = Guard::default();
         let dialled = dial(&guard, seed, Duration::from_hours(1), &at_once);
-        let dialled = timeout(Duration::from_secs(30), dialled).await.expect("no hour is waited for");
+        let dialled = timeout(Duration::from_secs(30), dialled).await.expect("the notification ends the pause");
         assert!(dialled.is_ok(), "{dialled:?}");
     }
 }

@@ -1,10 +1,14 @@
-//! The seed on sockets, timers and a disk.
+//! The seed's shell, which connects the core to sockets, timers and the disk.
 //!
-//! One task owns the core: it waits for what arrives and for the core's deadline, steps the core, and starts what the
-//! core wants done. It never waits for network or terminal, and for the disk only where a new seed takes its seat,
-//! before its log begins, and where its directory is found to be a copy, before it ends. `node` is that task, `mesh`
-//! the way to the other seeds, `replication` what their logs say to each other, `options` what was typed, `asked` what
-//! is answered over HTTP, `successor` going on without a lost majority.
+//! One task owns the core. It waits for an input or the core's deadline, steps the core and starts the resulting
+//! effects. It never blocks on the network or the terminal. It blocks on the disk in two cases: a new seed stores its
+//! ID before Raft starts, and a rejected seed marks its directory as a copy before it exits.
+//!
+//! - `node` is that task.
+//! - `mesh` holds the connections to the other seeds, and `replication` holds Raft's connections.
+//! - `options` parses the command line.
+//! - `api` and `metrics` serve the HTTP API and the hooks.
+//! - `successor` implements `--force-new-cluster`.
 
 #[cfg(feature = "cli")]
 mod asked;

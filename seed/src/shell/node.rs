@@ -61,62 +61,62 @@ pub use handle::Handle;
 #[cfg(feature = "cli")]
 pub(super) use recovery::clear_copy_mark;
 
-/// How often a seed that cannot begin says for whom it waits, and a refused connection why.
+/// The minimum interval between two warnings on the same subject, such as a rejected connection.
 const SAID_EVERY: Duration = Duration::from_secs(10);
 
-/// How many things are said in that time.
+/// The maximum number of subjects that get a warning within `WARN_INTERVAL`.
 const SAID_MAX: usize = 32;
 
-/// What is handled before the core's deadline is looked at again.
+/// The maximum number of queued items that are handled in one batch, before the core's deadline is checked again.
 const BATCH_MAX: usize = 256;
 
-/// How a seed probes.
+/// The way in which a seed probes members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeMode {
-    /// Over sockets.
+    /// Probes over the network.
     Sockets,
-    /// Everybody is alive: for measuring what everything else costs.
+    /// Assumes that every member is alive, so that benchmarks can measure the other costs.
     Assumed,
 }
 
-/// What a seed needs to run.
+/// The configuration of a seed.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This seed, as the list names it.
+    /// This seed's entry in the seed list.
     pub own: SeedEntry,
-    /// Where it is to be reached.
+    /// The address at which other nodes reach this seed.
     pub address: Address,
-    /// All seeds.
+    /// The seed list.
     pub list: Vec<SeedEntry>,
-    /// The file that the list is from, for the first line of the log.
+    /// The name of the seed list's file, for the `LISTENING` event.
     pub config: String,
-    /// Where it is asked over HTTP, for the same line.
+    /// The address of the HTTP server, for the `LISTENING` event.
     pub http: Option<SocketAddr>,
-    /// Where the log is kept.
+    /// The data directory.
     pub data: PathBuf,
-    /// How the journal is kept.
+    /// The settings of the event log.
     pub journal: JournalOptions,
-    /// How long silence is borne.
+    /// The failure-detection timeouts.
     pub patience: Patience,
-    /// How long the leases are that it promises members; zero: none.
+    /// The duration of the leases that this seed grants. Zero disables leases.
     pub lease: Duration,
-    /// Timings of the log.
+    /// The Raft settings.
     pub raft: raft::Options,
-    /// How it probes.
+    /// The way in which this seed probes members.
     pub probe_mode: ProbeMode,
-    /// Seeds of the list without which a cluster may begin, by these directories alone.
+    /// The listed seeds that the bootstrap does not wait for (`--bootstrap-without`).
     pub form_without: Vec<SeedEntry>,
-    /// The numbers of the directories that begin then.
+    /// The IDs of the directories that may bootstrap without those seeds (`--directories`).
     pub directories: Vec<u64>,
-    /// The cluster that goes on as another one with this seed alone.
+    /// The cluster to recover from this seed alone (`--force-new-cluster`).
     pub force_new_cluster: Option<String>,
-    /// From where it takes changes of the seeds.
+    /// The hosts from which this seed accepts seed changes and revocations.
     pub changes_from: ChangesFrom,
-    /// Whether a peer needs a token to join, in a closed cluster.
+    /// Whether a peer needs a token to join a secure cluster.
     pub wants_tokens: bool,
-    /// Its key, in a closed cluster.
+    /// This seed's key, in a secure cluster.
     pub key: Option<SeedKey>,
-    /// Who may be at the other end of connections.
+    /// The authenticator for all connections.
     pub guard: Guard,
 }
 
@@ -140,7 +140,8 @@ enum Arrival {
     Stopped,
 }
 
-/// Runs a seed until `shutdown`, then stops it in order. Whoever wants to speak with it is told when it has `started`.
+/// Runs a seed until `shutdown` completes, then stops it gracefully. Calls `started` with the seed's handle once it is
+/// running.
 pub async fn run(
     listener: Bound,
     mut options: Options,
@@ -181,7 +182,7 @@ fn open(options: &Options) -> Result<Store, Failure> {
     Ok(store)
 }
 
-/// Starts a seed whose log is in `store`.
+/// Starts a seed on a store that is already open.
 pub fn start_on(
     store: Store,
     listener: Bound,
@@ -195,25 +196,25 @@ fn unusable(data: &Path, error: &std::io::Error) -> Failure {
     Failure::running(format!("data directory {}: {error}", data.display()))
 }
 
-/// The failure of a running seed whose disk rejects a write. Raft and the seed itself both write, and either may fail first.
+/// Builds the failure for a disk that rejects a write. Raft and the shell both write, and either may fail first.
 fn log_stopped(data: &Path, error: &impl std::fmt::Display) -> Failure {
     Failure::running(format!("data directory {}: the log has stopped: {error}", data.display()))
 }
 
-/// The first three numbers of what was drawn.
+/// Reads three numbers from random bytes.
 fn three_numbers(chance: &[u8; 32]) -> [u64; 3] {
     let [first, second, third, ..] = chance.as_chunks::<8>().0 else {
-        unreachable!("32 bytes are four numbers")
+        unreachable!("32 bytes hold four u64 values")
     };
     [first, second, third].map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-/// Both ends of a queue into the node's task.
+/// Both ends of a channel to the node's task.
 type Queue<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
 
 struct Node {
     options: Options,
-    /// Its id and the number of its directory, as the store has them.
+    /// The seed ID and directory ID from the store.
     identity: Identity,
     clock: Clock,
     core: Seed,
@@ -227,23 +228,23 @@ struct Node {
     callers: Callers,
     ending: Shutdown,
     arrivals: Queue<Arrival>,
-    /// When each thing was last said that is not said too often.
+    /// The time of the last rate-limited warning on each subject.
     said: BTreeMap<String, Instant>,
 }
 
-/// The replicated log, and the queues from and to it.
+/// The node's Raft instance, its store, and the channels between them and the node's task.
 struct NodeLog {
     store: Store,
     disk: DiskWatch,
     commits: CommitWatch,
-    /// When the disk, and whatever else may be wrong below the core, is looked at next.
+    /// The time of the next check of the disk, Raft and the process's resources.
     next_look: Instant,
     thread: LogThread,
-    /// Once it has begun.
+    /// The Raft handle, or `None` until Raft has started.
     consensus: watch::Sender<Option<Consensus>>,
-    /// Whether it is about to.
+    /// Whether Raft is starting.
     is_starting: bool,
-    /// What the core wants in it, until the step's effects are all performed.
+    /// The entries that the core has proposed in this round of the event loop. They are submitted as one batch.
     proposals: Vec<Entry>,
     states: Queue<StateRequest>,
     notices: Queue<Notice>,
@@ -259,7 +260,7 @@ impl Node {
         let rank = rank.ok_or_else(|| Failure::usage(format!("{} is not in the seed list", options.own)))?;
         let chance = entropy();
         let [directory_id, requests_from, process] = three_numbers(&chance);
-        // Never 0, which stands for no directory.
+        // The directory ID 0 is reserved for "no directory".
         let directory_id = directory_id | 1;
         let of_data = |error| unusable(&options.data, &error);
         let identity = store.identity(Identity { id: rank, directory_id }).map_err(of_data)?;
@@ -320,8 +321,7 @@ impl Node {
             self.journal.log(&line);
         }
         if let Some(history) = self.log.store.history() {
-            // Nobody knows whether the last run had applied all that is on disk: what it may not have logged is told in
-            // one line.
+            // The previous run may or may not have logged the entries on disk. The core summarises them in one event.
             let cluster = history.cluster;
             let index = self.log.store.last_index();
             self.step(Input::DecidedBefore { cluster, index });
@@ -347,13 +347,14 @@ impl Node {
         Ok(())
     }
 
-    /// Serves until it ends in order; returns why.
+    /// Runs the event loop until a graceful shutdown completes, and returns the reason for it.
     async fn serve(&mut self) -> Result<Reason, Failure> {
         let mut timer = Timer::new(self.clock);
         loop {
-            // In this order: what the log has decided before what is asked, for openraft waits until it is applied;
-            // other seeds before sessions, for a leader whose heartbeats wait behind thousands of these is voted out;
-            // and what has come before the deadline, for what came in time is not late because this loop was.
+            // The order sets the priority:
+            // - Commits come before requests, because openraft waits until they are applied.
+            // - Other seeds come before sessions, so that their messages do not queue behind thousands of frames.
+            // - Inputs come before the deadline, so that a slow loop does not make a timely answer look late.
             tokio::select! {
                 biased;
                 Some(request) = self.log.states.1.recv() => self.on_state_request(request)?,
@@ -375,8 +376,8 @@ impl Node {
         }
     }
 
-    /// Handles what has arrived meanwhile too, so that what it leads to goes out together, and so that no flood of
-    /// frames keeps the results of probes, or a new connection, from being looked at.
+    /// Handles a bounded batch from the queues. Its proposals are then submitted together, and a flood of frames cannot
+    /// starve probe results or new connections.
     fn take_what_waits(&mut self) -> Result<(), Failure> {
         for _ in 0..BATCH_MAX {
             if let Ok(request) = self.log.states.1.try_recv() {

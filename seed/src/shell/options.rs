@@ -69,7 +69,7 @@ pub struct SeedArgs {
         env = env_name("COTERIE_BOOTSTRAP_WITHOUT", "COTERIE_FORM_WITHOUT"),
         help_heading = "Recovery"
     )]
-    form_without: Vec<String>,
+    bootstrap_without: Vec<String>,
 
     /// Data directory IDs of the seeds that bootstrap with --bootstrap-without
     ///
@@ -79,7 +79,7 @@ pub struct SeedArgs {
         long,
         value_name = "IDS",
         value_delimiter = ',',
-        requires = "form_without",
+        requires = "bootstrap_without",
         value_parser = parse_directory_id,
         env = "COTERIE_DIRECTORIES",
         help_heading = "Recovery"
@@ -95,7 +95,7 @@ pub struct SeedArgs {
         long,
         value_name = "CLUSTER",
         env = "COTERIE_FORCE_NEW_CLUSTER",
-        conflicts_with = "form_without",
+        conflicts_with = "bootstrap_without",
         help_heading = "Recovery"
     )]
     force_new_cluster: Option<String>,
@@ -169,13 +169,13 @@ struct Command {
     args: SeedArgs,
 }
 
-/// The program `seed`.
+/// Runs the `seed` binary.
 pub fn main() -> ExitCode {
     exit("seed", parse::<Command>().and_then(|command| command.args.execute()))
 }
 
 impl SeedArgs {
-    /// Runs the seed until it is told to stop.
+    /// Runs the seed until it receives a stop signal or request.
     pub fn execute(self) -> Result<(), Failure> {
         process::block_on(self.run())
     }
@@ -189,7 +189,7 @@ impl SeedArgs {
         let (place, list) = self.node.place(Role::Seed)?;
         let (own, address) = find_own(&place, &list).await?;
         warn_of_loopback(&own, address, &list);
-        let form_without = listed(&self.form_without, &list)?;
+        let form_without = listed(&self.bootstrap_without, &list)?;
         let all = list.seeds.len();
         let without = form_without.len();
         if all - without < majority(all) {
@@ -204,7 +204,8 @@ impl SeedArgs {
         let listener = tcp::bind_soon(bind)
             .await
             .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
-        // As the list calls it: a name stays when it gets another address, and so does what is in the directory.
+        // Use the host as the list spells it, so that the directory stays the same when a name resolves to a new
+        // address.
         let host = file_name_part(&own.host);
         let data = self.data_dir.replace("{ip}", &host).replace("{port}", &own.port.to_string());
         let guard = Guard::of(&list.seeds)?;
@@ -255,8 +256,8 @@ fn warn_of_loopback(own: &SeedEntry, address: Address, list: &SeedList) {
     }
 }
 
-/// Some systems give a host's own name an address that means every host to itself (Debian: 127.0.1.1). Each seed would
-/// listen there, and wait for the others for ever.
+/// Whether this seed's name resolves to a loopback address although other seeds are on other hosts. Debian maps a
+/// host's own name to 127.0.1.1. Each seed would then listen there and wait for the others for ever.
 fn is_reached_by_nobody<'a>(own: &str, ip: IpAddr, mut others: impl Iterator<Item = &'a str>) -> bool {
     let is_of_this_host = |host: &str| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
@@ -264,7 +265,7 @@ fn is_reached_by_nobody<'a>(own: &str, ip: IpAddr, mut others: impl Iterator<Ite
     ip.is_loopback() && !is_of_this_host(own) && others.any(|other| !is_of_this_host(other))
 }
 
-/// The lines of the list that these names are.
+/// Looks up the `--bootstrap-without` addresses in the seed list.
 fn listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> {
     let line = |name: &String| {
         let asked =
@@ -276,7 +277,7 @@ fn listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> 
     names.iter().map(line).collect()
 }
 
-/// The line of the list that is this seed: the same text, or the same address after resolving.
+/// Finds this seed's entry in the seed list, by its text or else by its resolved address.
 async fn find_own(place: &Place, list: &SeedList) -> Result<(SeedEntry, Address), Failure> {
     if place.host == "auto" {
         return Err(Failure::usage("`auto` is only for peers; give the seed its host from the seed list"));
@@ -308,8 +309,8 @@ mod tests {
         let debian: IpAddr = [127, 0, 1, 1].into();
         let told = |own, others: &[&str]| is_reached_by_nobody(own, debian, others.iter().copied());
         assert!(told("seed1", &["seed2", "seed3"]));
-        assert!(!told("seed1", &["127.0.0.1", "localhost", "::1"]), "all are on this host");
-        assert!(!told("seed1", &[]), "and so is the only one");
+        assert!(!told("seed1", &["127.0.0.1", "localhost", "::1"]), "all seeds are on this host");
+        assert!(!told("seed1", &[]), "the only seed is on this host");
         assert!(!told("127.0.1.1", &["127.0.0.2"]));
         assert!(!is_reached_by_nobody("seed1", [10, 0, 0, 1].into(), ["seed2"].into_iter()));
     }

@@ -1,8 +1,10 @@
-//! What the logs of the seeds say to each other.
+//! The connections that carry Raft's RPCs between seeds.
 //!
-//! They say it on connections of their own and on a thread of their own: a leader whose heartbeats wait behind the
-//! frames of thousands of sessions is voted out. Each seed asks on the connections that it has opened. Who speaks there
-//! was said on the mesh, and checked; so none of them outlives the connection of the mesh that stands for it.
+//! Raft has its own connections and its own thread. Otherwise heartbeats would queue behind the frames of thousands of
+//! sessions, and the leader would be deposed. Each seed sends requests on the connections that it has dialled.
+//!
+//! The mesh handshake establishes and checks the identity of the other seed. A Raft connection therefore never outlives
+//! the mesh connection that it depends on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,22 +23,23 @@ use tokio::task::JoinSet;
 use super::mesh::dial;
 use crate::raft::{Consensus, Store};
 
-/// How long to wait before a seed's log is dialled again.
+/// The minimum and maximum backoff before a Raft connection is redialled.
 const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// What may wait until the connection is there. openraft asks each seed a few things at a time, and each again.
+/// The number of requests that may queue while there is no connection. openraft has only a few in flight per seed, and
+/// retries them.
 const CALLS_MAX: usize = 64;
 
-/// This seed's log, as another one meets it.
+/// This seed's end of a Raft connection.
 #[derive(Clone)]
 pub(super) struct OwnLog {
-    /// Where this seed listens.
+    /// The address at which this seed listens.
     pub(super) me: Address,
-    /// Who speaks, and with whom.
+    /// The hello that identifies both ends.
     pub(super) hello: LogHello,
-    /// What tells whether it has a history.
+    /// The store, which shows whether this seed has a history.
     pub(super) store: Store,
-    /// Who may be at the other end.
+    /// The authenticator for the connection.
     pub(super) guard: Guard,
 }
 
@@ -51,14 +54,14 @@ impl OwnLog {
     }
 }
 
-// ---- asking ----
+// ---- client ----
 
-/// The way to another seed's log.
+/// The client side of the Raft connection to one seed.
 #[derive(Debug)]
 pub(super) struct Route {
     calls: mpsc::Sender<Call>,
     trouble: watch::Receiver<Option<String>>,
-    /// Dials, and carries what is asked, for as long as this lives.
+    /// The task that dials and forwards requests. Dropping this field stops it.
     _carrying: JoinSet<()>,
 }
 
@@ -69,7 +72,7 @@ struct Call {
 }
 
 impl Route {
-    /// One to `seed`, which is dialled on the log's `thread` whenever there is no connection.
+    /// Spawns a task on the Raft `thread` that keeps a connection to `seed` open.
     pub(super) fn open(thread: &Handle, seed: SeedEntry, own: OwnLog) -> Self {
         let (calls, called) = mpsc::channel(CALLS_MAX);
         let (troubles, trouble) = watch::channel(None);
@@ -78,12 +81,12 @@ impl Route {
         Route { calls, trouble, _carrying: carrying }
     }
 
-    /// Asks; while a connection is made, that waits. Where no answer can come, `reply` is dropped.
+    /// Queues a request until it can be sent. Drops `reply` if the queue is full or the connection fails.
     pub(super) fn ask(&self, request: Bytes, reply: oneshot::Sender<Bytes>) {
         let _ = self.calls.try_send(Call { request, reply });
     }
 
-    /// Why there is no connection, where it failed more than once.
+    /// Returns why there is no connection, if connecting has failed more than once.
     pub(super) fn trouble(&self) -> Option<String> {
         self.trouble.borrow().clone()
     }
@@ -103,7 +106,7 @@ async fn carry(
             Err(why) => Some(why),
         };
         match ended {
-            // It may have taken this long to hear that the other seed is gone.
+            // Do not warn of the first failure. The mesh may be about to notice that the seed is gone.
             Some(why) if !backoff.is_fresh() => drop(troubles.send_replace(Some(format!("{seed} {why}")))),
             Some(_) => {}
             None => backoff.reset(),
@@ -112,7 +115,8 @@ async fn carry(
     }
 }
 
-/// Carries what is asked until the connection ends. Says why, if the other end never took it.
+/// Forwards requests until the connection ends. Returns an error text if the other end never sent its hello, or stopped
+/// reading.
 async fn ask_on(
     stream: Stream,
     own: &mut OwnLog,
@@ -121,7 +125,8 @@ async fn ask_on(
 ) -> Option<String> {
     let (inbox, mut events) = mpsc::channel(INBOX_FRAMES_MAX);
     let outbox = connection::spawn((), &own.guard, stream, inbox);
-    let (mut waiting, mut last) = (BTreeMap::<u64, oneshot::Sender<Bytes>>::new(), 0);
+    let mut waiting = BTreeMap::<u64, oneshot::Sender<Bytes>>::new();
+    let mut last = 0;
     let mut why = Some("closed the connection".to_owned());
     let mut said = own.greet(&outbox);
     while said.is_ok() {
@@ -133,7 +138,7 @@ async fn ask_on(
                         troubles.send_replace(None);
                     }
                     LogMessage::Reply { number, reply } => {
-                        // Who asked may wait no longer.
+                        // The caller may have timed out.
                         let _ = waiting.remove(&number).map(|waits| waits.send(reply));
                     }
                     LogMessage::Request { .. } => {}
@@ -157,10 +162,9 @@ async fn ask_on(
     Some("is not reading from the connection".to_owned())
 }
 
-// ---- answering ----
+// ---- server ----
 
-/// Answers on the log's `thread` what another seed's log asks on a connection that it has opened, for as long as what
-/// this returns lives.
+/// Spawns a task on the Raft `thread` that serves an inbound Raft connection. Dropping the result stops the task.
 pub(super) fn answering(
     thread: &Handle,
     own: OwnLog,
@@ -179,7 +183,7 @@ async fn answer(mut own: OwnLog, handover: Handover, mut running: watch::Receive
     if own.greet(&outbox).is_err() {
         return;
     }
-    // Until it runs, what is asked waits.
+    // Requests stay queued until Raft has started.
     let consensus = running.wait_for(Option::is_some).await.map(|running| running.clone());
     let Ok(Some(consensus)) = consensus else { return };
     while let Some(((), event)) = events.recv().await {
@@ -206,8 +210,8 @@ async fn answer(mut own: OwnLog, handover: Handover, mut running: watch::Receive
     }
 }
 
-/// Whether the other seed has lost its directory, and may lead nobody with a history. A cluster's first leader has
-/// none yet either, but this history names it.
+/// Whether the sender has lost its data, and so must not lead a seed that has a history. A cluster's first leader has
+/// no history yet either, but the local history records its directory.
 fn leads_nobody(theirs: LogHello, store: &Store) -> bool {
     !theirs.has_history
         && store.history().is_some_and(|history| !history.is_seated(theirs.from, theirs.directory_id))

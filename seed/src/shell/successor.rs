@@ -1,7 +1,7 @@
-//! `--force-new-cluster`: the operator has lost a majority of the seeds for good, and this one goes on without them.
+//! `--force-new-cluster`: recovers a cluster from this seed alone, after a majority of the seeds is permanently lost.
 //!
-//! As etcd's option of that name, but bound to the cluster that it names: left in a unit file, it does nothing more, as
-//! long as there is a history.
+//! Unlike etcd's option of the same name, it names the cluster to recover. If it is left in a unit file, it has no
+//! further effect while the data directory keeps its history.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use tokio::time::{sleep, timeout};
 use super::node::Options;
 use crate::raft::Store;
 
-/// For how long the other seeds are asked whether they can have anything decided: longer than an election takes, and
-/// the start of processes that were all started together.
+/// The time for which the other seeds are checked for a quorum. It covers an election, and the start of seeds that were
+/// launched together.
 const ASKED_FOR: Duration = Duration::from_secs(6);
 
-/// How often.
+/// The pause between two rounds of checks.
 const ASKED_EVERY: Duration = Duration::from_millis(500);
 
-/// Where that is asked, has the cluster in `store` go on as another one with this seed alone, if it is the one of that
-/// name, and none of its seeds can have anything decided.
+/// Performs `--force-new-cluster` if the option is set. The store must hold the named cluster, and no other seed may
+/// have a quorum.
 ///
-/// Returns the name if that was done now, and not before.
+/// Returns the old cluster's name if this call performed the recovery.
 pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<String>, Failure> {
     let Some(name) = &options.force_new_cluster else { return Ok(None) };
     let data = options.data.display();
@@ -54,7 +54,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let own = options.own.to_string();
     let others = history.seats.values().map(|seat| seat.address.as_str()).filter(|address| *address != own);
     let others: Vec<&str> = others.collect();
-    // With more patience an election takes longer.
+    // A longer failure timeout lengthens elections.
     let asked_for = options.patience.scale(ASKED_FOR).max(ASKED_FOR);
     if !others.is_empty() {
         let asked = others.join(", ");
@@ -72,8 +72,8 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
         return Err(Failure::running(text));
     }
     let chance = entropy();
-    let [directory_id, ..] = chance.as_chunks::<8>().0 else { unreachable!("32 bytes are four numbers") };
-    // Never 0, which stands for no directory.
+    let [directory_id, ..] = chance.as_chunks::<8>().0 else { unreachable!("32 bytes hold four u64 values") };
+    // The directory ID 0 is reserved for "no directory".
     let directory_id = u64::from_le_bytes(*directory_id) | 1;
     let forced = store.go_on_alone(&own, directory_id);
     let cluster = forced.map_err(|error| Failure::running(format!("data directory {data}: {error}")))?;
@@ -85,7 +85,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     Ok(Some(name.clone()))
 }
 
-/// One of these seeds that can have anything decided, if one says so in time.
+/// Returns one of `seeds` that reports itself ready within `time`, if any does.
 async fn who_decides<'a>(guard: &Guard, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
     let one_says_so = async {
         loop {
@@ -100,7 +100,7 @@ async fn who_decides<'a>(guard: &Guard, seeds: &[&'a str], time: Duration) -> Op
     timeout(time, one_says_so).await.ok()
 }
 
-/// The line of the log that tells of it.
+/// Returns the `CLUSTER_CHANGED` event, if this run performed a recovery.
 pub(super) fn line(store: &Store, options: &Options) -> Option<Line> {
     options.force_new_cluster.as_ref()?;
     let history = store.history()?;

@@ -1,4 +1,4 @@
-//! What a simulation sees of the seeds that run in it: every step of their cores.
+//! A hook through which a simulation observes every step of the seed cores on its thread.
 
 use std::cell::RefCell;
 
@@ -6,12 +6,12 @@ use coterie_common::{Address, Instant};
 
 use crate::core::{Effect, Input, Seed};
 
-/// Whoever looks on.
+/// An observer of core steps.
 pub trait Tap {
-    /// The core of the seed at `me` is about to be told this.
+    /// Called before the core of the seed at `me` handles `input`.
     fn told(&mut self, me: Address, input: &Input, core: &Seed);
 
-    /// It wants this done, and is like that now.
+    /// Called after a step, with its effects and the updated core.
     fn wanted(&mut self, me: Address, effects: &[Effect], core: &Seed);
 }
 
@@ -19,12 +19,12 @@ thread_local! {
     static TAP: RefCell<Option<Box<dyn Tap>>> = const { RefCell::new(None) };
 }
 
-/// From now on `tap` sees the seeds of this thread.
+/// Installs `tap` for all seeds on this thread.
 pub fn put(tap: impl Tap + 'static) {
     TAP.set(Some(Box::new(tap)));
 }
 
-/// A step that is seen.
+/// Steps the core, and calls the installed tap before and after.
 pub(super) fn step(core: &mut Seed, me: Address, now: Instant, input: Input) -> Vec<Effect> {
     TAP.with_borrow_mut(|tap| tap.iter_mut().for_each(|tap| tap.told(me, &input, core)));
     let effects = core.step(now, input);

@@ -1,4 +1,4 @@
-//! Whether anything can be decided, as this seed sees it; and what is said of that.
+//! Quorum checks, and the events and health warnings that report them.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use crate::core::context::Context;
 use crate::core::registry::Registry;
 
 impl Leadership {
-    /// Says when no majority is available any more, and when one is again. An election in between is neither: only
-    /// who is there counts. Asked at each upkeep.
+    /// Logs `QUORUM_LOST` or `QUORUM` when the availability of a quorum changes. Only available seeds count, so an
+    /// election causes neither event. Called in each upkeep pass.
     pub(crate) fn note_quorum(&mut self, cx: &mut Context, registry: &Registry) {
-        // Where there are two sets, the one that lacks more.
+        // In a joint configuration, report the set with the smaller margin.
         let of_set =
             |set: &BTreeSet<SeedId>| (self.available(cx.now, registry, set), majority(set.len()), set.len());
         let spare = |(available, needed, _): &(usize, usize, usize)| *available as i64 - *needed as i64;
@@ -21,7 +21,7 @@ impl Leadership {
         let Some((available, needed, seeds)) = sets.min_by_key(spare) else { return };
         let has_quorum = available >= needed;
         let event = match (self.had_quorum, has_quorum) {
-            // Before the first time there is nothing to be lost: LEADER tells of it.
+            // The first quorum needs no event, because `LEADER` reports it.
             (None, false) | (Some(true), true) | (Some(false), false) => return,
             (None, true) => return self.had_quorum = Some(true),
             (Some(true), false) => "QUORUM_LOST",
@@ -31,19 +31,20 @@ impl Leadership {
         cx.log(Line::new(event).with("available", available).with("needed", needed).with("seeds", seeds));
     }
 
-    /// What keeps this seed from its work, if anything does. Asked at each upkeep.
+    /// Sets or clears the warnings about commits and voter changes. Called in each upkeep pass.
     pub(crate) fn note_troubles(&self, cx: &mut Context, registry: &Registry) {
-        // Before there is a cluster, what it waits for is known to the shell.
+        // Before the bootstrap, the shell reports what the seed is waiting for.
         let undecided = registry.cluster().is_some().then(|| self.undecided(cx.now, registry)).flatten();
         cx.trouble("this seed cannot commit changes", undecided);
-        // Said by every seed, for whoever is asked: a seed that was removed must run until then.
+        // Every seed reports this, so that the operator sees it on any of them. A removed seed must keep running until
+        // the change completes.
         let wanted = registry.voters_wanted();
         let is_changing = registry.cluster().is_some() && registry.seed_sets() != [wanted.clone()];
         let waits = is_changing.then(|| self.lacks(cx.now, registry, &wanted)).flatten();
         cx.trouble("a change of voters is blocked", waits);
     }
 
-    /// What these voters lack to decide anything; none if they can.
+    /// Describes the missing seeds if `voters` has no available quorum.
     fn lacks(&self, now: Instant, registry: &Registry, voters: &BTreeSet<SeedId>) -> Option<String> {
         let available = self.available(now, registry, voters);
         let needed = majority(voters.len());
@@ -56,7 +57,7 @@ impl Leadership {
         })
     }
 
-    /// Why nothing can be decided, as this seed sees it; none where it can.
+    /// Returns why this seed cannot commit changes, or `None` if it can.
     fn undecided(&self, now: Instant, registry: &Registry) -> Option<String> {
         if let Some(text) = registry.seed_sets().iter().find_map(|set| self.lacks(now, registry, set)) {
             return Some(text);

@@ -1,4 +1,4 @@
-//! What a leader has the log record of the seeds that it is connected with.
+//! The entries that a leader proposes to record the seeds' directory IDs, their keys and the lease duration.
 
 use coterie_common::KeyChange;
 use coterie_common::message::SeedId;
@@ -9,10 +9,10 @@ use crate::core::entry::Body;
 use crate::core::registry::Registry;
 
 impl Leadership {
-    /// A seed that was late at the founding, or is new, may take part once its directory is in the log.
+    /// Proposes the directory ID of each connected seed that has none recorded, because it is new or missed the
+    /// bootstrap. Such a seed receives no entries until then.
     ///
-    /// Until then it is not sent the log. Asked at each upkeep, so an entry that is on its way may be proposed again;
-    /// the second changes nothing.
+    /// Called in each upkeep pass, so a pending entry may be proposed twice. The duplicate has no effect.
     pub(crate) fn record_directories(&mut self, cx: &mut Context, registry: &Registry) {
         if !self.leads() {
             return;
@@ -27,8 +27,9 @@ impl Leadership {
         }
     }
 
-    /// A seed that goes by another key has no vote until that key is in the log; and an open cluster is a closed one
-    /// once the list of its leader has a key for each seed. Proposed as the directories are.
+    /// Proposes the seeds' key rotations, because a seed cannot vote with a key that the log does not record. Also
+    /// makes an insecure cluster secure once the leader's seed list has a key for every seed. Duplicates have no
+    /// effect.
     pub(crate) fn record_keys(&self, cx: &mut Context, registry: &Registry) {
         if !self.leads() || registry.cluster().is_none() {
             return;
@@ -53,7 +54,8 @@ impl Leadership {
         due.into_iter().for_each(|body| cx.propose(body));
     }
 
-    /// Seeds promise no longer leases than the log has. Proposed as the directories are.
+    /// Proposes the configured lease duration if it exceeds the recorded one, because seeds grant no lease longer than
+    /// the log allows. Duplicates have no effect.
     pub(crate) fn record_lease(&self, cx: &mut Context, registry: &Registry) {
         if self.leads() && registry.lease() < cx.config.lease {
             cx.propose(Body::Lease(cx.config.lease));

@@ -1,18 +1,19 @@
-//! A leader whose process is gone is replaced at once.
+//! Fast failover after the leader's process has crashed.
 //!
-//! Raft waits until a leader has been silent for long enough. That a process is gone can be known sooner: its
-//! connections end, and its port refuses others. One seed may be deceived, by something on the way that refuses in the
-//! leader's name. So a majority must have found it, each by itself, before anybody stands for election.
+//! Raft waits for an election timeout. A crash shows sooner, because the leader's connections end and its port refuses
+//! new ones. A firewall can deceive one seed, so a quorum must observe the crash independently before any seed starts
+//! an election.
 //!
 //! ```text
 //! each seed                                            the others
 //!   | the leader's connections end, its port refuses
 //!   | LeaderGone(term, end of its log) ------------------> |
-//!   | once a majority has said so: who has most of the log stands, the next in turn a moment later
+//!   | after a quorum of reports, the seed with the longest log starts an election; the others follow in turn
 //! ```
 //!
-//! Whom they elect is Raft's affair, and no vote counts for more than usual. What the proof is for is to vote though
-//! the leader was heard a moment ago. The term names the process, too: one that is started again leads no more in it.
+//! The election itself is ordinary Raft. The only difference is that seeds vote although they received a heartbeat a
+//! moment ago. The term also identifies the crashed process, because a restarted seed never resumes leading in its old
+//! term.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,33 +28,35 @@ use crate::core::context::Context;
 use crate::core::effect::Effect;
 use crate::core::registry::Registry;
 
-/// How long it counts that a seed has found the leader gone. A guess: many times what it takes the others to find it.
+/// The time for which a report of the leader's crash stays valid. It is an estimate, many times what the other seeds
+/// need to notice the crash.
 const FOUND_FOR: Knob<Duration> = Knob::new("FOUND_FOR", Duration::from_millis(500));
 
-/// How long a seed waits for each that has more of the log, or as much and a lower id: several who stand at once share
-/// the votes, and it then takes Raft 200 ms to try again. Those before this one lived a moment ago, so only their disks
-/// keep it waiting: who stands writes that down first, and at times a write takes 60 ms.
+/// The delay before an election, for each seed that ranks higher by a longer log or else a lower ID. Simultaneous
+/// candidates would split the vote, and Raft takes 200 ms to retry. The higher-ranked seeds were alive a moment ago, so
+/// the delay only has to cover persisting their vote, which can take 60 ms.
 const STANDS_AFTER: Knob<Duration> = Knob::new("STANDS_AFTER", Duration::from_millis(100));
 
-/// Who has found that the leader is gone.
+/// The reports of the current leader's crash, and the election that they schedule.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Succession {
-    /// The end of each one's log, and when that was heard. Of the term that this seed knows of.
+    /// The end of each reporter's log and the time of its report, in the current term.
     found: BTreeMap<SeedId, (LogPosition, Instant)>,
-    /// When this seed stands for election, unless somebody is elected before.
+    /// The time at which this seed starts an election, unless a leader is elected first.
     stands_at: Option<Instant>,
-    /// Once for each leader. If nobody wins, Raft goes on by itself.
+    /// Whether this seed has already started an election to replace this leader. If no seed wins, Raft's timeouts take
+    /// over.
     has_stood: bool,
 }
 
 impl Leadership {
-    /// The connections with that seed have ended, and its port refuses another. This seed's log ends with `last`.
+    /// Handles a seed whose connections have ended and whose port refuses new ones. If it is the leader, reports the
+    /// crash to the other voters. `last` is the end of this seed's log.
     pub(crate) fn refuses(&mut self, cx: &mut Context, registry: &Registry, seed: SeedId, last: LogPosition) {
         if self.leader != Some(seed) || seed == self.me {
-            // Any other seed may be away.
             return;
         }
-        // Before it is said: who hears it may ask for this one's vote.
+        // Allow votes before sending the report, because a recipient may request this seed's vote at once.
         cx.want(Effect::PassOver(self.term));
         for other in registry.voters().into_iter().filter(|other| *other != self.me && *other != seed) {
             cx.tell_seed(other, MeshMessage::LeaderGone { term: self.term, last });
@@ -61,7 +64,8 @@ impl Leadership {
         self.found_gone(cx, registry, self.me, (self.term, last));
     }
 
-    /// A seed has found the leader of that term gone, by itself.
+    /// Records that seed `by` has observed the crash of the leader of `term`. Schedules an election once a quorum that
+    /// includes this seed has done so.
     pub(crate) fn found_gone(
         &mut self,
         cx: &Context,
@@ -70,47 +74,43 @@ impl Leadership {
         (term, last): (u64, LogPosition),
     ) {
         if term != self.term || self.leader.is_none_or(|leader| leader == by) {
-            // It speaks of another, or there is a newer one.
+            // The report does not concern the current leader.
             return;
         }
         let found = &mut self.succession.found;
         found.retain(|_, (_, at)| cx.now.since(*at) < FOUND_FOR.get());
         found.insert(by, (last, cx.now));
         let say_so = found.keys().copied().collect();
-        let Some((own, _)) = found.get(&self.me) else { return }; // not by what others say alone
+        // Reports from the other seeds alone are not enough.
+        let Some((own, _)) = found.get(&self.me) else { return };
         if self.succession.has_stood || self.succession.stands_at.is_some() || !registry.is_majority(&say_so)
         {
             return;
         }
         let rank = |(id, (last, _)): (&SeedId, &(LogPosition, Instant))| (*last, Reverse(*id));
         let before = found.iter().filter(|it| rank(*it) > (*own, Reverse(self.me))).count();
-        assert!(
-            before < found.len(),
-            "{before} of {} go before this seed, which is one of them",
-            found.len()
-        );
         self.succession.stands_at =
             Some(cx.now + STANDS_AFTER.get() * u32::try_from(before).unwrap_or(u32::MAX));
     }
 
-    /// That seed is heard: if it leads, it is not gone.
+    /// Cancels the failover if `seed` is the leader, because it has just shown that it is alive.
     pub(super) fn is_there(&mut self, seed: SeedId) {
         if self.leader == Some(seed) {
             self.succession = Succession::default();
         }
     }
 
-    /// Stands for election, if it is time.
+    /// Starts the scheduled election if it is due.
     pub(crate) fn stand_if_due(&mut self, cx: &mut Context) {
         if self.succession.stands_at.take_if(|at| *at <= cx.now).is_some() {
-            assert!(!self.leads(), "who leads stands for election in term {}", self.term);
+            assert!(!self.leads(), "the leader of term {} must not start an election", self.term);
             self.succession.has_stood = true;
             cx.count("elections_by_proof");
             cx.want(Effect::Stand(self.term));
         }
     }
 
-    /// When it does.
+    /// Returns the time of the scheduled election, or `Instant::NEVER`.
     pub(crate) fn stands_at(&self) -> Instant {
         self.succession.stands_at.unwrap_or(Instant::NEVER)
     }

@@ -1,10 +1,10 @@
-//! At the leader: which members no seed has a session with, and for how long.
+//! The leader's record of members that have no session with any seed.
 //!
-//! Seeds act on absence, not on breakage: that is how a death is found of which no neighbour is left to tell.
+//! Absence reveals a death when no neighbour is left to report it. One closed session proves little, because its seed
+//! may have stopped or the peer may be switching seeds. A member therefore counts as absent only after it has had no
+//! session anywhere for some time.
 //!
-//! A session that ended says little: its seed may have stopped, or the peer may be changing seeds. So only who is held
-//! nowhere is missed, and that for a while. Left out: heartbeats of members in the log, which would make it write
-//! without end.
+//! Members do not heartbeat through the Raft log, because the seeds would then write continuously.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,46 +14,45 @@ use coterie_common::limits::ABSENCE_GRACE;
 use coterie_common::message::SeedId;
 use coterie_common::{Backoff, Instant, MemberId};
 
-/// A lost ballot about an absent member is held again after this, doubling. Members that are alive all the same must
-/// not keep the seeds busy; and one that dies meanwhile is known after so long at the latest, whoever leaves it alone.
-/// Both are guesses.
+/// The minimum and maximum backoff before a rejected ballot on an absent member is retried. The backoff stops live
+/// members from keeping the seeds busy. The maximum bounds the time to detect a later death that no peer reports.
+/// Neither value is measured.
 const AGAIN: Knob<(Duration, Duration)> =
     Knob::new("seed/absence/AGAIN", (Duration::from_secs(1), Duration::from_secs(15)));
 
-/// Who holds whom, and who is missed.
+/// The members that have sessions at each seed, and those that have none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Absences {
-    /// A member may hold sessions of several seeds.
+    /// The members that each seed has sessions with. A member may appear under several seeds.
     held_by: BTreeMap<SeedId, BTreeSet<MemberId>>,
     absent: BTreeMap<MemberId, Absence>,
-    /// No absence is acted on before: sessions are being opened again. They are counted meanwhile, so that a death in
-    /// that time is found at its end.
+    /// The end of the grace period after an election, in which peers reopen their sessions. Absences are timed during
+    /// it, so that a death is found as soon as it ends.
     acted_on_from: Instant,
 }
 
 #[derive(Clone, Debug)]
 struct Absence {
     since: Instant,
-    /// After a lost ballot: when the next may be held.
+    /// The time of the next ballot, after one was rejected.
     again: Option<Instant>,
-    /// Begins anew when somebody holds the member again.
+    /// The backoff between ballots. It resets when the member has a session again.
     backoff: Backoff,
 }
 
 impl Absences {
-    /// Forgets everything: all seeds report again. Absences are timed anew, since it is unknown which members have
-    /// sessions now.
+    /// Forgets all reports and absences. The seeds report again, and absences are timed from the start.
     pub(super) fn clear(&mut self) {
         self.held_by.clear();
         self.absent.clear();
     }
 
-    /// There was an election: nobody is missed for a while.
+    /// Starts the grace period that follows an election.
     pub(super) fn be_graceful(&mut self, now: Instant) {
         self.acted_on_from = now + ABSENCE_GRACE.get();
     }
 
-    /// A seed told whose sessions it holds, or what has changed of that.
+    /// Applies a seed's report of its sessions. If `whole` is set, the report replaces the earlier ones.
     pub(super) fn take(&mut self, from: SeedId, whole: bool, held: Vec<MemberId>, lost: Vec<MemberId>) {
         let held_by = self.held_by.entry(from).or_default();
         if whole {
@@ -65,28 +64,28 @@ impl Absences {
         }
     }
 
-    /// The seeds that have a session with this member.
+    /// Returns the seeds that have a session with `member`.
     pub(super) fn holders(&self, member: MemberId) -> impl Iterator<Item = SeedId> {
         self.held_by.iter().filter(move |(_, held)| held.contains(&member)).map(|(seed, _)| *seed)
     }
 
-    /// A seed is gone, and the sessions it held with it.
+    /// Forgets the sessions of a seed that has disconnected.
     pub(super) fn seed_down(&mut self, seed: SeedId) {
         self.held_by.remove(&seed);
     }
 
-    /// Seeds that are none any more hold nobody, whatever they told last and nobody took back.
+    /// Forgets the sessions of removed seeds, which will never retract their last report.
     pub(super) fn leave_out(&mut self, is_gone: impl Fn(SeedId) -> bool) {
         self.held_by.retain(|seed, _| !is_gone(*seed));
     }
 
-    /// A member is gone. What seeds hold of it they report as lost themselves.
+    /// Forgets the absence of a removed member. The seeds report the end of its sessions themselves.
     pub(super) fn forget(&mut self, member: MemberId) {
         self.absent.remove(&member);
     }
 
-    /// The members whose sessions no seed has held for `time`, without those about whom a ballot was lost too recently.
-    /// Only seeds count that are there. To be called regularly: it is also how it learns who is there again.
+    /// Updates the absences, counting only seeds that are available. Returns the members that have had no session for
+    /// `time` and are not in backoff. Call it regularly, because it also clears the absences that have ended.
     pub(super) fn over(
         &mut self,
         now: Instant,
@@ -111,27 +110,27 @@ impl Absences {
                 over.push(member);
             }
         }
-        // Counted nevertheless, so `since` is right when the time has come.
+        // The loop runs during the grace period too, so that `since` is correct when it ends.
         if now < self.acted_on_from { Vec::new() } else { over }
     }
 
-    /// Whether nobody held a session of that member when it was last looked.
+    /// Whether `member` had no session at the last poll.
     pub(super) fn is_missed(&self, member: MemberId) -> bool {
         self.absent.contains_key(&member)
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// If an invariant is violated.
     pub(super) fn verify(&self) {
         let early =
             self.absent.iter().find(|(_, absence)| absence.again.is_some_and(|at| at < absence.since));
-        assert!(early.is_none(), "a ballot about an absence is to be held before it began: {early:?}");
+        assert!(early.is_none(), "a ballot is scheduled before its absence began: {early:?}");
     }
 
-    /// The ballot about an absent member was lost. Nothing, if it was not absent: the ballot was about a report.
-    /// `chance` is between 0 and 1: many that are absent together are not all asked about again at once.
+    /// Schedules a retry after a rejected ballot. Does nothing if the member is not absent, because the ballot then
+    /// came from a report. `jitter`, between 0 and 1, spreads out the retries of members that are absent together.
     pub(super) fn rejected(&mut self, now: Instant, member: MemberId, chance: f64) {
         if let Some(absence) = self.absent.get_mut(&member) {
             absence.again = Some(now + absence.backoff.pause_with_jitter(chance));
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "is to be held before it began")]
+    #[should_panic(expected = "scheduled before its absence began")]
     fn an_absence_that_would_be_voted_on_before_it_began_is_found() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut absences = Absences::default();

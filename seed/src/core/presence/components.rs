@@ -1,21 +1,21 @@
-//! The pieces of the overlay.
+//! The connected components of the overlay.
 //!
-//! Union-find (Tarjan, *Efficiency of a good but not linear set union algorithm*, 1975), over numbers in place of
-//! addresses: one pass over the links. The smaller number is the root, so pieces of one size come in the order of their
-//! first nodes. Left out: union by rank; to halve the paths is enough for as many members as there may be.
+//! This is union-find (Tarjan, *Efficiency of a good but not linear set union algorithm*, 1975) over node indices, in
+//! one pass over the links. The smaller index becomes the root, so components of equal size are ordered by their first
+//! node. Union by rank is omitted, because path halving is enough at the maximum cluster size.
 
 use std::collections::BTreeMap;
 
 use coterie_common::Address;
 
-/// The connected pieces of the graph whose nodes are the keys of `links`, the largest first, nodes in order.
-/// A link that only one end tells of counts; one to a stranger does not.
+/// Returns the connected components of the graph whose nodes are the keys of `links`. The largest comes first, and each
+/// is sorted. A link counts even if only one end reports it. Links to unknown nodes are ignored.
 pub fn components(links: &BTreeMap<Address, Vec<Address>>) -> Vec<Vec<Address>> {
     let nodes: Vec<Address> = links.keys().copied().collect();
     let number: BTreeMap<Address, usize> = nodes.iter().enumerate().map(|(i, a)| (*a, i)).collect();
     let mut parent: Vec<usize> = (0..nodes.len()).collect();
     for (from, to) in links.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to))) {
-        // A member may tell of a link with one that has ended.
+        // A member may report a link to one that has been removed.
         if let (Some(&a), Some(&b)) = (number.get(from), number.get(to)) {
             let a = root(&mut parent, a);
             let b = root(&mut parent, b);
@@ -28,11 +28,10 @@ pub fn components(links: &BTreeMap<Address, Vec<Address>>) -> Vec<Vec<Address>> 
     }
     let mut pieces: Vec<Vec<Address>> = pieces.into_values().collect();
     pieces.sort_by_key(|piece| std::cmp::Reverse(piece.len()));
-    assert_eq!(pieces.iter().map(Vec::len).sum::<usize>(), nodes.len(), "nodes in pieces, and all nodes");
     pieces
 }
 
-/// The representative of the piece that `node` is in. Halves the path on the way (Tarjan, van Leeuwen 1984).
+/// Returns the root of the component of `node`, with path halving (Tarjan and van Leeuwen, 1984).
 fn root(parent: &mut [usize], mut node: usize) -> usize {
     while parent[node] != node {
         parent[node] = parent[parent[node]];

@@ -1,15 +1,11 @@
-//! What is true for a moment and never logged: who holds whose session, and the links of the overlay.
+//! Soft state that is never in the Raft log: the members' sessions and the overlay's links.
 //!
-//! Each seed tells the leader what changed, whole after an election (SOFT_STATE, after Clark, *The design philosophy of
-//! the DARPA internet protocols*, 1988: state that is lost and made again without harm). The leader reads three things
-//! from it: who is absent, where the overlay has come apart, and how well connected each member is.
+//! Each seed sends the leader its changes in `SoftState` messages, and its whole state after an election. Losing this
+//! state is harmless, because it is rebuilt (Clark, *The design philosophy of the DARPA internet protocols*, 1988). The
+//! leader derives the absent members, the overlay's components and each member's degree from it.
 //!
-//! *Owns.* The links that members told of, what of it the leader was told, who is absent, the pieces of the overlay,
-//! and which lives ended lately.
-//!
-//! *May read.* The context and the registry.
-//!
-//! *Never.* Is a reason by itself to remove anybody: an absence opens a ballot, and every seed probes.
+//! This module also remembers recently removed members. It reads only the context and the registry. It never removes a
+//! member: an absence opens a ballot, in which every seed probes.
 
 mod absence;
 pub mod components;
@@ -35,78 +31,79 @@ use topology::Topology;
 use crate::core::context::Context;
 use crate::core::registry::Registry;
 
-/// A juror that ended so lately may still have voted.
+/// The time for which the vote of a removed juror still counts.
 const ENDED_LATELY: Knob<Duration> = Knob::new("ENDED_LATELY", Duration::from_secs(2));
 
-/// A piece of soft state, in bytes: half of a frame.
+/// The maximum size of one soft state message, which is half a frame.
 const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
-/// What a member, or the number of its links, takes of it at most.
+/// An upper bound on the encoded size of one member or one link.
 const MEMBER_BYTES: usize = 32;
 
-/// Soft state that may come before the news of an election: some pieces from each seed, a megabyte each at most.
+/// The maximum number of soft state messages buffered for a term that this seed has not seen yet. Each seed may send
+/// several, of up to 1 MiB each.
 const EARLY_MAX: Knob<usize> = Knob::new("EARLY_MAX", 256);
 
-/// Links of members whose admission this registry has not seen are kept for so many of them.
+/// The maximum number of link reports kept for members that this registry does not contain yet.
 const EARLY_LINKS_MAX: Knob<usize> = Knob::new("EARLY_LINKS_MAX", 1_024);
 
-/// What this seed knows for the moment, and what it told.
+/// A seed's soft state, and the part of it that was sent to the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Presence {
     topology: Topology,
     absences: Absences,
     repair: Repair,
-    /// Whose sessions the leader was told that this seed holds. The next differences are taken from this.
+    /// The members with sessions here, as last reported to the leader. The next report is a difference from this set.
     told_held: BTreeSet<MemberId>,
-    /// Whether the next is told whole, since what the leader has of it is not known.
+    /// Whether the next report must be complete, because the leader's copy is unknown.
     whole_is_due: bool,
-    /// What the leader was told that this seed can do about doubts.
+    /// The probe capacity that was last reported to the leader.
     told_means: Option<Means>,
-    /// At the leader: what each seed told of that.
+    /// At the leader, the probe capacity of each seed.
     means: BTreeMap<SeedId, Means>,
-    /// At the leader: when each seed told what it told last, by its own clock. What was said before that may still
-    /// come, on a connection that the seed has given up.
+    /// At the leader, the timestamp of each seed's latest report, by the sender's clock. An older report can still
+    /// arrive on a connection that the sender has abandoned.
     told_at: BTreeMap<SeedId, Timestamp>,
     tell_next: Instant,
-    /// Soft state of a term that this seed has not heard of yet.
+    /// Soft state for a term that this seed has not seen yet.
     early: Vec<(SeedId, SoftState)>,
-    /// Members that ended lately, and when. Reports that name them as jurors are still good.
+    /// Recently removed members and their removal times. Reports that name them as jurors are still valid.
     ended: BTreeMap<MemberId, Instant>,
 }
 
 impl Presence {
     // ---- members ----
 
-    /// A member is new.
+    /// Handles a member's admission.
     pub(crate) fn admit(&mut self, member: MemberId) {
         self.topology.admit(member);
     }
 
-    /// A member is gone.
+    /// Forgets the links and the absence of a removed member.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.topology.forget(member);
         self.absences.forget(member);
     }
 
-    /// A life has ended: its votes in juries still count for a moment.
+    /// Records a member's removal, so that its jury votes count for a short time more.
     pub(crate) fn life_ended(&mut self, now: Instant, member: MemberId) {
         self.ended.insert(member, now);
     }
 
-    /// Whether a life has ended lately.
+    /// Whether `member` was removed recently.
     pub(crate) fn ended_lately(&self, member: MemberId) -> bool {
         self.ended.contains_key(&member)
     }
 
-    /// Forgets the lives that ended too long ago.
+    /// Forgets the removals that are older than `REMOVED_JUROR_GRACE`.
     pub(crate) fn expire(&mut self, now: Instant) {
         self.ended.retain(|_, at| now.since(*at) <= ENDED_LATELY.get());
     }
 
     // ---- links ----
 
-    /// A member told this seed of its links, if it may and there is room for them. If not, that is counted, not
-    /// answered: a peer tells its links again when they change.
+    /// Stores a member's link report if it is allowed and within the capacity. Returns whether it was stored. A dropped
+    /// report needs no reply, because a peer reports its links again when they change.
     #[must_use]
     pub(crate) fn told_of_links(&mut self, registry: &Registry, member: MemberId, links: Links) -> bool {
         let has_room = self.topology.len() < registry.members().len() + EARLY_LINKS_MAX.get();
@@ -118,21 +115,21 @@ impl Presence {
         is_welcome
     }
 
-    /// Whom each member tells that it is linked with, as far as is known here.
+    /// Returns the neighbours that each member has reported.
     pub(crate) fn links(&self) -> impl Iterator<Item = (Address, Vec<Address>)> + '_ {
         self.topology.links().map(|(member, links)| (*member, links.clone()))
     }
 
-    /// How many links a member has, as far as is known here.
+    /// Returns the known number of links of `member`.
     pub(crate) fn degree(&self, member: Address) -> u32 {
         self.topology.degree(member)
     }
 
-    // ---- telling the leader ----
+    // ---- reporting to the leader ----
 
-    /// The leader is another one, or is connected anew: it is told everything, for what was on the way may be lost, and
-    /// otherwise only differences are told. In a new term this seed forgets what it was told itself. Within a term it
-    /// does not: nobody would repeat it.
+    /// Makes the next report complete, because the leader has changed or reconnected and differences may have been
+    /// lost. In a new term, also forgets the other seeds' reports. Within a term they are kept, because no seed would
+    /// repeat them.
     pub(crate) fn tell_anew(&mut self, is_new_term: bool) {
         self.whole_is_due = true;
         if is_new_term {
@@ -141,14 +138,14 @@ impl Presence {
         }
     }
 
-    /// There was an election.
+    /// Handles an election: starts the grace period for absences and makes a report due.
     pub(crate) fn new_leader(&mut self, now: Instant) {
         self.absences.be_graceful(now);
         self.repair.begin_anew();
         self.tell_next = now;
     }
 
-    /// Whether it is time to tell the leader what is new; the next time is later.
+    /// Returns whether a report to the leader is due, and if so schedules the next one.
     #[must_use]
     pub(crate) fn is_time_to_tell(&mut self, now: Instant) -> bool {
         let is_time = now >= self.tell_next;
@@ -158,8 +155,8 @@ impl Presence {
         is_time
     }
 
-    /// What to tell the leader, in pieces, if anything has changed since it was told last. Whole it is told also if
-    /// there is nothing: the leader is to know that.
+    /// Returns the fragments of the next report to the leader, or none if nothing has changed. A complete report is
+    /// sent even if it is empty, because it replaces the leader's copy.
     #[must_use]
     pub(crate) fn news(
         &mut self,
@@ -168,32 +165,30 @@ impl Presence {
         (term, at): (u64, Timestamp),
     ) -> Vec<SoftState> {
         let whole = std::mem::take(&mut self.whole_is_due);
-        let (new, lost): (Vec<_>, Vec<_>) = match whole {
-            true => (held.iter().copied().collect(), Vec::new()),
-            false => (
+        let (new, lost): (Vec<_>, Vec<_>) = if whole {
+            (held.iter().copied().collect(), Vec::new())
+        } else {
+            (
                 held.difference(&self.told_held).copied().collect(),
                 self.told_held.difference(&held).copied().collect(),
-            ),
+            )
         };
         let links = self.topology.news(whole, &held);
         self.told_held = held;
         let known = self.told_means.replace(own_means).filter(|_| !whole);
         let means = Some(own_means).filter(|own| known != Some(*own));
         let anything = whole || !new.is_empty() || !lost.is_empty() || !links.is_empty() || means.is_some();
-        match anything {
-            true => in_pieces(SoftState { whole, held: new, lost, links, term, at, means }),
-            false => Vec::new(),
-        }
+        if anything { in_pieces(SoftState { whole, held: new, lost, links, term, at, means }) } else { Vec::new() }
     }
 
     // ---- at the leader ----
 
-    /// A seed told what it knows. What is told late of a life that has ended is of no use to anybody.
+    /// Applies another seed's report, ignoring the links of members that have been removed since.
     pub(crate) fn take(&mut self, registry: &Registry, from: SeedId, state: SoftState) {
         self.absorb(from, state, |member| registry.may_tell_of_links(member));
     }
 
-    /// What this seed knows itself, where it leads. It was judged when it was told.
+    /// Applies the leader's own report. Its links were validated when the members reported them.
     pub(crate) fn take_own(&mut self, me: SeedId, state: SoftState) {
         self.absorb(me, state, |_| true);
     }
@@ -206,20 +201,20 @@ impl Presence {
             self.absences.take(from, whole, held, lost);
             self.means.extend(means.map(|means| (from, means)));
         }
-        // Links need no date: they are numbered.
+        // Link reports have sequence numbers, so they need no timestamp check.
         for (member, links) in links.into_iter().filter(|(member, _)| is_welcome(*member)) {
             self.topology.put(member, links);
         }
     }
 
-    /// A seed told something of a term of which this one has not heard yet.
+    /// Buffers a report for a term that this seed has not seen yet.
     pub(crate) fn keep_early(&mut self, from: SeedId, state: SoftState) {
         if self.early.len() < EARLY_MAX.get() {
             self.early.push((from, state));
         }
     }
 
-    /// What was told too early of that term is taken; of earlier ones, forgotten.
+    /// Applies the buffered reports of `term`, and drops those of earlier terms.
     pub(crate) fn take_early(&mut self, registry: &Registry, term: u64) {
         for (from, state) in std::mem::take(&mut self.early) {
             match state.term.cmp(&term) {
@@ -230,25 +225,27 @@ impl Presence {
         }
     }
 
-    /// A seed is gone, and the sessions it held with it. What it told of links stays: links do not depend on seeds.
+    /// Forgets the sessions and the probe capacity of a disconnected seed. Its link reports are kept, because links do
+    /// not depend on seeds.
     pub(crate) fn seed_down(&mut self, seed: SeedId) {
         self.absences.seed_down(seed);
         self.means.remove(&seed);
         self.told_at.remove(&seed);
-        // Likewise of what it told before this seed had heard of the election.
+        // Do the same in the seed's buffered reports.
         for (_, state) in self.early.iter_mut().filter(|(from, _)| *from == seed) {
             state.held.clear();
             state.means = None;
         }
     }
 
-    /// What these seeds can do about doubts, as far as they told.
+    /// Returns the probe capacities that `seeds` have reported.
     pub(crate) fn means_of(&self, seeds: &[SeedId]) -> Vec<Means> {
         seeds.iter().filter_map(|seed| self.means.get(seed).copied()).collect()
     }
 
-    /// The members that have been absent for too long. The caller opens ballots about them; they are named again until
-    /// one is lost or they are back. What a seed told counts only while it is there: who stands still holds nobody.
+    /// Returns the members that have been absent for too long, on which the caller opens ballots. A member is returned
+    /// again until its ballot is rejected or it has a session. Only available seeds count, because a stalled seed's
+    /// report is stale.
     #[must_use]
     pub(crate) fn absent(
         &mut self,
@@ -261,17 +258,18 @@ impl Presence {
         self.absences.over(cx.now, registry.members().map(|member| member.id), time, is_there)
     }
 
-    /// Whether no seed held a session of that member when it was last looked.
+    /// Whether `member` had no session with any seed at the last poll.
     pub(crate) fn is_missed(&self, member: MemberId) -> bool {
         self.absences.is_missed(member)
     }
 
-    /// The ballot about an absent member was lost. The next waits, longer each time.
+    /// Backs off after a rejected ballot on an absent member.
     pub(crate) fn absence_rejected(&mut self, cx: &mut Context, member: MemberId) {
         self.absences.rejected(cx.now, member, cx.rng.random());
     }
 
-    /// Who is to dial whom, to join an overlay that fell apart. Only some seeds can tell anybody now.
+    /// Returns the dials that would reconnect a split overlay. Orders are routed only through seeds that satisfy
+    /// `is_reachable`.
     #[must_use]
     pub(crate) fn dial_orders(
         &mut self,
@@ -283,23 +281,23 @@ impl Presence {
         self.repair.orders(cx.now, registry, &self.topology, holder, &mut cx.rng)
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// If an invariant is violated.
     pub(crate) fn verify(&self) {
         self.topology.verify();
         self.absences.verify();
         let early = self.early.len();
         assert!(
             early <= EARLY_MAX.get(),
-            "{early} pieces of soft state came early, {EARLY_MAX} are the most"
+            "{early} early soft state messages exceed the limit of {EARLY_MAX}"
         );
     }
 }
 
-/// Splits what does not fit one message. If `whole`, the first piece replaces what was told before, and the others
-/// add to it. They are sent together, long before a member that a later one names counts as absent.
+/// Splits a report into fragments that each fit in a frame. If `whole` is set, the first fragment replaces the earlier
+/// state and the others add to it. All are sent together, so a member in a later fragment does not time out as absent.
 fn in_pieces(state: SoftState) -> Vec<SoftState> {
     let SoftState { whole, held, lost, links, term, at, means } = state;
     let piece = SoftState { whole: false, held: Vec::new(), lost, links: Vec::new(), term, at, means: None };
@@ -314,11 +312,11 @@ fn in_pieces(state: SoftState) -> Vec<SoftState> {
     };
     for member in held {
         room_for(&mut pieces, MEMBER_BYTES);
-        pieces.last_mut().unwrap_or_else(|| unreachable!("there is a first piece")).held.push(member);
+        pieces.last_mut().unwrap_or_else(|| unreachable!("the list starts with one fragment")).held.push(member);
     }
     for (member, to) in links {
         room_for(&mut pieces, MEMBER_BYTES + MEMBER_BYTES * to.to.len());
-        pieces.last_mut().unwrap_or_else(|| unreachable!("there is a first piece")).links.push((member, to));
+        pieces.last_mut().unwrap_or_else(|| unreachable!("the list starts with one fragment")).links.push((member, to));
     }
     pieces
 }
@@ -361,7 +359,7 @@ mod tests {
         assert_eq!((news.whole, news.held, news.links.len()), (true, vec![id(1)], 1));
     }
 
-    /// What was too long for a frame was not sent at all, and all of its members were missed.
+    /// A report that exceeds a frame would not be sent, and all its members would count as absent.
     #[test]
     fn what_ten_thousand_sessions_tell_is_told_in_pieces_that_fit_a_frame() {
         const MEMBERS: u16 = 10_000;
@@ -373,7 +371,7 @@ mod tests {
         presence.tell_anew(true);
         let means = Means { probes: 64, is_cut_off: false };
         let pieces = presence.news((0..MEMBERS).map(id).collect(), means, (3, Timestamp::default()));
-        assert!(pieces.len() > 1, "one piece");
+        assert!(pieces.len() > 1, "the report was not split");
         assert!(pieces.iter().all(|piece| to_bytes(piece).len() <= FRAME_BYTES_MAX && piece.term == 3));
         let firsts: Vec<(bool, bool)> =
             pieces.iter().map(|piece| (piece.whole, piece.means.is_some())).collect();
@@ -389,8 +387,8 @@ mod tests {
         assert!((0..MEMBERS).all(|port| leader.degree(id(port).address) == 20));
     }
 
-    /// Found by simulation: a seed that had been cut off told the leader what had been true before, the leader
-    /// believed it over what it had heard since, and an overlay in two pieces looked whole to it for ever.
+    /// A seed that was partitioned reports old links. If the leader accepted them, a split overlay could look connected
+    /// for ever.
     #[test]
     fn what_a_seed_tells_late_does_not_undo_what_is_newer() {
         let mut presence = Presence::default();
@@ -402,11 +400,11 @@ mod tests {
         presence.topology.told(next_life, links(1, &[3]));
         assert_eq!([2, 3].map(|port| presence.degree(id(port).address)), [0, 1]);
         presence.forget(id(1));
-        assert_eq!(presence.degree(id(3).address), 1, "what ends with a life are its own links");
+        assert_eq!(presence.degree(id(3).address), 1, "a removal drops only that incarnation's links");
     }
 
-    /// A seed that was cut off told everything anew, and then came what it had said before, on the connection that it
-    /// had given up: a member that had died since counted as held for ever.
+    /// An old report can arrive on an abandoned connection after a newer complete one. If the leader accepted it, a
+    /// dead member would appear to have a session for ever.
     #[test]
     fn old_news_of_a_seed_that_comes_late_undoes_nothing() {
         let mut leader = Presence::default();
@@ -420,7 +418,7 @@ mod tests {
         assert_eq!([1, 2].map(|port| leader.absences.holders(id(port)).count()), [1, 0]);
         leader.seed_down(SeedId(1));
         tell(&mut leader, 3, true, &[2]);
-        assert_eq!(leader.absences.holders(id(2)).count(), 1, "another run, whose clock was set back");
+        assert_eq!(leader.absences.holders(id(2)).count(), 1, "a restarted seed may have an earlier clock");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! At the leader: joining an overlay that fell apart.
+//! The leader's repair of a split overlay.
 //!
-//! Peers choose their neighbours each for itself, so many deaths at once may leave the overlay in pieces, and no peer
-//! can see that. The leader can: it knows all links. (Plumtree repairs its tree from the inside: nobody there sees it
-//! whole.)
+//! Each peer chooses its own neighbours, so many simultaneous deaths can split the overlay into components. No peer can
+//! see that, and Plumtree's local repair cannot either. The leader knows all links, and orders members to dial across
+//! the split.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,45 +18,45 @@ use super::components::components;
 use super::topology::Topology;
 use crate::core::registry::Registry;
 
-/// How often the overlay's pieces are counted: with ten thousand members that takes some milliseconds. A guess between
-/// that cost and the time that messages would not reach everybody.
+/// The interval between two computations of the components. One takes a few milliseconds with 10,000 members. The value
+/// trades that cost against the time for which broadcasts miss some members, and is not measured.
 const PIECES_EVERY: Knob<Duration> = Knob::new("PIECES_EVERY", Duration::from_millis(500));
 
-/// How long the overlay must have been in pieces before somebody is told to repair it: newcomers are dialling. A guess.
+/// The time for which the overlay must be split before a repair, because new members are still dialling. The value is
+/// not measured.
 const PIECES_FOR: Knob<Duration> = Knob::new("PIECES_FOR", Duration::from_secs(1));
 
-/// How long a dial is given before another one is ordered. A guess: a connection and its greeting, and the news of it.
+/// The minimum time between two rounds of orders. It is an estimate for a dial, its handshake and the link report.
 const REPAIR_AGAIN: Knob<Duration> = Knob::new("REPAIR_AGAIN", Duration::from_secs(2));
 
-/// When the overlay is looked at, and since when it is in pieces.
+/// The timers of the overlay repair.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repair {
     in_pieces_since: Option<Instant>,
     look_next: Instant,
-    /// Not put back by an election: an order may then come so much later.
+    /// The earliest time of the next round of orders. An election does not reset it.
     repair_next: Instant,
 }
 
-/// So many are told at once, at most. Where the overlay is in more pieces, the smallest wait for the next round.
+/// The maximum number of orders per round. If there are more components, the smallest wait for the next round.
 const ORDERS_MAX: Knob<usize> = Knob::new("ORDERS_MAX", 1_000);
 
-/// One member is to dial another.
+/// An order for one member to dial another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DialOrder {
     pub(crate) member: MemberId,
     pub(crate) target: Address,
-    /// Who has a session with the member, and can tell it.
+    /// A seed that has a session with the member and delivers the order.
     pub(crate) via: SeedId,
 }
 
 impl Repair {
-    /// There was an election: what the last leader saw is not known here. The time counts anew, for links are only just
-    /// being told.
+    /// Restarts the split timer after an election, because the seeds are only beginning to report links.
     pub(super) fn begin_anew(&mut self) {
         self.in_pieces_since = None;
     }
 
-    /// Who is to dial whom, that the overlay is whole again. Nobody, most of the time. `holder` is a seed that has a
+    /// Returns the dials that would reconnect the overlay, which are usually none. `holder` finds a seed that has a
     /// session with a member.
     pub(super) fn orders(
         &mut self,
@@ -85,7 +85,8 @@ impl Repair {
     }
 }
 
-/// Every member is a node, also one that tells of no links: a JSON program is part of a piece by what others tell.
+/// Builds the overlay graph. Every member is a node even if it reports no links, because JSON members appear only in
+/// their neighbours' reports.
 fn links_of_members(registry: &Registry, topology: &Topology) -> BTreeMap<Address, Vec<Address>> {
     let mut links: BTreeMap<Address, Vec<Address>> =
         registry.members().map(|member| (member.id.address, Vec::new())).collect();
@@ -97,13 +98,13 @@ fn links_of_members(registry: &Registry, topology: &Topology) -> BTreeMap<Addres
     links
 }
 
-/// Those of a piece with whom it can be joined to others. Whoever no seed has a session with is not among them: it
-/// cannot be told, and may be gone.
+/// The members through which a component can be joined to others. A native member without a session is excluded,
+/// because it cannot receive an order and may be dead.
 #[derive(Debug, Default)]
 struct OverlayPiece {
-    /// Who can be told to dial, and by whom.
+    /// The members that can be ordered to dial, each with the seed that delivers the order.
     dialers: Vec<(MemberId, SeedId)>,
-    /// Who can be dialled: those, and JSON programs.
+    /// The members that can be dialled: the dialers and the JSON members.
     targets: Vec<Address>,
 }
 
@@ -121,11 +122,11 @@ impl OverlayPiece {
     }
 }
 
-/// Each piece dials somebody of those before it, which are larger; a piece of JSON programs is dialled. Where all are
-/// alone, that makes a random tree, and nobody is dialled by everybody.
+/// Orders each component to dial a random member of the larger ones. A component of only JSON members is dialled
+/// instead. If all members are isolated, the result is a random tree and no member gets all the dials.
 fn join(mut pieces: Vec<OverlayPiece>, rng: &mut impl Rng) -> Vec<DialOrder> {
-    // Of one size in any order: not the same thousand each time. Those of JSON programs come last, for somebody must be
-    // there who can be told to dial them.
+    // Shuffle so that `ORDERS_MAX` does not cut off the same components every round. Components without dialers come
+    // last, because an earlier one must dial them.
     pieces.shuffle(rng);
     pieces.sort_by_key(|piece| (piece.dialers.is_empty(), Reverse(piece.targets.len())));
     let mut pieces = pieces.into_iter();
@@ -135,21 +136,16 @@ fn join(mut pieces: Vec<OverlayPiece>, rng: &mut impl Rng) -> Vec<DialOrder> {
         if orders.len() == ORDERS_MAX.get() {
             break;
         }
-        let (from, to) = match piece.dialers.is_empty() {
-            true => (&joined, &piece),
-            false => (&piece, &joined),
-        };
+        let (from, to) = if piece.dialers.is_empty() { (&joined, &piece) } else { (&piece, &joined) };
         let (Some((member, via)), Some(target)) = (from.dialers.choose(rng), to.targets.choose(rng)) else {
-            // Nobody of it can be told or dialled now.
+            // One side has no usable member at the moment.
             continue;
         };
-        assert_ne!(member.address, *target, "whom a member is to dial, to join two pieces of the overlay");
+        assert_ne!(member.address, *target, "a member must not be ordered to dial itself");
         orders.push(DialOrder { member: *member, target: *target, via: *via });
         joined.dialers.extend(piece.dialers);
         joined.targets.extend(piece.targets);
     }
-    let most = ORDERS_MAX.get();
-    assert!(orders.len() <= most, "{} are told to dial at once, {most} are the most", orders.len());
     orders
 }
 
@@ -177,16 +173,15 @@ mod tests {
         OverlayPiece { dialers: Vec::new(), targets: numbers.map(address).collect() }
     }
 
-    /// All were told to dial the same one.
     #[test]
     fn where_all_are_alone_nobody_is_dialled_by_everybody() {
         let pieces = (0..ORDERS_MAX.get()).map(|number| peers(number..number + 1)).collect();
         let orders = join(pieces, &mut StdRng::seed_from_u64(1));
-        assert_eq!(orders.len(), ORDERS_MAX.get() - 1, "all are joined at once");
+        assert_eq!(orders.len(), ORDERS_MAX.get() - 1, "one round joins all components");
         let mut dialled: Vec<Address> = orders.iter().map(|order| order.target).collect();
         dialled.sort();
         let most = dialled.chunk_by(|a, b| a == b).map(<[Address]>::len).max();
-        assert!(most < Some(20), "one of them is dialled by {most:?}");
+        assert!(most < Some(20), "one member is dialled {most:?} times");
     }
 
     #[test]

@@ -1,43 +1,43 @@
-//! The links of the overlay, as members tell of them.
+//! The overlay's links, as the members report them.
 //!
-//! Peers tell the seeds that they hold sessions with, seeds tell the leader; each tale bears the number that the member
-//! gave it. Without numbers a seed that had been cut off told the leader of links that were there before, and an
-//! overlay in two pieces looked whole: so simulation found.
+//! Peers report to the seeds that they have sessions with, and the seeds forward the reports to the leader. Each report
+//! carries the member's sequence number. Otherwise a seed that was partitioned could overwrite newer links with old
+//! ones, and a split overlay would look connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::message::Links;
 use coterie_common::{Address, MemberId};
 
-/// Who is linked with whom, as far as this seed has heard.
+/// The overlay graph as this seed knows it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Topology {
-    /// What each member told last, also one that is not admitted here yet.
+    /// The latest report of each member, including members that this registry does not contain yet.
     links: BTreeMap<Address, (MemberId, Links)>,
-    /// How many tell of a link with each: JSON programs tell of none themselves.
+    /// The number of reports that name each address. It gives the degree of JSON members, which send no reports.
     ///
-    /// Invariant: the counts of all `links`, and none that is 0.
+    /// Invariant: the counts match `links`, and none is 0.
     named: BTreeMap<Address, u32>,
-    /// Whose links are others than the leader was told.
+    /// The members whose links have changed since the last report to the leader.
     changed: BTreeSet<Address>,
 }
 
 impl Topology {
-    /// Of how many members links are known.
+    /// Returns the number of members with a link report.
     pub(super) fn len(&self) -> usize {
         self.links.len()
     }
 
-    /// A member told this seed of its links: the leader is to be told.
+    /// Stores a report that came directly from a member, and queues it for the leader.
     pub(super) fn told(&mut self, member: MemberId, links: Links) {
-        // Also when it is what this seed knew: others may have heard something else in between.
+        // Forward it even if the links are unchanged, because the leader may have received different ones in between.
         if self.put(member, links) {
             self.changed.insert(member.address);
         }
     }
 
-    /// Takes what is newer than what is known; returns whether it was. Seeds hear of the same links from each other,
-    /// and one that was cut off for a while tells what was true before.
+    /// Stores a report if it is newer than the known one, and returns whether it was. Several seeds forward the same
+    /// member's reports, and one that was partitioned forwards old ones.
     pub(super) fn put(&mut self, member: MemberId, links: Links) -> bool {
         let order = |member: &MemberId, links: &Links| (member.incarnation, links.number);
         let known = self.links.get(&member.address);
@@ -53,7 +53,7 @@ impl Topology {
     fn unname(&mut self, before: Option<(MemberId, Links)>) {
         for to in before.map(|(_, links)| links.to).unwrap_or_default() {
             let count = self.named.get_mut(&to);
-            let Some(count) = count else { panic!("a link with {to} is forgotten that nobody told of") };
+            let Some(count) = count else { panic!("the link to {to} was never counted") };
             *count -= 1;
             if *count == 0 {
                 self.named.remove(&to);
@@ -61,7 +61,7 @@ impl Topology {
         }
     }
 
-    /// A member is new: what anybody else told of links at its address is wrong.
+    /// Drops any report that another incarnation made for the address of a newly admitted member.
     pub(super) fn admit(&mut self, member: MemberId) {
         if self.links.get(&member.address).is_some_and(|(told, _)| *told != member) {
             let before = self.links.remove(&member.address);
@@ -69,7 +69,7 @@ impl Topology {
         }
     }
 
-    /// A member is gone. Another life may stand there already: that one's links stay.
+    /// Drops the report of a removed member. A report from another incarnation at the same address is kept.
     pub(super) fn forget(&mut self, member: MemberId) {
         if self.links.get(&member.address).is_some_and(|(known, _)| *known == member) {
             let before = self.links.remove(&member.address);
@@ -78,38 +78,39 @@ impl Topology {
         }
     }
 
-    /// The links that were told of.
+    /// Returns the reported neighbours of each member.
     pub(super) fn links(&self) -> impl Iterator<Item = (&Address, &Vec<Address>)> {
         self.links.iter().map(|(member, (_, links))| (member, &links.to))
     }
 
-    /// How many links a member has, as far as is known here.
+    /// Returns the known number of links of `member`.
     pub(super) fn degree(&self, member: Address) -> u32 {
-        // Of two tales the greater: what a member said may not have come, or it says nothing at all.
+        // Take the larger count, because the member's own report may be delayed or missing.
         let own = self.links.get(&member).map_or(0, |(_, links)| links.to.len() as u32);
         own.max(self.named.get(&member).copied().unwrap_or(0))
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// If an invariant is violated.
     pub(super) fn verify(&self) {
         let mut named: BTreeMap<Address, u32> = BTreeMap::new();
         for (address, (member, links)) in &self.links {
-            assert_eq!(*address, member.address, "the address of whoever told of links");
+            assert_eq!(*address, member.address, "a link report is stored under the wrong address");
             links.to.iter().for_each(|to| *named.entry(*to).or_insert(0) += 1);
         }
-        assert_eq!(self.named, named, "how often each is named, and the links of all");
+        assert_eq!(self.named, named, "the link counts do not match the reports");
     }
 
-    /// What the leader is to be told: all links of those who are `held`, or those that have changed. What has changed
-    /// is told once: if it is lost, the next connection begins with all.
+    /// Returns the link reports for the leader: all those of the `held` members if `whole` is set, otherwise the
+    /// changed ones. A change is sent only once. If it is lost, the next connection starts with a complete report.
     pub(super) fn news(&mut self, whole: bool, held: &BTreeSet<MemberId>) -> Vec<(MemberId, Links)> {
         let changed = std::mem::take(&mut self.changed);
-        match whole {
-            true => self.links.values().filter(|(member, _)| held.contains(member)).cloned().collect(),
-            false => changed.iter().filter_map(|address| self.links.get(address).cloned()).collect(),
+        if whole {
+            self.links.values().filter(|(member, _)| held.contains(member)).cloned().collect()
+        } else {
+            changed.iter().filter_map(|address| self.links.get(address).cloned()).collect()
         }
     }
 }
@@ -126,7 +127,7 @@ mod tests {
         let mut topology = Topology::default();
         topology.told(member(4), Links { number: 1, to: vec![at(2), at(3)] });
         topology.admit(member(4));
-        assert_eq!((topology.degree(at(1)), topology.degree(at(2))), (2, 1), "its own");
+        assert_eq!((topology.degree(at(1)), topology.degree(at(2))), (2, 1), "the member's own report is kept");
         topology.admit(member(5));
         assert_eq!((topology.len(), topology.degree(at(1)), topology.degree(at(2))), (0, 0, 0));
         topology.verify();

@@ -1,4 +1,4 @@
-//! Which sessions a member holds here: what is to be told to one member is not sought among all sessions.
+//! An index from members to their sessions, which avoids a scan of all sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,32 +8,32 @@ use crate::core::effect::SessionId;
 
 /// The sessions of each member.
 ///
-/// Invariant: those of all that are bound to one, and nobody without any.
+/// Invariant: it contains exactly the sessions that are bound to a member, and no empty set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Holders(BTreeMap<MemberId, BTreeSet<SessionId>>);
 
 impl Holders {
-    /// The session is that member's.
+    /// Adds session `id` to `member`.
     pub(super) fn bind(&mut self, member: MemberId, id: SessionId) {
         self.0.entry(member).or_default().insert(id);
     }
 
-    /// It is that member's no longer.
+    /// Removes session `id` from `member`.
     pub(super) fn release(&mut self, member: MemberId, id: SessionId) {
         let held = self.0.get_mut(&member);
-        let Some(held) = held else { panic!("{id:?} is released by {member}, who holds none") };
-        assert!(held.remove(&id), "{id:?} is released by {member}, who holds {held:?}");
+        let Some(held) = held else { panic!("cannot release {id:?}: {member} has no sessions") };
+        assert!(held.remove(&id), "cannot release {id:?}: {member} has only {held:?}");
         if held.is_empty() {
             self.0.remove(&member);
         }
     }
 
-    /// How many members have any.
+    /// Returns the number of members that have a session.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Those of a member, the oldest first.
+    /// Returns the sessions of `member`, oldest first.
     pub(super) fn of(&self, member: MemberId) -> impl Iterator<Item = SessionId> + '_ {
         self.0.get(&member).into_iter().flatten().copied()
     }

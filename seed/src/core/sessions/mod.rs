@@ -1,14 +1,11 @@
-//! Sessions with peers and observers: who they are, what they may ask how often, and what each was told.
+//! Sessions with peers and observers: their identities, their rate limits and the epoch sent to each.
 //!
-//! A session holds no promise: a peer that loses it opens another, here or at another seed, and says how much it was
-//! told. So nothing of it is logged, and a seed may stop without handing any over.
+//! A session is soft state. A peer that loses one opens another at any seed and states its epoch. Sessions are
+//! therefore never in the Raft log, and a seed can stop without transferring them.
 //!
-//! *Owns.* The sessions, the latest changes of the view by which they are brought up to date, and the linearizable
-//! reads under way.
-//!
-//! *May read.* The context, the registry, and presence (how well connected members are, for rosters).
-//!
-//! *Never.* Decides anything: what is asked on a session is routed, and answered when the log has decided.
+//! This module owns the sessions, the recent view changes that bring them up to date, and the pending linearizable
+//! reads. It reads the context, the registry and `presence`, which supplies the degrees in rosters. It decides nothing:
+//! `routes` dispatches each request, and the answer follows the commit.
 
 mod holders;
 mod pings;
@@ -42,44 +39,45 @@ use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 use crate::core::spreading::Spreading;
 
-/// Registrations that one session may ask for in a second. A guess: a peer needs one.
+/// The limit on registrations per session and second. A peer needs only one.
 pub(crate) const REGISTRATIONS_PER_SECOND: Knob<u32> = Knob::new("REGISTRATIONS_PER_SECOND", 10);
 
-/// Reports and departures a second of one whose admission this registry has not seen: enough for what one peer sees. A
-/// guess. Less than of a member, for anybody can say that it was admitted elsewhere.
+/// The limit on reports and leave requests per second from a member that this registry does not contain yet. It is
+/// lower than a known member's, because any client can claim that another seed admitted it. The value is an estimate of
+/// what one peer needs.
 const EARLY_REQUESTS_PER_SECOND: Knob<u32> = Knob::new("EARLY_REQUESTS_PER_SECOND", 10);
 
-/// Lists and whole views a second on one session. Each takes time for every member; who wants to know of each change is
-/// told without asking.
+/// The limit on lists and whole views per session and second. Each costs time for every member, and a client that wants
+/// every change gets pushes.
 pub(crate) const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10);
 
-/// How many members a seed lists per second to non-members, over all their sessions, since each question may use a
-/// new one. About a tenth of a core; in a cluster of a hundred members, ten thousand may ask.
+/// The limit on members listed to non-members per second. It covers all their sessions, because each request may use a
+/// new one. It costs about a tenth of a core, and allows 10,000 requests in a cluster of 100 members.
 pub(crate) const MEMBERS_TOLD_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_TOLD_PER_SECOND", 1_000_000);
 
-/// Why a read is refused. An older view would be no answer: the latest was asked for.
+/// The reasons for rejecting a linearizable read. A stale view would not answer it.
 const NOT_CONFIRMED: &str = "no leader could confirm the read";
 const NOT_LEARNT: &str = "this seed has not caught up with the committed log";
 
-/// All sessions.
+/// All sessions of a seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
-    /// Observers' sessions, too.
+    /// Every session, including those of observers.
     all: BTreeMap<SessionId, Session>,
     holders: Holders,
     recent: RecentChanges,
-    /// When joins are pushed.
+    /// Coalesces the pushes of joins.
     joins: Spreading,
     reads: Reads,
     rosters: Rosters,
-    /// Views that were told to those who are no members.
+    /// The shared rate limit for views sent to non-members.
     told_to_strangers: Rate,
-    /// The entry of the voters that all sessions were told of last; 0 while they are those of everybody's list.
+    /// The index of the last voter change that was sent to all sessions, or 0 if the voters have never changed.
     voters_told_at: u64,
 }
 
 impl Sessions {
-    /// No session yet.
+    /// Creates an empty set of sessions.
     pub(crate) fn new(registry: &Registry) -> Self {
         Sessions {
             all: BTreeMap::new(),
@@ -93,50 +91,51 @@ impl Sessions {
         }
     }
 
-    // ---- who is there ----
+    // ---- lookup ----
 
-    /// A frame came, on a session that is known or on a new one. Called before anything else is done about it.
+    /// Records a frame on a session, creating the session if it is new. Call it before handling the frame.
     pub(crate) fn heard(&mut self, now: Instant, id: SessionId, wire: Wire) {
         let session = self.all.entry(id).or_insert_with(|| Session::new(now, wire));
         session.heard = now;
         session.seems_gone = false;
     }
 
-    /// The session that a message came on: it cannot have ended since.
+    /// Returns a session that must exist, such as the one whose message is being handled.
     fn session(&mut self, id: SessionId) -> &mut Session {
         let session = self.all.get_mut(&id);
-        let Some(session) = session else { panic!("something was asked on {id:?}, which is not there") };
+        let Some(session) = session else { panic!("session {id:?} does not exist") };
         session
     }
 
-    /// Whether there is that session still.
+    /// Whether session `id` is still open.
     pub(crate) fn is_there(&self, id: SessionId) -> bool {
         self.all.contains_key(&id)
     }
 
-    /// The member at the other end of a session. None of an observer, or of one who has not said who it is.
+    /// Returns the member that a session is bound to. An observer or an unidentified client has none.
     pub(crate) fn member_on(&self, id: SessionId) -> Option<MemberId> {
         self.all.get(&id)?.member
     }
 
-    /// How many there are.
+    /// Returns the number of sessions.
     pub(crate) fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// The sessions of a member.
+    /// Returns the sessions of `member`.
     pub(crate) fn of(&self, member: MemberId) -> Vec<SessionId> {
         self.holders.of(member).collect()
     }
 
-    /// The members that hold a session here and are not thought gone. Whom no seed names, the leader counts as absent.
+    /// Returns the members that have a session here and do not seem gone. The leader treats a member as absent if no
+    /// seed lists it.
     pub(crate) fn held(&self, registry: &Registry) -> BTreeSet<MemberId> {
         let held = self.all.values().filter(|session| !session.seems_gone);
         held.filter_map(|session| session.member).filter(|m| registry.member(*m).is_some()).collect()
     }
 
-    /// Any peer that holds a session here, and that session; no JSON program. Drawn, so that what observers say does
-    /// not burden one peer: the first after a random number, for a few words are not worth going through all sessions.
+    /// Picks a native peer and its session at random, so that observers' broadcasts do not burden one peer. It takes
+    /// the first match after a random session ID, which avoids a full scan.
     pub(crate) fn any_peer(&self, cx: &mut Context, registry: &Registry) -> Option<(SessionId, Address)> {
         let first = self.all.keys().next()?;
         let last = self.all.keys().next_back()?;
@@ -148,7 +147,7 @@ impl Sessions {
         self.all.range(from..).chain(self.all.range(..from)).find_map(alive)
     }
 
-    /// The other end is this member.
+    /// Binds a session to `member`, releasing any earlier binding.
     fn bind(&mut self, id: SessionId, member: MemberId) {
         self.release(id);
         let session = self.session(id);
@@ -158,17 +157,19 @@ impl Sessions {
     }
 
     fn release(&mut self, id: SessionId) {
-        // None: it was nobody's, or is no more.
+        // The session may be unbound or already closed.
         if let Some(member) = self.all.get_mut(&id).and_then(|session| session.member.take()) {
             self.holders.release(member, id);
         }
     }
 
-    // ---- of which cluster ----
+    // ---- cluster handshake ----
 
-    /// The other end says of which cluster it is. This seed answers with its `own`, or, where it knows of none yet,
-    /// when it does. Returns whether it was of another before: then it is sent away, and nothing that it asked means
-    /// anything any more.
+    /// Handles the cluster ID that the other end sends. Replies with `own` now, or later if this seed does not know its
+    /// cluster yet.
+    ///
+    /// Returns true if the other end named a different cluster earlier. The session is then closed, and the caller must
+    /// drop its pending requests.
     #[must_use]
     pub(crate) fn greeted(
         &mut self,
@@ -189,8 +190,8 @@ impl Sessions {
         false
     }
 
-    /// This seed knows of which cluster it is: those that have greeted it before are answered. Those of another cluster
-    /// are sent away; which, is returned, for nothing that they asked may be answered by this one.
+    /// Answers the handshakes that arrived before this seed knew its cluster. Closes and returns the sessions of other
+    /// clusters, whose pending requests the caller must drop.
     #[must_use]
     pub(crate) fn cluster_known(
         &mut self,
@@ -203,7 +204,8 @@ impl Sessions {
         greeted.into_iter().filter(|id| !self.answer_greeting(cx, registry, own, *id)).collect()
     }
 
-    /// Whether the other end is of this cluster, or of none yet: then it is told which this is, else sent away.
+    /// Sends this seed's cluster ID and returns true, unless the other end belongs to another cluster. In that case
+    /// closes the session and returns false.
     fn answer_greeting(
         &mut self,
         cx: &mut Context,
@@ -224,41 +226,42 @@ impl Sessions {
         true
     }
 
-    /// Whether the other end has said that it is of a cluster: only that makes its incarnation mean anything here.
+    /// Whether the other end has named a cluster. An incarnation is meaningless without one.
     fn names_cluster(&mut self, id: SessionId) -> bool {
         self.session(id).cluster.flatten().is_some()
     }
 
-    /// Who is at the other end says so of itself.
+    /// Records the health score that the other end reports.
     pub(crate) fn unwell(&mut self, id: SessionId, score: u32) {
         self.session(id).unwell = score.clamp(LocalHealth::WELL, LocalHealth::WORST);
     }
 
-    // ---- how often ----
+    // ---- rate limits ----
 
-    /// Whether one more registration may be asked for on a session.
+    /// Counts a registration and returns whether it is within the session's limit.
     pub(crate) fn may_register(&mut self, now: Instant, id: SessionId) -> bool {
         self.session(id).rates.registrations.allows(now, REGISTRATIONS_PER_SECOND.get())
     }
 
-    /// Whether one more hint may be given on a session.
+    /// Counts a hint and returns whether it is within the session's limit.
     pub(crate) fn may_hint(&mut self, now: Instant, id: SessionId) -> bool {
         self.session(id).rates.hints.allows(now, HINTS_PER_SECOND.get())
     }
 
-    /// Whether one more list or whole view may be asked for on a session.
+    /// Counts a request for a list or a whole view and returns whether it is within the session's limit.
     pub(crate) fn may_have_view(&mut self, now: Instant, id: SessionId) -> bool {
         self.session(id).rates.views.allows(now, VIEWS_PER_SECOND.get())
     }
 
-    /// Whether whoever asks on a session may be told of all members: a member may, and others in turn.
+    /// Returns whether the session may receive all members now. A member always may, and non-members share one rate
+    /// limit.
     pub(crate) fn may_ask_for_all(&mut self, now: Instant, id: SessionId, members: usize) -> bool {
         let each = u32::try_from(members).unwrap_or(u32::MAX).max(1);
         self.session(id).member.is_some()
             || self.told_to_strangers.allows(now, (MEMBERS_TOLD_PER_SECOND.get() / each).max(1))
     }
 
-    /// Whether one more report, departure or linearizable read may be asked for on a session.
+    /// Counts a report, leave request or linearizable read and returns whether it is within the session's limit.
     pub(crate) fn may_ask(&mut self, now: Instant, registry: &Registry, id: SessionId) -> bool {
         let session = self.session(id);
         let is_early = session.member.is_some_and(|member| registry.member(member).is_none());
@@ -266,26 +269,26 @@ impl Sessions {
         session.rates.requests.allows(now, most)
     }
 
-    // ---- words ----
+    // ---- sending and closing ----
 
-    /// Says something on a session.
+    /// Sends a message on a session.
     pub(crate) fn send(&self, cx: &mut Context, to: SessionId, message: SessionMessage) {
         cx.want(Effect::Send { to, message: Message::Session(message) });
     }
 
-    /// Says why, and closes a session. The reason goes out first; the core has forgotten it by then.
+    /// Removes a session, and has the shell send `reason` and close the connection.
     pub(crate) fn close(&mut self, cx: &mut Context, id: SessionId, reason: CloseReason) {
         self.forget(id);
         cx.want(Effect::Close { session: id, reason });
     }
 
-    /// A session has ended. Also one that was closed here before, of which nothing is left.
+    /// Removes a session that has ended. Does nothing if the core has already closed it.
     pub(crate) fn forget(&mut self, id: SessionId) {
         self.release(id);
         self.all.remove(&id);
     }
 
-    /// This seed stops.
+    /// Closes every session because this seed is shutting down.
     pub(crate) fn close_all(&mut self, cx: &mut Context) {
         for id in self.all.keys().copied().collect::<Vec<_>>() {
             self.close(cx, id, CloseReason::ShuttingDown);
@@ -294,13 +297,13 @@ impl Sessions {
 
     // ---- reads ----
 
-    /// Somebody asks about one member, or all, and is to hear nothing older than what was answered anywhere before.
+    /// Begins a linearizable read of one member, or of the whole view if `about` is `None`.
     pub(crate) fn begin_read(&mut self, cx: &mut Context, id: SessionId, about: Option<MemberId>) {
         let read = self.reads.begin(cx.now, id, about);
         cx.want(Effect::ReadIndex(read));
     }
 
-    /// The log told which index a read must wait for; or that nobody could be sure.
+    /// Handles Raft's answer to a read: the index to wait for, or `None` if no leader could confirm the read.
     pub(crate) fn read_ready(
         &mut self,
         cx: &mut Context,
@@ -309,7 +312,7 @@ impl Sessions {
         (read, index): (u64, Option<u64>),
     ) {
         match index {
-            // It may be applied by now: then nothing else would answer it.
+            // If the index is already applied, no later commit would trigger the answer.
             Some(index) => {
                 self.reads.wait_for(read, index);
                 self.answer_reads(cx, registry, presence);
@@ -322,7 +325,7 @@ impl Sessions {
         }
     }
 
-    /// Ends the reads that have waited for too long.
+    /// Closes the sessions whose reads have timed out.
     pub(crate) fn expire_reads(&mut self, cx: &mut Context) {
         for session in self.reads.expired(cx.now) {
             self.close(cx, session, CloseReason::Refused(NOT_LEARNT.to_owned()));
@@ -333,7 +336,7 @@ impl Sessions {
     pub(crate) fn answer_reads(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
         for (id, about) in self.reads.due(registry.applied()) {
             match about {
-                // Who asked may have gone meanwhile.
+                // The session may have closed meanwhile.
                 _ if !self.is_there(id) => {}
                 None => self.send_whole(cx, registry, presence, id),
                 Some(member) => {
@@ -347,27 +350,27 @@ impl Sessions {
 
     // ---- silence ----
 
-    /// How long everybody has been silent.
+    /// Returns a view for finding silent sessions.
     pub(crate) fn silence(&mut self) -> Silence<'_> {
         Silence(&mut self.all)
     }
 
-    /// When the last frame of that member came on a session.
+    /// Returns the time of the last frame from `member` on any of its sessions.
     pub(crate) fn last_heard(&self, member: MemberId) -> Option<Instant> {
         self.holders.of(member).filter_map(|id| Some(self.all.get(&id)?.heard)).max()
     }
 
-    /// A look after a quiet JSON program has ended.
+    /// Records the result of probing a quiet JSON member.
     pub(crate) fn looked_after(&mut self, member: MemberId, is_gone: bool) {
         for id in self.of(member) {
             self.session(id).seems_gone = is_gone;
         }
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// If an invariant is violated.
     pub(crate) fn verify(&self, registry: &Registry, own: Option<ClusterId>) {
         self.recent.verify(registry.epoch());
         self.reads.verify(registry.applied());
@@ -377,21 +380,21 @@ impl Sessions {
             let is_pinged = session.wire == Wire::Native || session.ping_every.is_zero();
             assert!(
                 is_pinged,
-                "{id:?} is another program's, and told to ping every {:?}",
+                "JSON session {id:?} has a ping interval of {:?}",
                 session.ping_every
             );
             assert!(
                 !session.in_flight || session.told.is_some(),
-                "{id:?} was told nothing, and it is in flight"
+                "{id:?} has a push in flight but no sent epoch"
             );
             let theirs = session.cluster.flatten();
             let is_ours = own.zip(theirs).is_none_or(|(own, theirs)| own == theirs);
-            assert!(is_ours, "{id:?} is of cluster {theirs:?}, and this seed of {own:?}");
+            assert!(is_ours, "{id:?} belongs to cluster {theirs:?}, but this seed belongs to {own:?}");
             if let Some(member) = session.member {
                 holders.bind(member, *id);
             }
         }
-        assert_eq!(self.holders, holders, "holders, and the members of all sessions");
+        assert_eq!(self.holders, holders, "the member index does not match the sessions");
     }
 }
 
@@ -401,7 +404,7 @@ mod tests {
     use coterie_common::{Address, Incarnation};
 
     #[test]
-    #[should_panic(expected = "holders, and the members of all sessions")]
+    #[should_panic(expected = "the member index does not match the sessions")]
     fn a_member_that_holds_a_session_that_is_not_there_is_found() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut sessions = Sessions::new(&Registry::default());

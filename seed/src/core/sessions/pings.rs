@@ -1,26 +1,25 @@
-//! How often a seed wants to be pinged on its sessions.
+//! The ping interval that a seed requests from its sessions.
 //!
-//! A ping and its answer cost a seed some 20 µs, and nearly all of that is the kernel's: with ten thousand sessions and
-//! a ping a second on each, a fifth of a core for nothing. So from some thousands on it asks for fewer, and both ends
-//! bear a longer silence. That delays only how soon a seed misses a session. A death is found by neighbours.
+//! A ping and its answer cost a seed about 20 µs, mostly in the kernel. At one ping per second, 10,000 sessions would
+//! take a fifth of a core. From 2,000 members on, the seed therefore requests a longer interval, and both ends tolerate
+//! a longer silence. This delays only the detection of a lost session, because neighbours detect deaths.
 //!
-//! With the answer goes what could wait for it, in the same packet: joins.
+//! Pending joins are sent in the same packet as the answer to a ping.
 
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 
-/// Pings that a seed wants in a second at most, from all sessions together: some four to nine hundredths of a core, by
-/// machine.
+/// The target rate of pings from all sessions together. It costs 4% to 9% of a core, depending on the machine.
 const PINGS_PER_SECOND: Knob<u32> = Knob::new("PINGS_PER_SECOND", 2_000);
 
-/// How often each of so many sessions is to ping at most; zero, where they may as often as they like.
+/// Returns the minimum ping interval for this number of sessions, or zero for no limit.
 pub(super) fn every(sessions: usize) -> Duration {
     let every = Duration::from_secs(sessions as u64) / PINGS_PER_SECOND.get();
     if every < Duration::from_secs(1) { Duration::ZERO } else { every }
 }
 
-/// Whether a session that was told one time is to be told the other: they differ by more than a fifth.
+/// Whether a new interval is worth sending, because it differs from the last one by more than a fifth.
 pub(super) fn is_news(told: Duration, now: Duration) -> bool {
     told.abs_diff(now) > told.max(now) / 5
 }

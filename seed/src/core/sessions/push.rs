@@ -1,8 +1,8 @@
-//! What sessions are told of the view: lists, whole views, and the numbered changes pushed to them.
+//! Sends the view to sessions as lists, whole views and pushed changes.
 //!
-//! Changes are numbered by epochs, from one that the session was told to one that it will have been told: so a peer
-//! sees a gap, and asks (`ChangesSince`). One push is under way for each session, and what happens meanwhile goes into
-//! the next, so that a slow reader is sent few large ones and no queue grows here.
+//! Each push names the previous epoch and the new one, so a peer can detect a gap and send `ChangesSince`. A session
+//! has at most one push in flight, and later changes go into the next. A slow reader therefore gets few large pushes,
+//! and no queue grows here.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,28 +18,28 @@ use crate::core::effect::{Effect, SessionId};
 use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 
-/// How long a push of joins may wait for other joins: for each session, and at most. A guess, by how long a crowd of
-/// two thousand took to form. Half of what a neighbour bears with the hello of a newcomer that it was not told of.
-/// What ends a life never waits.
+/// The time for which a push of joins may wait for more joins: per session, and in total. The values are estimated from
+/// the time that 2,000 peers took to join. The total is half the time for which a neighbour holds the hello of an
+/// unknown newcomer. Removals never wait.
 const JOINS_WAIT: Knob<(Duration, Duration)> =
     Knob::new("JOINS_WAIT", (Duration::from_millis(1), Duration::from_secs(1)));
 
 impl Sessions {
     // ---- changes ----
 
-    /// The view has changed. Before anything is pushed of them: what is pushed is read from here.
+    /// Records view changes. Call it before pushing them, because pushes read from this record.
     pub(crate) fn note(&mut self, changes: &[Change]) {
         self.recent.extend(changes);
     }
 
-    /// A snapshot has replaced the view. Sessions that missed more changes than the registry still knows are sent
-    /// the whole view, except JSON programs (`tell_json_difference`).
+    /// Rebuilds the recent changes after a snapshot has replaced the view. A session that missed more changes than the
+    /// registry retains gets the whole view, except a JSON session (see `send_json_difference`).
     pub(crate) fn begin_anew(&mut self, registry: &Registry) {
         self.recent = RecentChanges::of(registry);
     }
 
-    /// Pushes what is new to every session that has no push in flight: at once what nobody should wait for, joins at
-    /// their pace. Where there are thousands of sessions, joins wait for the next ping of each.
+    /// Pushes new changes to every session that has no push in flight. Removals go out at once, and joins are
+    /// coalesced. With thousands of sessions, joins wait for each session's next ping.
     pub(crate) fn push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
         let epoch = registry.epoch();
         let is_patient = |session: &Session| session.told >= Some(self.recent.urgent());
@@ -52,10 +52,10 @@ impl Sessions {
         let behind = self.all.iter().filter(|(_, session)| is_behind(session));
         let behind: Vec<(SessionId, bool)> = behind.map(|(id, session)| (*id, is_patient(session))).collect();
         if behind.is_empty() {
-            // Told otherwise, ended, or busy with the push before: what is new follows that.
+            // Every session is up to date, waits for its ping, or gets the changes after its current push.
             return self.joins.nobody_waits();
         }
-        // Where everybody is to be told of an end, joins go with it.
+        // A session that is due a removal gets the pending joins with it.
         let may = !behind.iter().any(|(_, is_patient)| *is_patient)
             || self.joins.take(cx.now, JOINS_WAIT.get(), self.all.len());
         let due = behind.into_iter().filter(|(_, is_patient)| may || !is_patient);
@@ -63,14 +63,14 @@ impl Sessions {
         self.push_to(cx, registry, presence, &due);
     }
 
-    /// Joins that have waited for others are pushed with them. Asked at each step.
+    /// Pushes the coalesced joins if they are due. Called in every step.
     pub(crate) fn push_what_waited(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
         if cx.now >= self.joins.deadline() {
             self.push(cx, registry, presence);
         }
     }
 
-    /// When joins that wait are to be pushed.
+    /// Returns the time at which the coalesced joins are due.
     pub(crate) fn push_deadline(&self) -> Instant {
         self.joins.deadline()
     }
@@ -90,7 +90,7 @@ impl Sessions {
             }
         }
         for (previous, to) in by_told {
-            // Too long ago, or before a snapshot.
+            // The changes have been evicted, or precede a snapshot.
             let Some(changes) = self.recent.since(previous) else {
                 to.into_iter().for_each(|id| self.send_whole(cx, registry, presence, id));
                 continue;
@@ -105,8 +105,8 @@ impl Sessions {
         }
     }
 
-    /// Says what a session was not told yet, whether a push is in flight or not. For an answer that must not come
-    /// before the changes that led to it.
+    /// Sends a session its pending changes, even if a push is in flight. Use it before an answer that must not overtake
+    /// the changes that caused it.
     pub(crate) fn flush(
         &mut self,
         cx: &mut Context,
@@ -117,7 +117,7 @@ impl Sessions {
         self.push_to(cx, registry, presence, &[id]);
     }
 
-    /// What was pushed to a session is written: what has happened meanwhile may follow.
+    /// Handles the completion of a push, and sends the changes made meanwhile if they are due.
     pub(crate) fn drained(
         &mut self,
         cx: &mut Context,
@@ -125,7 +125,7 @@ impl Sessions {
         presence: &Presence,
         id: SessionId,
     ) {
-        // It may have been closed while that was written.
+        // The session may have closed during the write.
         let Some(session) = self.all.get_mut(&id) else { return };
         session.in_flight = false;
         let is_urgent = session.told < Some(self.recent.urgent());
@@ -134,7 +134,7 @@ impl Sessions {
         }
     }
 
-    /// A ping came. With the answer goes what could wait for it.
+    /// Handles a ping. Sends the updates that waited for it: the leader flag, the ping interval and pending changes.
     pub(crate) fn pinged(
         &mut self,
         cx: &mut Context,
@@ -142,7 +142,7 @@ impl Sessions {
         presence: &Presence,
         (id, leads): (SessionId, bool),
     ) {
-        // Of members alone: strangers would make everybody slow.
+        // Count only members. Otherwise non-members could lengthen every member's ping interval.
         let every = pings::every(self.holders.len());
         let session = self.session(id);
         if session.wire == Wire::Json {
@@ -156,7 +156,7 @@ impl Sessions {
             session.ping_every = every;
             self.send(cx, id, SessionMessage::PingEvery(every));
         }
-        // What is in flight is followed by the rest when it is written.
+        // If a push is in flight, the remaining changes follow when it completes.
         let session = self.session(id);
         let Some(told) = session.told.filter(|told| *told < registry.epoch() && !session.in_flight) else {
             return;
@@ -165,7 +165,7 @@ impl Sessions {
         self.send_changes_since(cx, registry, presence, (id, told));
     }
 
-    /// A session asks for what has changed since `epoch`.
+    /// Sends the changes since `epoch`, or the whole view if they are no longer available.
     pub(crate) fn send_changes_since(
         &mut self,
         cx: &mut Context,
@@ -176,7 +176,7 @@ impl Sessions {
         match self.recent.since(epoch) {
             Some(changes) => {
                 let to = registry.epoch();
-                // What happens from now on is told as it happens, also to one that is not admitted again yet.
+                // Subscribe the session to pushes, even if its peer has not been readmitted yet.
                 self.session(id).told.get_or_insert(to);
                 self.send(cx, id, SessionMessage::Changes { previous: epoch, epoch: to, changes });
             }
@@ -186,7 +186,7 @@ impl Sessions {
 
     // ---- whole views ----
 
-    /// The members and their degrees, without whoever asks.
+    /// Sends the members and their degrees, excluding the requester.
     pub(crate) fn send_list(
         &mut self,
         cx: &mut Context,
@@ -195,7 +195,7 @@ impl Sessions {
         (id, asker): (SessionId, Option<Address>),
     ) {
         let session = self.session(id);
-        // A JSON program names itself in its request; a peer is known by its session.
+        // A JSON client names itself in its request. A native peer is identified by its session.
         let wire = session.wire;
         let member = session.member;
         let asker = asker.or(member.map(|member| member.address));
@@ -209,8 +209,8 @@ impl Sessions {
         self.send(cx, id, SessionMessage::List(roster));
     }
 
-    /// The whole view; changes follow from then on. Not counted as in flight: whatever changes next may follow it at
-    /// once.
+    /// Sends the whole view and subscribes the session to changes. This does not count as a push in flight, so the next
+    /// change may follow at once.
     pub(crate) fn send_whole(
         &mut self,
         cx: &mut Context,
@@ -228,7 +228,7 @@ impl Sessions {
 
     // ---- members ----
 
-    /// How those members are that hold sessions here and have taken what was pushed to them.
+    /// Returns the epoch and health score of each member session that has no push in flight.
     pub(crate) fn progress(&self) -> impl Iterator<Item = MemberProgress> {
         let settled = self.all.values().filter(|session| !session.in_flight);
         settled.filter_map(|session| {
@@ -238,7 +238,7 @@ impl Sessions {
         })
     }
 
-    /// A member says that this session is its, and up to which epoch it was told: the rest follows.
+    /// Binds a session to a member that already has the view at `epoch`, and pushes the later changes.
     pub(crate) fn opened(
         &mut self,
         cx: &mut Context,
@@ -247,7 +247,7 @@ impl Sessions {
         (id, member, epoch): (SessionId, MemberId, Epoch),
     ) {
         self.bind(id, member);
-        // Its own word, and it may be ahead of this registry: then it is pushed nothing until the registry is further.
+        // The peer's epoch may be ahead of this registry. It then gets no pushes until the registry has passed it.
         self.session(id).told = Some(epoch);
         if epoch < registry.epoch() {
             cx.count("sessions_behind");
@@ -256,7 +256,7 @@ impl Sessions {
         self.tell_seeds(cx, registry, id);
     }
 
-    /// Tells whoever asked to be registered that it is a member now, and who the others are.
+    /// Answers a successful registration with the new incarnation and the roster.
     pub(crate) fn admitted(
         &mut self,
         cx: &mut Context,
@@ -264,13 +264,13 @@ impl Sessions {
         presence: &Presence,
         (id, member): (SessionId, MemberId),
     ) {
-        // A death of the address's former life is told before the new life becomes visible here. The order in which
-        // a batch of entries is told to sessions does not see to that (`routes/log`, `catch_up`): this line does.
+        // The removal of the previous member at this address must arrive before the admission. `routes::log` does not
+        // guarantee that order within a batch of entries, so flush first.
         self.flush(cx, registry, presence, id);
         let session = self.session(id);
         assert!(
             session.told.is_none_or(|told| told >= registry.epoch()),
-            "a life before the end of the former"
+            "an admission must not overtake the removal of the previous member"
         );
         let wire = session.wire;
         let roster = self.rosters.of(cx, registry, presence, wire);
@@ -281,7 +281,7 @@ impl Sessions {
         self.tell_seeds(cx, registry, id);
     }
 
-    /// Whether a session may be said to be this member's; if not, it is closed with the reason.
+    /// Returns whether `member` may bind this session. If not, closes the session with the reason.
     #[must_use]
     pub(crate) fn may_open(
         &mut self,
@@ -295,16 +295,16 @@ impl Sessions {
             self.close(cx, id, CloseReason::Protocol(problem));
             return false;
         }
-        // One who is admitted elsewhere and not yet here may open: a seed that has just started knows of nobody.
+        // Allow a member that this registry does not contain yet, because a seed that has just started lags.
         let is_another = registry.member(member).is_some_and(|known| known.life != life);
         if is_another || !registry.may_be_member(member) {
-            // By its epoch the peer tells whether this is about the life that it is by now.
+            // The epoch lets the peer decide whether the removal concerns its current incarnation.
             let end = registry.ended().rev().find(|ended| ended.id == member).map(|ended| ended.epoch);
             self.close(cx, id, CloseReason::Ended(end.unwrap_or(registry.epoch())));
             return false;
         }
         let bound = self.member_on(id);
-        // Another life at the same address may take over: the program has been admitted anew on it.
+        // A new incarnation at the same address may take over, because a peer can rejoin on the same session.
         if bound.is_some_and(|bound| bound.address != member.address) {
             self.close(cx, id, CloseReason::Protocol("this session belongs to another member".to_owned()));
             return false;
@@ -314,8 +314,8 @@ impl Sessions {
 
     // ---- the seeds ----
 
-    /// Every peer is told of the seeds that vote, if they have changed. Once a batch of entries, after its last: a seed
-    /// that catches up must not tell of voters that were replaced long ago, for peers would leave it for those.
+    /// Sends the voters to every peer if they have changed. Call it once per batch, after the last entry. Otherwise a
+    /// seed that is catching up would direct peers to voters that were replaced long ago.
     pub(crate) fn tell_seeds_to_all(&mut self, cx: &mut Context, registry: &Registry) {
         let since = registry.voters_changed_at();
         if std::mem::replace(&mut self.voters_told_at, since) == since {
@@ -327,7 +327,7 @@ impl Sessions {
         }
     }
 
-    /// A peer is told of the seeds that vote, where they are no longer those of its list.
+    /// Sends the voters to a native peer if they have changed since this session last got them.
     fn tell_seeds(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
         let since = registry.voters_changed_at();
         let session = self.session(id);
@@ -342,9 +342,9 @@ impl Sessions {
         self.send(cx, id, SessionMessage::Seeds { since, seeds, keys });
     }
 
-    // ---- JSON programs ----
+    // ---- JSON clients ----
 
-    /// After a snapshot: JSON has no word for a whole view, so such programs are told the difference.
+    /// Sends JSON sessions the difference after a snapshot, because the JSON protocol has no message for a whole view.
     pub(crate) fn tell_json_difference(&mut self, cx: &mut Context, registry: &Registry, changes: &[Change]) {
         let epoch = registry.epoch();
         let mut told: Vec<(SessionId, Epoch)> = Vec::new();
@@ -355,13 +355,13 @@ impl Sessions {
             }
         }
         for (id, previous) in told {
-            // What waited behind a push is in the snapshot, too, and in no difference.
+            // Prefer the recent changes, because `changes` lacks those that were waiting behind a push.
             let changes = self.recent.since(previous).unwrap_or_else(|| changes.to_vec());
             self.send(cx, id, SessionMessage::Changes { previous, epoch, changes });
         }
     }
 
-    /// A JSON program ignores the news of its own end: its sessions are closed with it.
+    /// Closes the JSON sessions of members that died or left, because a JSON client ignores its own removal.
     pub(crate) fn close_ended_json(
         &mut self,
         cx: &mut Context,
@@ -371,7 +371,7 @@ impl Sessions {
     ) {
         for change in changes {
             let (Event::Died(member, _) | Event::Left(member)) = &change.event else {
-                // A life that another replaces has its sessions' connections closed by the program itself.
+                // A client whose member is replaced closes the old connections itself.
                 continue;
             };
             for id in self.of(*member) {

@@ -1,13 +1,13 @@
-//! So many a second, and no more.
+//! A fixed-window rate limiter.
 //!
-//! A session that asks too often is answered or passed over, never slowed down: to hold back its frames would hold back
-//! its signs of life.
+//! The seed rejects or ignores requests over the limit. It never applies backpressure to a session, because that would
+//! also delay the session's pings.
 
 use std::time::Duration;
 
 use coterie_common::Instant;
 
-/// Counts within one second at a time. Coarser than a token bucket, and one word of memory instead of two.
+/// A counter over one-second windows. It is coarser than a token bucket, but smaller.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rate {
     second: Instant,
@@ -15,8 +15,8 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    /// Whether one more is allowed at `now`, of `most` a second. Two bursts on either side of a second's end pass
-    /// together: at most twice `most` in any second.
+    /// Counts a request and returns whether it is within `limit` per second. Bursts on both sides of a window boundary
+    /// can pass up to twice `limit` in one second.
     pub(super) fn allows(&mut self, now: Instant, most: u32) -> bool {
         if now.since(self.second) >= Duration::from_secs(1) {
             *self = Rate { second: now, count: 0 };

@@ -1,8 +1,8 @@
-//! Linearizable reads under way: each waits until this seed has applied what was committed when it was asked.
+//! Pending linearizable reads.
 //!
-//! The read index of Ongaro's thesis (section 6.4): the leader makes sure that it still leads, and tells how far it had
-//! committed; any seed that has applied so much may answer. Left out: reads by a leader's lease, which need clocks that
-//! agree.
+//! They use the read index of Ongaro's thesis, section 6.4. The leader confirms that it still leads and returns its
+//! commit index. Any seed may answer once it has applied that index. Lease-based reads are not implemented, because
+//! they depend on clocks.
 
 use std::collections::BTreeMap;
 
@@ -15,23 +15,23 @@ use crate::core::effect::SessionId;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
     pending: BTreeMap<u64, Read>,
-    /// The number of the last one.
+    /// The ID of the last read.
     made: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Read {
     session: SessionId,
-    /// About whom it is; all, where nobody is named.
+    /// The member that the read is about, or `None` for the whole view.
     about: Option<MemberId>,
-    /// The index that it waits for, once the log has told.
+    /// The index to wait for, once Raft has returned it.
     index: Option<u64>,
-    /// It fails then: a seed whose disk hangs applies nothing.
+    /// The deadline. A read needs one because a seed with a hung disk applies nothing.
     until: Instant,
 }
 
 impl Reads {
-    /// A session asks about one, or all; returns the number of the read.
+    /// Adds a read of one member or of the whole view, and returns its ID.
     pub(super) fn begin(&mut self, now: Instant, session: SessionId, about: Option<MemberId>) -> u64 {
         self.made += 1;
         let until = now + REGISTRATION_TIME_MAX.get();
@@ -39,25 +39,25 @@ impl Reads {
         self.made
     }
 
-    /// The log told which index a read must wait for. It may be applied already, so the caller looks what is due.
+    /// Sets the index that a read waits for. It may already be applied, so the caller must then call `take_due`.
     pub(super) fn wait_for(&mut self, read: u64, index: u64) {
         if let Some(read) = self.pending.get_mut(&read) {
             read.index = Some(index);
         }
     }
 
-    /// Nobody could be sure which: whose read it was. None, if it is over.
+    /// Removes a read that no leader could confirm. Returns its session, or `None` if the read has already ended.
     pub(super) fn fail(&mut self, read: u64) -> Option<SessionId> {
         self.pending.remove(&read).map(|read| read.session)
     }
 
-    /// The sessions whose reads have waited for too long; these are over.
+    /// Removes the reads that have timed out and returns their sessions.
     pub(super) fn expired(&mut self, now: Instant) -> Vec<SessionId> {
         self.pending.extract_if(.., |_, read| now >= read.until).map(|(_, read)| read.session).collect()
     }
 
-    /// The sessions whose reads may be answered now that so much is applied; these are over. A session may have ended
-    /// since it asked; that is for the caller to see.
+    /// Removes and returns the reads whose index is at most `applied`. The caller must check that each session is still
+    /// open.
     pub(super) fn due(&mut self, applied: u64) -> Vec<(SessionId, Option<MemberId>)> {
         let is_due = |read: &Read| read.index.is_some_and(|index| index <= applied);
         let due = self.pending.values().filter(|read| is_due(read));
@@ -66,13 +66,13 @@ impl Reads {
         due
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// If a read that is due is still pending.
     pub(super) fn verify(&self, applied: u64) {
         let is_over = |read: &&Read| read.index.is_some_and(|index| index <= applied);
         let over = self.pending.values().find(is_over);
-        assert!(over.is_none(), "a read waits, and entry {applied} is applied: {over:?}");
+        assert!(over.is_none(), "a read is still pending although entry {applied} is applied: {over:?}");
     }
 }

@@ -1,7 +1,7 @@
-//! The latest changes of the view, to bring sessions up to date.
+//! A cache of the latest view changes, which bring a session up to date in a few bytes.
 //!
-//! A seed that keeps these can bring a session up to date in a few bytes; one that does not sends the whole view, which
-//! is always right and may be large. So what is kept here is a saving, and may be cut at any time.
+//! Without it a seed sends the whole view, which is always correct but may be large. Old changes can therefore be
+//! evicted at any time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use coterie_common::{
 
 use crate::core::registry::Registry;
 
-/// Changes, oldest first, without a gap since `floor`.
+/// The changes since `floor`, oldest first and without gaps.
 #[derive(Clone, Debug)]
 pub(super) struct RecentChanges {
-    /// A session that was told less than this needs the whole view.
+    /// A session at an older epoch needs the whole view.
     floor: Epoch,
     changes: VecDeque<Change>,
-    /// The epoch of the last one that nobody should wait for: any by which a life ends.
+    /// The epoch of the last change that removed a member. Such changes are pushed without delay.
     urgent: Epoch,
-    /// About what all of them take in one frame, in which they must fit.
+    /// The estimated encoded size of all changes, which must fit in one frame.
     bytes: usize,
 }
 
 impl RecentChanges {
-    /// Nothing has changed yet since `epoch`.
+    /// Creates an empty cache that starts at `epoch`.
     fn new(epoch: Epoch) -> Self {
         RecentChanges { floor: epoch, changes: VecDeque::new(), urgent: epoch, bytes: 0 }
     }
 
-    /// What the registry still tells of how its view came about: after a start, or a snapshot, sessions need not be
-    /// sent the whole view because one change is missing.
+    /// Reconstructs the recent changes from a registry. After a start or a snapshot, a session that lags slightly then
+    /// does not need the whole view.
     ///
-    /// Each member joined with the entry that its incarnation names, and the lives that ended lately are kept. A life
-    /// that came and went in between is told by its end alone.
+    /// A member's incarnation gives the epoch of its join, and the tombstones give the recent removals. A member that
+    /// joined and was removed again appears only as a removal.
     pub(super) fn of(registry: &Registry) -> Self {
         let mut joined: BTreeMap<MemberId, &Arc<Member>> =
             registry.members().map(|member| (member.id, member)).collect();
@@ -49,9 +49,9 @@ impl RecentChanges {
         changes.extend(
             updated.map(|member| Change { epoch: member.updated, event: Event::Updated(Arc::clone(member)) }),
         );
-        // Stable: of one entry the ends come first.
+        // The sort is stable, so removals come first within an epoch.
         changes.sort_by_key(|change| change.epoch);
-        // Older endings are no longer known.
+        // If the tombstones are at capacity, older removals may have been evicted.
         let is_full = registry.ended().count() >= ENDED_KEPT;
         let floor = registry.ended().next().filter(|_| is_full).map_or(Epoch(0), |first| first.epoch);
         let floor = floor.max(succession(registry, &changes));
@@ -61,42 +61,42 @@ impl RecentChanges {
         recent
     }
 
-    /// Changes were made.
+    /// Appends changes, and evicts the oldest ones beyond the limits on count and size.
     pub(super) fn extend(&mut self, changes: &[Change]) {
         let last = self.changes.back().map_or(self.floor, |change| change.epoch);
         let is_later = changes.iter().all(|change| change.epoch >= last);
-        assert!(is_later, "changes of epochs before {last}: {changes:?}");
+        assert!(is_later, "changes are older than epoch {last}: {changes:?}");
         let is_urgent = |change: &&Change| !matches!(change.event, Event::Joined(_) | Event::Updated(_));
         self.urgent = changes.iter().rev().find(is_urgent).map_or(self.urgent, |change| change.epoch);
         self.changes.extend(changes.iter().cloned());
         self.bytes += changes.iter().map(size).sum::<usize>();
         while self.changes.len() > CHANGES_KEPT.get() || self.bytes > CHANGES_BYTES_MAX {
-            let Some(oldest) = self.changes.pop_front() else { panic!("{} bytes of no changes", self.bytes) };
+            let Some(oldest) = self.changes.pop_front() else { panic!("no changes are left, but {} bytes are counted", self.bytes) };
             self.bytes -= size(&oldest);
             self.floor = oldest.epoch;
         }
     }
 
-    /// Who was told less than this is not to wait.
+    /// Returns the epoch of the last removal. A session at an older epoch must be pushed to without delay.
     pub(super) fn urgent(&self) -> Epoch {
         self.urgent
     }
 
-    /// Checks that it tells of all changes up to `epoch`, that of the view.
+    /// Checks that the cache ends at the view's `epoch` and that its size is correct.
     ///
     /// # Panics
-    /// If it does not.
+    /// If either check fails.
     pub(super) fn verify(&self, epoch: Epoch) {
         let last = self.changes.back().map_or(self.floor, |change| change.epoch);
-        assert_eq!(last, epoch, "the last change that is told, and the view");
+        assert_eq!(last, epoch, "the last change does not match the view's epoch");
         assert_eq!(
             self.bytes,
             self.changes.iter().map(size).sum::<usize>(),
-            "bytes of changes, and their sum"
+            "the byte count does not match the changes"
         );
     }
 
-    /// What changed since `epoch`; none when that is too long ago to tell.
+    /// Returns the changes after `epoch`, or `None` if some of them have been evicted.
     pub(super) fn since(&self, epoch: Epoch) -> Option<Vec<Change>> {
         if epoch < self.floor {
             return None;
@@ -106,8 +106,9 @@ impl RecentChanges {
     }
 }
 
-/// The epoch from which on this seed knows of every change, where its cluster goes on for one that had lost its
-/// majority: the lost seeds may have told more than this one knew. It stands far above all that they decided.
+/// Returns the first epoch after the last `--force-new-cluster`, or 0 if there was none. Changes cannot bridge that
+/// point, because the lost seeds may have sent changes that this seed never had. The recovery shows as a gap of at
+/// least `SUCCESSOR_INDEX_GAP` in the epochs.
 fn succession(registry: &Registry, changes: &[Change]) -> Epoch {
     if registry.predecessors().is_empty() {
         return Epoch(0);
@@ -118,8 +119,8 @@ fn succession(registry: &Registry, changes: &[Change]) -> Epoch {
     jumps.map(|(_, after)| after).last().unwrap_or_default()
 }
 
-/// The change by which a life ended. The life that replaced it is removed from `joined`. If that one has ended,
-/// too, the old life is reported as dead, so that whoever still knows it drops it.
+/// Converts a tombstone to the change that removed the member, and takes any replacement out of `joined`. If the
+/// replacement has been removed too, the old member is reported as dead, so that peers still drop it.
 fn end_of(ended: &Ended, joined: &mut BTreeMap<MemberId, &Arc<Member>>) -> Change {
     let old = ended.id;
     let epoch = ended.epoch;
@@ -133,9 +134,9 @@ fn end_of(ended: &Ended, joined: &mut BTreeMap<MemberId, &Arc<Member>>) -> Chang
     Change { epoch, event }
 }
 
-/// About what a change takes in a frame.
+/// Estimates the encoded size of a change.
 fn size(change: &Change) -> usize {
-    // Bytes: addresses, numbers and their lengths, rounded up. A guess.
+    // A generous estimate for addresses, numbers and length prefixes.
     const WITHOUT_TAGS: usize = 64;
     match &change.event {
         Event::Joined(member) | Event::Replaced { new: member, .. } | Event::Updated(member) => {
@@ -182,7 +183,7 @@ mod tests {
         assert_eq!(kept, Some(CHANGES_BYTES_MAX / (TAG_BYTES_MAX + 64)));
     }
 
-    /// Peers that had been told more than the seed that was left kept what it did not know of, for ever.
+    /// A peer that was ahead of the surviving seed would otherwise keep its extra changes for ever.
     #[test]
     fn nobody_is_brought_from_a_lost_majority_to_its_successor_by_changes() {
         use coterie_common::message::{ClusterId, Seat, SeedId};
@@ -197,7 +198,7 @@ mod tests {
         let successor = succeed(registry, seat(9), 1 + SUCCESSOR_INDEX_GAP);
         let recent = RecentChanges::of(&successor);
         recent.verify(successor.epoch());
-        assert_eq!(recent.since(Epoch(7)), None, "it is sent the whole view");
+        assert_eq!(recent.since(Epoch(7)), None, "the peer needs the whole view");
         assert_eq!(recent.since(successor.epoch()), Some(Vec::new()));
     }
 }

@@ -1,4 +1,4 @@
-//! The members and how well each is connected, as whoever comes is sent them.
+//! Rosters: the members and their degrees, as sent to joiners and observers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +13,19 @@ use crate::core::context::Context;
 use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 
-/// How long the degrees in a roster are good enough: whom to dial is drawn by them. As long as they take to come here.
+/// The time for which a cached roster is reused. Peers choose their neighbours by its degrees, which take about this
+/// long to reach a seed anyway.
 const DEGREES_STAND_FOR: Knob<Duration> = Knob::new("DEGREES_STAND_FOR", Duration::from_millis(200));
 
-/// One is made for all who are sent it within a moment: a crowd that joins would have thousands made.
+/// A cache of the last roster. Without it, a mass join would build thousands of rosters.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rosters {
-    /// The last, and when it was made.
+    /// The last roster and the time at which it was built.
     last: Option<(Instant, SharedRoster)>,
 }
 
 impl Rosters {
-    /// All members; for a JSON program a random part, where they are too many for it.
+    /// Returns a roster of all members. A JSON client gets a random sample of at most `JSON_PEER_LIST_MAX`.
     pub(super) fn of(
         &mut self,
         cx: &mut Context,
@@ -50,12 +51,12 @@ impl Rosters {
         roster
     }
 
-    /// Panics where a roster is ahead of the view that it was made of.
+    /// Panics if the cached roster is ahead of the registry.
     pub(super) fn verify(&self, registry: &Registry) {
         let made_of = self.last.as_ref().map(|(_, roster)| roster.epoch);
         assert!(
             made_of <= Some(registry.epoch()),
-            "a roster of {made_of:?}, and a view of {}",
+            "the roster at epoch {made_of:?} is ahead of the view at epoch {}",
             registry.epoch()
         );
     }

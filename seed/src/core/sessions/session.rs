@@ -1,4 +1,4 @@
-//! One session: who is at the other end, and up to which epoch it was told.
+//! The state of one session.
 
 use std::time::Duration;
 
@@ -7,54 +7,55 @@ use coterie_common::{Epoch, Instant, LocalHealth, MemberId, Wire};
 
 use super::rate::Rate;
 
-/// One session.
+/// A connection from a peer or an observer.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
-    /// How the other end speaks.
+    /// The wire format that the other end uses.
     pub(super) wire: Wire,
-    /// Of which cluster the other end is, once it said so; it may be of none yet.
+    /// The other end's cluster: `None` before the handshake, and `Some(None)` if it has no cluster yet.
     pub(super) cluster: Option<Option<ClusterId>>,
-    /// The member at the other end, once it said or was told. Changed by `Sessions::bind` alone, which counts.
+    /// The member that this session is bound to. Only `Sessions::bind` and `Sessions::release` change it, because they
+    /// maintain the member index.
     pub(super) member: Option<MemberId>,
-    /// The epoch up to which it was told; none while nothing is pushed to it. What is in flight counts as told: a
-    /// session that fails in between begins anew.
+    /// The last epoch sent, or `None` if the session is not subscribed to pushes. A push in flight counts as sent,
+    /// because a failed write ends the session.
     pub(super) told: Option<Epoch>,
-    /// The index at which the voters changed that it was last told of.
+    /// The index of the last voter change sent on this session.
     pub(super) seeds_told_at: u64,
-    /// Whether a push is being written: what happens meanwhile goes into the next.
+    /// Whether a push is being written. Changes made meanwhile go into the next push.
     pub(super) in_flight: bool,
-    /// When the last frame came. Whatever it said: any frame is a sign of life.
+    /// The time of the last frame of any kind.
     pub(super) heard: Instant,
-    /// How often it is to ping at most, as it was told; zero, where it was told nothing.
+    /// The minimum ping interval that was sent to the peer, or zero for no limit.
     pub(super) ping_every: Duration,
-    /// Whether this seed leads, as it was told.
+    /// The last value of `SessionMessage::Leads` that was sent.
     pub(super) leads: bool,
-    /// When a quiet JSON member was last looked after.
+    /// The time at which a quiet JSON member was last probed.
     pub(super) looked_after: Instant,
-    /// Whether the last look after a quiet JSON member found nobody. Any frame ends that. Until then it counts as
-    /// absent, which is a reason to ask the seeds.
+    /// Whether the last probe of a quiet JSON member failed. Any frame clears it. While it is set, the member counts as
+    /// absent, which can open a ballot.
     pub(super) seems_gone: bool,
-    /// How unwell the member at the other end is, as it says.
+    /// The health score that the member reports.
     pub(super) unwell: u32,
-    /// How often what was asked on it.
+    /// The session's rate limiters.
     pub(super) rates: Rates,
 }
 
-/// How often what was asked on a session.
+/// The rate limiters of one session, by kind of request.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rates {
     /// Registrations.
     pub(super) registrations: Rate,
     /// Hints.
     pub(super) hints: Rate,
-    /// Reports, departures and linearizable reads.
+    /// Reports, leave requests and linearizable reads.
     pub(super) requests: Rate,
     /// Lists and whole views.
     pub(super) views: Rate,
 }
 
 impl Session {
-    /// A session of which the first frame came just now.
+    /// Creates a session whose first frame arrived at `now`.
     pub(super) fn new(now: Instant, wire: Wire) -> Self {
         Session {
             wire,
@@ -73,7 +74,7 @@ impl Session {
         }
     }
 
-    /// How long it may be silent, where `usual` is borne: three pings are missing then.
+    /// Returns the session's silence timeout: `usual`, or three ping intervals if that is longer.
     pub(super) fn silence(&self, usual: Duration) -> Duration {
         usual.max(3 * self.ping_every)
     }

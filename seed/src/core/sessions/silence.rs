@@ -1,4 +1,4 @@
-//! Which sessions have been silent, and for how long.
+//! Finds the sessions that have been silent for too long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,34 +10,34 @@ use super::session::Session;
 use crate::core::context::Context;
 use crate::core::effect::SessionId;
 
-/// How long the other end of a session may be silent.
+/// Returns the default silence timeout of a session, scaled by the failure timeout.
 pub(super) fn silence_max(cx: &Context) -> Duration {
     cx.config.patience.scale(SESSION_SILENCE_MAX.get())
 }
 
-/// All sessions, as far as their silence goes.
+/// A view of all sessions for silence checks.
 pub(crate) struct Silence<'a>(pub(super) &'a mut BTreeMap<SessionId, Session>);
 
 impl Silence<'_> {
-    /// This seed stood still for so long: what it did not hear meanwhile waits in its sockets, and nobody's silence
-    /// counts for that time.
+    /// Discounts a stall of this seed from every session's silence. Frames sent during the stall are still in the
+    /// socket buffers.
     pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
         for session in self.0.values_mut() {
-            assert!(session.heard <= now, "a frame of {:?} is heard at {now:?}", session.heard);
+            assert!(session.heard <= now, "the last frame at {:?} is later than now ({now:?})", session.heard);
             session.heard = (session.heard + time).min(now);
         }
     }
 
-    /// How many members' sessions are quiet, and how many there are. Quiet: silent for half the limit, so a ping
-    /// is overdue.
+    /// Returns the number of quiet sessions of native members, and the number of all their sessions. A session is quiet
+    /// after half its timeout, when a ping is overdue.
     pub(crate) fn quiet(&self, cx: &Context) -> (usize, usize) {
         let silence = silence_max(cx);
         let peers = || self.0.values().filter(|s| s.wire == Wire::Native && s.member.is_some());
         (peers().filter(|s| cx.now.since(s.heard) >= s.silence(silence) / 2).count(), peers().count())
     }
 
-    /// The sessions of peers that have been silent for too long. Peers alone, since they ping when they are quiet.
-    /// Observers only listen, and JSON programs are probed instead.
+    /// Returns the sessions of native members that have timed out. Only those send pings when idle. Observers just
+    /// listen, and JSON members are probed.
     pub(crate) fn over(&self, cx: &Context) -> Vec<SessionId> {
         let silence = silence_max(cx);
         let is_silent = |s: &Session| {
@@ -46,8 +46,8 @@ impl Silence<'_> {
         self.0.iter().filter(|(_, s)| is_silent(s)).map(|(id, _)| *id).collect()
     }
 
-    /// The JSON programs that are to be looked after. They never write after registering, so they are probed where they
-    /// listen.
+    /// Returns the JSON members that are due a probe, and records the probe time. They send nothing after registering,
+    /// so the seed probes their listening port.
     pub(crate) fn quiet_programs(&mut self, now: Instant) -> Vec<MemberId> {
         let is_quiet = |s: &Session| {
             s.wire == Wire::Json

@@ -12,7 +12,7 @@ impl Carrier for Unreachable {
     }
 }
 
-/// Starts the log of a single voter, and waits until it leads.
+/// Starts Raft with a single voter, and waits until it leads.
 async fn single_voter(directory: &std::path::Path) -> Consensus {
     let (owner, mut requests) = mpsc::channel(16);
     let (notices, mut notified) = mpsc::channel(16);
@@ -40,7 +40,7 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
     log
 }
 
-/// Commits an entry. A new leader refuses entries for a moment, so this retries.
+/// Commits an entry. A new leader rejects entries for a moment, so this retries.
 async fn commit(log: &Consensus) {
     let committed = async {
         while log.raft.client_write(Entry::new(Body::Lease(Duration::ZERO))).await.is_err() {

@@ -1,6 +1,6 @@
 //! Opens the store's file, and verifies it.
 //!
-//! redb verifies checksums only after a crash unless it is told otherwise. A seed must not trust an unverified file,
+//! redb verifies checksums only after a crash by default. A seed must not trust an unverified file,
 //! because it would serve another member list than the other seeds under the same epoch.
 
 use std::fs::File;
@@ -45,7 +45,7 @@ pub(super) fn open(directory: &Path) -> io::Result<Database> {
         create(directory, &path)?;
     }
     let file = File::options().read(true).write(true).open(path)?;
-    // redb would take an empty file for a new database.
+    // redb would treat an empty file as a new database.
     if file.metadata()?.len() == 0 {
         return Err(damaged("log.redb is empty"));
     }

@@ -1,4 +1,4 @@
-//! The format of what is stored, which stands in every store.
+//! The format version that every store records.
 
 use std::io;
 
@@ -7,10 +7,10 @@ use redb::{Database, ReadableTable};
 
 use super::{LOG, META, disk, invalid, read};
 
-/// The format of what is stored: what is in the tables, and what its bytes mean. Whatever changes either is another.
+/// The format version. Change it whenever the tables or the meaning of their bytes change.
 const FORMAT: u32 = 5;
 
-/// A store that is new gets this program's format, and of any other nothing is read, let alone written.
+/// Records the format version in a new store. Rejects a store of any other format before its data is read or written.
 pub(super) fn check(database: &Database) -> io::Result<()> {
     let write = database.begin_write().map_err(disk)?;
     {

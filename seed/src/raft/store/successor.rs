@@ -1,4 +1,4 @@
-//! Going on alone: the log of a cluster becomes that of its successor.
+//! Rewrites a store for `--force-new-cluster`, so that its log belongs to a successor cluster.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,18 +16,19 @@ use crate::raft::machine::commit;
 use crate::raft::{LogId, SnapshotMeta, Vote};
 
 impl Store {
-    /// Has the cluster of this log go on as another one with this seed alone, at `address`, on what is from now on the
-    /// directory of that number. Returns the new cluster's name.
+    /// Turns this log's cluster into a successor whose only seed is this one, at `address` and with the new
+    /// `directory_id`. Returns the new cluster ID.
     ///
-    /// All entries on this disk count: only the lost seeds could tell whether the last ones were committed, and
-    /// dropping them could take back what somebody was told. Afterwards the log is one snapshot whose index and
-    /// term are above those of every seed of the former cluster, so none of their messages can change it. All this
-    /// is one commit: a seed that is killed meanwhile has either cluster, whole.
+    /// Every entry on this disk is applied. Only the lost seeds knew whether the last entries were committed, and
+    /// dropping them could undo a change that was already announced. The log becomes one snapshot whose index and term
+    /// exceed those of every former seed, so their messages cannot change it.
+    ///
+    /// The rewrite is one commit. After a crash the store holds either the old cluster or the new one.
     pub fn go_on_alone(&self, address: &str, directory_id: u64) -> io::Result<ClusterId> {
         let snapshot = self.snapshot()?;
         let vote = lock(&self.shared.memory).vote;
         let mut term = vote.map_or(0, |vote| vote.leader_id.term);
-        // The first entry of a log, the founders' votes, is number 0.
+        // The first entry of a log, the initial membership, has index 0.
         let from = snapshot.as_ref().map_or(0, |registry| registry.applied() + 1);
         let mut registry = snapshot.unwrap_or_default();
         for entry in self.entries(from.., usize::MAX)? {
@@ -39,7 +40,7 @@ impl Store {
         let record = Seat { address: address.to_owned(), directory_id: Some(directory_id), key };
         let registry = succeed(registry, record, index);
         let (Some(cluster), Some((id, _))) = (registry.cluster(), registry.seeds().first_key_value()) else {
-            unreachable!("a successor is a cluster, with one seed")
+            unreachable!("a successor has a cluster ID and one seed")
         };
         let last = LogId::new_term_index(term + 1, index);
         let voters = Membership::new_with_defaults(vec![BTreeSet::from([id.0])], []);
@@ -72,8 +73,8 @@ fn apply(registry: &mut Registry, entry: super::LogEntry) {
     }
 }
 
-/// Empties the log, and has these rows beside it. What was known of the other seeds' directories goes, and with it that
-/// this one was found to be a copy: it is another from now on.
+/// Empties the log and writes the metadata `rows`. Also deletes the other seeds' directory states and the copy mark,
+/// because the directory now has a new ID.
 fn replace(database: &Database, rows: &[(&str, Vec<u8>)]) -> Result<(), redb::Error> {
     let write = database.begin_write()?;
     {

@@ -1,4 +1,4 @@
-//! What openraft wants of a log.
+//! The implementations of openraft's log storage traits.
 
 use std::fmt::Debug;
 use std::io;
@@ -21,7 +21,8 @@ impl RaftLogReader<Types> for Store {
         self.entries(range, usize::MAX)
     }
 
-    /// By bytes, not by count: an append with the evidence of many deaths in it must still fit a frame.
+    /// Limits a batch by bytes and not by count, because entries with the evidence of many deaths must still fit in a
+    /// frame.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
         self.entries(start..end, APPEND_BYTES_MAX)
     }
@@ -52,7 +53,8 @@ impl RaftLogStorage<Types> for Store {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let mut memory = lock(&self.shared.memory);
-        (memory.committed, memory.committed_unsent) = (committed, committed);
+        memory.committed = committed;
+        memory.committed_unsent = committed;
         Ok(())
     }
 

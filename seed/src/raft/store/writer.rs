@@ -1,4 +1,4 @@
-//! Writing: what has gathered, with one durable commit, and then who waits is told.
+//! The group commit: writes all queued requests in one durable transaction, then notifies their waiters.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -12,13 +12,13 @@ use tokio::sync::oneshot;
 use super::{LOG, META, Memory, after, lock, read};
 use crate::raft::{LogId, SnapshotMeta, Types};
 
-/// Written entries that are kept decoded, for followers that lag a little.
+/// The number of entries kept decoded in memory, for followers that lag slightly.
 const KEPT_DECODED: usize = 4_096;
 
-/// Requests that one commit takes at most.
+/// The maximum number of requests in one commit.
 pub(super) const COMMIT_MAX: usize = 1_024;
 
-/// What is to be written, and whom to tell.
+/// A write request, with the callback or channel for its result.
 pub(super) enum Write {
     Append {
         entries: Vec<(LogId, Vec<u8>)>,
@@ -32,7 +32,7 @@ pub(super) enum Write {
         known: Vec<u8>,
         done: Done,
     },
-    /// All after this entry goes.
+    /// Deletes every entry after `last`.
     Truncate {
         last: Option<LogId>,
         done: Done,
@@ -42,7 +42,7 @@ pub(super) enum Write {
         done: Done,
     },
     Snapshot {
-        /// The last entry in it.
+        /// The last entry that the snapshot covers.
         last: Option<LogId>,
         meta: Vec<u8>,
         data: Vec<u8>,
@@ -52,7 +52,7 @@ pub(super) enum Write {
 
 pub(super) type Done = oneshot::Sender<io::Result<()>>;
 
-/// What writes: one batch after the other, and when it is put down, what is left.
+/// The state of the writer thread. When dropped, it persists the last commit position.
 pub(super) struct BatchWriter {
     database: Arc<Database>,
     memory: Arc<Mutex<Memory>>,
@@ -65,8 +65,8 @@ impl BatchWriter {
         BatchWriter { database, memory, clock: Clock::start(), failed: None }
     }
 
-    /// Writes a batch with one durable commit, and tells who waits. With a request comes how far the log was committed
-    /// then, if that is news.
+    /// Writes a batch in one durable commit and notifies the waiters. A request carries Raft's commit position if that
+    /// has changed since the previous request.
     pub(super) fn write(&mut self, batch: Vec<(Write, Option<LogId>)>) {
         let committed = batch.iter().filter_map(|(_, committed)| *committed).max();
         let batch: Vec<Write> = batch.into_iter().map(|(request, _)| request).collect();
@@ -89,13 +89,13 @@ impl Drop for BatchWriter {
     fn drop(&mut self) {
         let committed = lock(&self.memory).committed_unsent;
         if committed.is_some() && self.failed.is_none() {
-            // Only saves the next start some work; what it could lose is found again from the other seeds.
+            // This only saves work at the next start. If it fails, the seed learns the position from the other seeds.
             let _ = commit(&self.database, &[], committed);
         }
     }
 }
 
-/// The last entry of the snapshot that is kept.
+/// Returns the last entry of the stored snapshot.
 fn kept_snapshot(meta: &redb::Table<'_, &str, &[u8]>) -> Result<Option<LogId>, redb::Error> {
     let about = meta.get("snapshot_meta")?.map(|value| read::<SnapshotMeta>(value.value())).transpose();
     Ok(about.map_err(redb::Error::Io)?.and_then(|about| about.last_log_id))
@@ -125,7 +125,7 @@ fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Res
                     log.retain_in(..=upto.index, |_, _| false)?;
                     meta.insert("purged", to_bytes(upto).as_slice())?;
                 }
-                // One that was built here may be done after a newer one has come from another seed.
+                // A locally built snapshot may finish after a newer one has arrived from the leader.
                 Write::Snapshot { last, .. } if kept_snapshot(&meta)? > *last => {}
                 Write::Snapshot { meta: about, data, .. } => {
                     meta.insert("snapshot_meta", about.as_slice())?;

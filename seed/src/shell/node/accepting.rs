@@ -1,4 +1,4 @@
-//! Connections that others open, also when there are too many.
+//! Accepts inbound connections and enforces the connection limits.
 
 use coterie_common::message::CloseReason;
 use coterie_common::net::Stream;
@@ -8,7 +8,7 @@ use super::Node;
 
 impl Node {
     pub(super) fn on_accepted(&mut self, stream: Stream) {
-        // One that was gone as soon as it came is passed over.
+        // A connection without a remote address has already closed.
         let Some(host) = host_of(&stream) else { return };
         let admission = self.connections.admit(stream, host);
         match admission.over {

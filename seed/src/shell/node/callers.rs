@@ -1,11 +1,11 @@
-//! Those in the same process who wait for an answer.
+//! Pending registrations from callers in the same process.
 
 use std::collections::BTreeMap;
 
 use coterie_common::message::Answer;
 use tokio::sync::oneshot;
 
-/// All of them.
+/// The reply channels of the pending registrations, by request ID.
 #[derive(Default)]
 pub(super) struct Callers {
     waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
@@ -13,17 +13,17 @@ pub(super) struct Callers {
 }
 
 impl Callers {
-    /// Somebody waits; returns the number under which the core answers.
+    /// Stores a reply channel and returns the request ID that the core will answer with.
     pub(super) fn add(&mut self, reply: oneshot::Sender<Answer>) -> u64 {
         self.last += 1;
         self.waiting.insert(self.last, reply);
         self.last
     }
 
-    /// The core has answered.
+    /// Delivers the core's answer to the caller.
     pub(super) fn answer(&mut self, request: u64, answer: Answer) {
         if let Some(reply) = self.waiting.remove(&request) {
-            // Who waits no longer needs no answer.
+            // The caller may have stopped waiting.
             let _ = reply.send(answer);
         }
     }

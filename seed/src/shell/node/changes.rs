@@ -10,7 +10,7 @@ use coterie_common::{Message, Refusal, Why};
 
 use super::Node;
 
-/// From where a seed takes changes of the seeds.
+/// The hosts from which a seed accepts seed changes and revocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum ChangesFrom {
@@ -22,16 +22,16 @@ pub enum ChangesFrom {
     Anywhere,
 }
 
-/// What somebody on another host is told.
+/// The reason for rejecting a change that `--changes-from` does not allow.
 const FROM_HOST: &str = "this seed's --changes-from setting does not allow this request; run coterie on the \
                          seed's host, or restart the seed with another --changes-from";
 
-/// The reason for refusing a change from a connection without this seed's key.
+/// The reason for rejecting a change from a connection without this seed's key.
 const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the seed that receives it; run \
                          coterie on that seed's host, with --key-file if the key is not in the current \
                          directory or beside the seed list";
 
-/// The reason for refusing a read from a connection without a credential.
+/// The reason for rejecting a read from a connection without a credential.
 const CLOSED: &str =
     "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
@@ -40,18 +40,17 @@ impl Node {
         self.connections.get(id).is_some_and(|connection| connection.outbox.is_from_this_host())
     }
 
-    /// Whether the other end has proven this seed's own key. That is an operator on its host, or the seed's HTTP server.
+    /// Whether the other end has proven this seed's own key, as an operator on its host or its HTTP server can.
     fn has_own_key(&self, id: u64) -> bool {
         let proven = self.connections.get(id).and_then(|connection| connection.key);
         self.options.key.as_ref().is_some_and(|own| proven == Some(own.secret.public()))
     }
 
-    /// Whether the connection may read: it has a seed's key, a member's key, or a token.
+    /// Checks that the connection may read: it has a seed's key, a member's key, or a token.
     fn may_ask(&self, id: u64) -> Result<(), Refusal> {
-        let (Some(connection), registry) = (self.connections.get(id), self.core.registry()) else {
-            return Ok(());
-        };
-        // Without a key the cluster is open.
+        let Some(connection) = self.connections.get(id) else { return Ok(()) };
+        let registry = self.core.registry();
+        // A connection has no key only in an insecure cluster.
         let Some(key) = connection.key.filter(|_| self.options.wants_tokens) else { return Ok(()) };
         if self.has_own_key(id) || registry.seeds().values().any(|seat| seat.key == Some(key)) {
             return Ok(());
@@ -59,7 +58,8 @@ impl Node {
         registry.may_ask(key, &connection.pass, wall())
     }
 
-    /// Whether that was asked by a stranger, who in a closed cluster is told nothing; if so, it is answered.
+    /// Records the credentials in a message, and rejects a read that lacks them. Returns true if the message was
+    /// consumed and must not reach the core.
     pub(super) fn refuses_question(&mut self, id: u64, message: &Message) -> bool {
         let Message::Session(message) = message else { return false };
         match message {
@@ -69,14 +69,14 @@ impl Node {
                 }
                 return true;
             }
-            // A program that speaks JSON has no other word to show it by.
+            // A JSON client has no `Show` message, so its registration carries the token.
             SessionMessage::Register(Candidate { address, token, .. }) => {
                 if let Some(connection) = self.connections.get_mut(id) {
                     connection.pass = Pass { member: Some(*address), token: token.as_deref().cloned() };
                 }
                 return false;
             }
-            // Who was removed asks for that before it joins again, and may do without.
+            // A removed peer requests changes before it rejoins. It can do without them, so keep its connection open.
             SessionMessage::ChangesSince(_) => return self.may_ask(id).is_err(),
             // A removed member has proven the key of its run ID. It may learn that it was removed, and nothing else.
             SessionMessage::Open { member, life, .. }
@@ -85,7 +85,7 @@ impl Node {
             {
                 return false;
             }
-            // By whom this seed has not heard of yet, its log being behind.
+            // This seed's log may lag and lack the member, so check the credentials.
             SessionMessage::Open { member, .. } if self.core.registry().member(*member).is_none() => {}
             SessionMessage::Observe { .. }
             | SessionMessage::ListRequest { .. }
@@ -110,7 +110,7 @@ impl Node {
         }
     }
 
-    /// Members and tokens may have been revoked.
+    /// Closes the connections whose member or token has been revoked since they were authorised.
     pub(super) fn part_with_strangers(&mut self) {
         for id in self.connections.that_were_told() {
             if let Err(refusal) = self.may_ask(id) {
@@ -119,7 +119,7 @@ impl Node {
         }
     }
 
-    /// Whether that was asked on a connection on which it may not be; if so, it is answered.
+    /// Rejects a seed change or revocation that this connection may not request. Returns true if it sent a rejection.
     pub(super) fn refuses_change(&mut self, id: u64, message: &Message) -> bool {
         let answer = match message {
             Message::Session(SessionMessage::ChangeSeeds(_)) => {

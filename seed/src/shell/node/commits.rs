@@ -46,7 +46,7 @@ impl CommitWatch {
 }
 
 impl Node {
-    /// Tells the core if the log cannot commit, so that the seed reports not ready.
+    /// Notifies the core if the log cannot commit, so that the seed reports not ready. Also removes stale learners.
     pub(super) fn watch_commits(&mut self) {
         let Some(consensus) = self.log.consensus() else { return };
         let now = self.clock.now();

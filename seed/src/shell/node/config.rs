@@ -1,4 +1,4 @@
-//! What the core is told before it starts.
+//! Builds the core's configuration.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::core::{Config, Keys};
 use crate::raft::Store;
 use crate::raft::store::Identity;
 
-/// The core's part of the options, and what the store knows. Requests are numbered from that number on.
+/// Builds the core's configuration from the options and the store. Request IDs start at `requests_from`.
 pub(super) fn config_of(
     options: &Options,
     identity: Identity,

@@ -1,4 +1,4 @@
-//! The connections of a seed, and what each is for.
+//! The table of a seed's open connections.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,21 +15,21 @@ use tokio::task::JoinSet;
 
 use super::Queue;
 
-/// What a connection is for.
+/// The role of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionKind {
-    /// Accepted, and nothing said yet.
+    /// Accepted, with no message received yet.
     New,
-    /// A session, or a question.
+    /// A session with a peer or an observer.
     Session(Wire),
-    /// Dialled by this seed.
+    /// A mesh connection that this seed dialled.
     MeshOut(SeedId),
-    /// Dialled by another seed.
+    /// A mesh connection that the other seed dialled.
     MeshIn(SeedId),
 }
 
 impl ConnectionKind {
-    /// Whether it leads to another seed.
+    /// Whether this is a connection with another seed.
     pub(super) fn is_mesh(self) -> bool {
         match self {
             ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_) => true,
@@ -37,7 +37,7 @@ impl ConnectionKind {
         }
     }
 
-    /// Whether it leads to that seed.
+    /// Whether this is a connection with `seed`, in either direction.
     pub(super) fn leads_to(self, seed: SeedId) -> bool {
         self == ConnectionKind::MeshIn(seed) || self == ConnectionKind::MeshOut(seed)
     }
@@ -50,45 +50,44 @@ pub(super) struct Speaker {
     pub(super) process: u64,
 }
 
-/// A connection that is open.
+/// The state of one open connection.
 #[derive(Debug)]
 pub(super) struct OpenConnection {
     pub(super) outbox: Outbox,
     pub(super) kind: ConnectionKind,
     /// The key that the other end has proven.
     pub(super) key: Option<PublicKey>,
-    /// Why it may ask, as it says.
+    /// The credentials that the other end has presented.
     pub(super) pass: Pass,
-    /// Whether it was told something for that.
+    /// Whether a read was allowed on the strength of those credentials. If so, they are checked again after a
+    /// revocation.
     pub(super) was_told: bool,
 }
 
-/// All of them.
+/// A seed's open connections, and the queues of their events.
 pub(super) struct Connections {
     open: BTreeMap<u64, OpenConnection>,
-    /// Who is at the other end of those that lead to a seed that was welcomed.
+    /// The remote process of each mesh connection whose hello was accepted.
     speakers: BTreeMap<u64, Speaker>,
-    /// Connections for logs alone: the number and the answering task of each, by the mesh connection that it
-    /// depends on.
+    /// The ID and server task of each inbound Raft connection, keyed by the mesh connection that it depends on.
     logs: BTreeMap<u64, (u64, JoinSet<()>)>,
-    /// The number of the last one. Each is given once.
+    /// The last connection ID. IDs are never reused.
     last: u64,
-    /// What came on them, but for what other seeds say.
+    /// Events from the connections, except messages from other seeds.
     pub(super) inbox: Queue<(u64, ConnectionEvent)>,
-    /// What other seeds say, the log above all. It is handled first.
+    /// Messages from other seeds, which are handled before `inbox`.
     pub(super) of_seeds: Queue<(u64, ConnectionEvent)>,
-    /// Those that the logs of other seeds want for themselves.
+    /// Inbound connections that turned out to be Raft connections.
     pub(super) for_logs: Queue<Handover>,
-    /// Whom they are with, and who goes when there are too many.
+    /// Counts connections by host, and picks the one to evict at the limit.
     visitors: Visitors,
-    /// Who may be at their other ends.
     guard: Guard,
-    /// Accepts connections, for as long as this lives.
+    /// The accept task. Dropping this field stops it.
     _accepting: JoinSet<()>,
 }
 
 impl Connections {
-    /// None yet; `accepting` hands over those that others open.
+    /// Creates an empty table that keeps the `accepting` task alive.
     pub(super) fn new(accepting: JoinSet<()>, guard: Guard) -> Self {
         Connections {
             open: BTreeMap::new(),
@@ -104,12 +103,12 @@ impl Connections {
         }
     }
 
-    /// How many are open.
+    /// Returns the number of open connections, including inbound Raft connections.
     pub(super) fn len(&self) -> usize {
         self.open.len() + self.logs.len()
     }
 
-    /// Somebody has connected, and may stay or not. No seed has to go for it.
+    /// Admits an inbound connection if the limits allow it. A mesh connection is never evicted to make room.
     pub(super) fn admit(&mut self, stream: Stream, host: IpAddr) -> Admission {
         let mut admission = self.visitors.comes(self.last + 1, host);
         if admission.is_let_in {
@@ -119,7 +118,7 @@ impl Connections {
         admission
     }
 
-    /// This seed has connected with another one; returns the number of that connection.
+    /// Adds a connection that this seed has dialled to another seed, and returns its ID.
     pub(super) fn keep(&mut self, stream: Stream, to: SeedId) -> u64 {
         self.visitors.invited(self.last + 1, host_of(&stream));
         self.open(stream, ConnectionKind::MeshOut(to))
@@ -137,12 +136,12 @@ impl Connections {
         self.last
     }
 
-    /// The one of that number, while it is open.
+    /// Returns connection `id`, if it is open.
     pub(super) fn get(&self, id: u64) -> Option<&OpenConnection> {
         self.open.get(&id)
     }
 
-    /// From now on it is for that.
+    /// Sets the role of a connection, and marks it as active in the limiter.
     pub(super) fn set_kind(&mut self, id: u64, kind: ConnectionKind) {
         if let Some(connection) = self.open.get_mut(&id) {
             connection.kind = kind;
@@ -150,29 +149,30 @@ impl Connections {
         }
     }
 
-    /// That process is at the other end.
+    /// Records the seed process at the other end of a connection.
     pub(super) fn set_speaker(&mut self, id: u64, speaker: Speaker) {
         if self.open.contains_key(&id) {
             self.speakers.insert(id, speaker);
         }
     }
 
-    /// The same, to be changed.
+    /// Returns connection `id` for modification, if it is open.
     pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut OpenConnection> {
         self.open.get_mut(&id)
     }
 
-    /// The numbers of those on which somebody was told something for what it has shown.
+    /// Returns the IDs of the connections on which a read was authorised.
     pub(super) fn that_were_told(&self) -> Vec<u64> {
         self.open.iter().filter(|(_, connection)| connection.was_told).map(|(id, _)| *id).collect()
     }
 
-    /// The process at the other end, where that is a seed.
+    /// Returns the remote process ID of a mesh connection.
     pub(super) fn process_at(&self, id: u64) -> Option<u64> {
         Some(self.speakers.get(&id)?.process)
     }
 
-    /// Those at whose other end another process has the same directory, and that process.
+    /// Returns the connection ID and process ID of each connection whose remote process has the same directory ID as
+    /// `of`, but is another process.
     pub(super) fn of_other_processes(&self, of: Speaker) -> Vec<(u64, u64)> {
         let is_other =
             |speaker: &Speaker| speaker.directory_id == of.directory_id && speaker.process != of.process;
@@ -180,34 +180,35 @@ impl Connections {
         others.map(|(id, speaker)| (*id, speaker.process)).collect()
     }
 
-    /// Whether a connection to that seed is open that this one has dialled.
+    /// Whether an outbound connection to `seed` is open.
     pub(super) fn has_dialled(&self, seed: SeedId) -> bool {
         self.open.values().any(|connection| connection.kind == ConnectionKind::MeshOut(seed))
     }
 
-    /// Whether any connection with that seed is open, whoever has dialled.
+    /// Whether a connection with `seed` is open in either direction.
     pub(super) fn has_any(&self, seed: SeedId) -> bool {
         let is_its = |kind| kind == ConnectionKind::MeshOut(seed) || kind == ConnectionKind::MeshIn(seed);
         self.open.values().any(|connection| is_its(connection.kind))
     }
 
-    /// The number of the directory at the other end, where that is a seed.
+    /// Returns the remote directory ID of a mesh connection.
     pub(super) fn directory_at(&self, id: u64) -> Option<u64> {
         Some(self.speakers.get(&id)?.directory_id)
     }
 
-    /// Whether that process is at the other end of any.
+    /// Whether any connection leads to `process`.
     pub(super) fn has_process(&self, process: u64) -> bool {
         self.speakers.values().any(|speaker| speaker.process == process)
     }
 
-    /// The newest connection on which that seed has said so of itself.
+    /// Returns the newest inbound mesh connection from this process of `seed`.
     pub(super) fn dialled_by(&self, seed: SeedId, speaker: Speaker) -> Option<u64> {
         let is_its = |id: &u64| self.get(*id).is_some_and(|it| it.kind == ConnectionKind::MeshIn(seed));
         self.speakers.iter().rev().find(|(id, it)| **it == speaker && is_its(id)).map(|(id, _)| *id)
     }
 
-    /// Whatever answers that seed's log does so while this connection is open.
+    /// Ties the server task of a Raft connection to mesh connection `id`, replacing any earlier one. The task stops
+    /// when that connection is removed.
     pub(super) fn stand_for_log(&mut self, id: u64, answering: JoinSet<()>) {
         self.end_log(id);
         self.last += 1;
@@ -221,7 +222,7 @@ impl Connections {
         }
     }
 
-    /// It has ended, or is to end.
+    /// Removes a connection, and stops the Raft connection that depends on it.
     pub(super) fn remove(&mut self, id: u64) -> Option<OpenConnection> {
         self.visitors.leaves(id);
         self.speakers.remove(&id);
@@ -229,7 +230,7 @@ impl Connections {
         self.open.remove(&id)
     }
 
-    /// The numbers of those of which `is_wanted` says so.
+    /// Returns the IDs of the connections whose kind satisfies `is_wanted`.
     pub(super) fn that_are(&self, is_wanted: impl Fn(ConnectionKind) -> bool) -> Vec<u64> {
         self.open.iter().filter(|(_, c)| is_wanted(c.kind)).map(|(id, _)| *id).collect()
     }

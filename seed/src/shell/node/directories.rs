@@ -1,9 +1,8 @@
-//! Data directories: what this seed's has on disk is told to the others, and what theirs had is remembered.
+//! Exchanges data directory states with the other seeds, and rejects a seed that runs on a copy.
 //!
-//! `seed/core/directories` judges; here is when it is asked, and what happens to who runs on a copy. A copy that was
-//! made while its seed went on is found by what it lacks, or by the count of its starts. One that is started beside its
-//! original is found by asking the original whether it lives: a host that was cut off may have left its connections
-//! open, and then the one that comes is the only one.
+//! `core::directories` compares the states. It detects an old copy by its missing entries or its start count. This
+//! module also detects a copy that starts while the original still runs, by pinging the earlier process. Open
+//! connections alone prove nothing, because a host that was cut off does not close them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,23 +17,24 @@ use super::{Arrival, Node};
 use crate::core::directories::KnownDirectories;
 use crate::raft::Store;
 
-/// What is known of data directories, this seed's own among them.
+/// The node's knowledge of data directories, including its own.
 #[derive(Debug)]
 pub(super) struct Directories {
-    /// How often a seed was started on this one, and the number of this process.
+    /// This directory's start count, and the random ID of this process.
     run: (u64, u64),
     known: KnownDirectories,
-    /// When that was written last, and whether it has changed since.
+    /// The time at which `known` was last persisted.
     kept_at: Instant,
     is_news: bool,
-    /// What the others were told last, and when.
+    /// The time and content of the last state sent to the other seeds.
     told: Option<(Instant, DirectoryState)>,
-    /// Older runs that were asked whether they live, by process: when, and whether they do.
+    /// The earlier processes that were pinged, by process ID. The value is the time of the ping and false, or the time
+    /// of the answer and true.
     asked: BTreeMap<u64, (Instant, bool)>,
 }
 
 impl Directories {
-    /// A seed starts on the directory of this store.
+    /// Increments the store's start count and loads the remembered directories.
     pub(super) fn begin(store: &Store, process: u64) -> std::io::Result<Self> {
         Ok(Directories {
             run: (store.begin_run()?, process),
@@ -48,21 +48,21 @@ impl Directories {
 }
 
 impl Speaker {
-    /// Who says this.
+    /// Returns the process that sent `hello`.
     pub(super) fn of(hello: &SeedHello) -> Self {
         Speaker { directory_id: hello.directory_id, process: hello.directory.process }
     }
 }
 
 impl Node {
-    // ---- this seed's ----
+    // ---- this seed's directory ----
 
-    /// What this seed's directory has on disk.
+    /// Returns the state that this seed's directory has on disk.
     pub(super) fn directory(&self) -> DirectoryState {
         self.log.store.directory_state(self.directories.run)
     }
 
-    /// Tells the others what is on disk by now, and writes down what they said.
+    /// Sends this directory's state to the other seeds and persists theirs, each when it is due.
     pub(super) fn tell_directory(&mut self) {
         let now = self.clock.now();
         let (told_at, told) = self.directories.told.unzip();
@@ -82,14 +82,14 @@ impl Node {
         }
     }
 
-    /// Writes down what is not written yet.
+    /// Persists the other seeds' directory states if they have changed.
     pub(super) fn keep_last_news(&mut self) {
         if self.directories.is_news {
             self.keep_known_directories();
         }
     }
 
-    /// Writes down what the others said, but of directories that have no seat any more.
+    /// Persists the other seeds' directory states, dropping directories that the log does not record.
     fn keep_known_directories(&mut self) {
         self.directories.is_news = false;
         let seated: BTreeSet<u64> = match self.log.store.history() {
@@ -97,11 +97,11 @@ impl Node {
                 let seated = history.seats.values().map(|seat| seat.directory_id);
                 seated.chain(history.removed.into_values()).flatten().collect()
             }
-            // Before there are seats, those that are there.
+            // Before the bootstrap, keep the directories of the seeds that have sent a hello.
             None => self.greetings.hellos.values().map(|hello| hello.directory_id).collect(),
         };
         self.directories.known.keep(&seated);
-        // A log that has ended says so by itself.
+        // If the writer has stopped, Raft reports the failure.
         let Ok(written) = self.log.store.keep_known_directories(&self.directories.known) else { return };
         let arrivals = self.arrivals.0.clone();
         tokio::spawn(async move {
@@ -111,15 +111,15 @@ impl Node {
         });
     }
 
-    // ---- the others' ----
+    // ---- the other seeds' directories ----
 
-    /// A directory that is no copy has this.
+    /// Remembers the state of a directory that has passed the copy check.
     pub(super) fn remember(&mut self, directory_id: u64, state: DirectoryState) {
         let committed_here = self.directory().committed;
         self.directories.is_news |= self.directories.known.note(directory_id, state, committed_here);
     }
 
-    /// Another seed tells what it has on disk by now.
+    /// Handles another seed's periodic report of its directory state.
     pub(super) fn note_directory(&mut self, seed: SeedId, state: DirectoryState) {
         if let Some(hello) = self.greetings.hellos.get(&seed)
             && hello.directory.process == state.process
@@ -128,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Whether the seed that says this runs on the directory that it names, and not on a copy.
+    /// Checks that the sender of `hello` runs on the original directory and not on a copy.
     pub(super) fn check_directory(&mut self, hello: &SeedHello) -> Result<(), CloseReason> {
         let is_seated = |history: History| history.is_seated(hello.id, hello.directory_id);
         let log = self.log.consensus().filter(|_| self.log.store.history().is_some_and(is_seated));
@@ -145,8 +145,9 @@ impl Node {
         older.into_iter().try_for_each(|(process, ids)| self.check_older_run(process, &ids))
     }
 
-    /// An older run is connected here, on one connection or several, of which some may be dead. If it answers on any it
-    /// is the original, or was there first; if not it is over.
+    /// Checks whether an earlier process with the same directory ID is still running. Some of its connections `ids` may
+    /// be dead, so it is pinged on all of them. The new process is rejected until the earlier one has timed out, and
+    /// counts as a copy if the earlier one answers.
     fn check_older_run(&mut self, process: u64, ids: &[u64]) -> Result<(), CloseReason> {
         let now = self.clock.now();
         match self.directories.asked.get(&process).copied() {
@@ -169,14 +170,14 @@ impl Node {
         }
     }
 
-    /// The other end of a connection asks whether this seed is there.
+    /// Answers a ping from another seed.
     pub(super) fn answer_ping(&mut self, id: u64, nonce: u64) {
         let address = self.options.address;
         let ready = self.core.takes_part();
         self.say(id, &Message::Pong { nonce, address, life: None, incarnation: None, ready });
     }
 
-    /// It was asked, and is there.
+    /// Records that the process at the other end has answered a ping.
     pub(super) fn note_answer(&mut self, id: u64) {
         let process = self.connections.process_at(id);
         if let Some(asked) = process.and_then(|process| self.directories.asked.get_mut(&process)) {

@@ -1,4 +1,4 @@
-//! A disk that takes long: every answer of a seed waits for it, and nobody else sees why.
+//! Detects a slow or hung disk. Every commit waits for the disk, and other nodes cannot see the cause of the delay.
 
 use std::time::Duration;
 
@@ -7,27 +7,28 @@ use coterie_common::Instant;
 use super::Node;
 use crate::raft::Consensus;
 
-/// A write that takes longer is worth telling: a thousand times what a good disk needs, and longer than an election.
+/// The write latency that raises a health warning. It is about 1,000 times that of a good disk, and longer than an
+/// election.
 const SLOW: Duration = Duration::from_millis(500);
 
-/// Whoever has waited so long for a write takes no part in what is decided meanwhile: longer than slow disks need, and
-/// shorter than anybody waits for an answer.
+/// The write latency at which the seed stops being ready. It is longer than a slow disk needs, and shorter than a
+/// client's timeout.
 const HANGS: Duration = Duration::from_secs(1);
 
-/// So long after the last such write the disk counts as slow. A slow disk is not slow with every write.
+/// The time for which the warning outlasts the last slow write. A slow disk is not slow on every write.
 const STAYS_SLOW: Duration = Duration::from_secs(10);
 
-/// Watches how long the log's writes take.
+/// A monitor for the latency of the store's writes.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
-    /// The write that is under way, and since when it was seen to be.
+    /// The number of the write in progress, and the time at which it was first seen.
     under_way: Option<(u64, Instant)>,
-    /// When a write was last seen to take long, and how long.
+    /// The time at which a slow write was last seen, and its latency.
     slow: Option<(Instant, Duration)>,
 }
 
 impl DiskWatch {
-    /// So many writes have begun, and so many of them are done. What is wrong with the disk, if anything is.
+    /// Takes the numbers of writes begun and finished. Returns a warning if the disk is slow.
     pub(super) fn look(&mut self, now: Instant, (begun, done): (u64, u64)) -> Option<String> {
         self.under_way = match self.under_way {
             _ if begun == done => None,
@@ -38,20 +39,20 @@ impl DiskWatch {
             self.slow = Some((now, took));
         }
         self.slow = self.slow.filter(|(at, _)| now.since(*at) < STAYS_SLOW);
-        // One that hangs is told apart.
+        // `hung_for` reports a hung write separately.
         self.slow
             .filter(|_| self.hangs(now).is_none())
             .map(|(_, took)| format!("a write took {} ms", took.as_millis()))
     }
 
-    /// For how long the write that is under way has had no answer, if that is long.
+    /// Returns the age of the write in progress, if it is at least `HUNG_WRITE`.
     pub(super) fn hangs(&self, now: Instant) -> Option<Duration> {
         self.under_way.map(|(_, since)| now.since(since)).filter(|time| *time >= HANGS)
     }
 }
 
 impl Node {
-    /// Says where the disk is slow, or the log takes nothing.
+    /// Reports the disk's latency and the leader's time without a quorum acknowledgement to the core.
     pub(super) fn look_at_log(&mut self) {
         let now = self.clock.now();
         let slow = self.log.disk.look(now, self.log.store.commits());
@@ -76,7 +77,7 @@ mod tests {
         let mut disk = DiskWatch::default();
         assert_eq!(disk.look(at(0), (1, 0)), None);
         assert_eq!(disk.look(at(499), (1, 0)), None);
-        assert_eq!(disk.look(at(499), (2, 1)), None, "another one");
+        assert_eq!(disk.look(at(499), (2, 1)), None, "a new write restarts the timer");
         assert_eq!(disk.look(at(998), (2, 1)), None);
         assert_eq!(disk.look(at(999), (2, 1)).as_deref(), Some("a write took 500 ms"));
         assert_eq!(disk.look(at(1_300), (2, 1)).as_deref(), Some("a write took 801 ms"));

@@ -1,4 +1,4 @@
-//! What the core wants done: started here, never waited for.
+//! Performs the core's effects. Slow effects are started here and never awaited.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,9 @@ use crate::core::{Effect, SessionId};
 
 impl Node {
     pub(super) fn propose(&mut self) {
-        if let (Some(consensus), false) = (&*self.log.consensus.borrow(), self.log.proposals.is_empty()) {
+        if let Some(consensus) = &*self.log.consensus.borrow()
+            && !self.log.proposals.is_empty()
+        {
             consensus.propose(std::mem::take(&mut self.log.proposals));
         }
     }
@@ -23,7 +25,8 @@ impl Node {
             Effect::Warn(text) => tracing::warn!("{text}"),
             Effect::Send { to, message } => self.say(to.0, &message),
             Effect::Promise { to, mut lease } => {
-                // Asked now, after the ping has come: what is in the log later concerns the next one.
+                // Withhold the grant if the log has a voter change that is not applied yet. Checking after the ping has
+                // arrived is enough, because a later change affects only the next grant.
                 lease.promised.take_if(|_| self.log.store.voters_at() > self.core.registry().applied());
                 self.say(to.0, &Message::Session(SessionMessage::Lease(lease)));
             }
@@ -61,7 +64,8 @@ impl Node {
         }
     }
 
-    /// Encodes once for each way of speaking, and asks each session to tell when it is written.
+    /// Sends a message to many sessions, encoding it once per wire format. Each connection reports when it has written
+    /// the message.
     pub(super) fn push(&mut self, to: Vec<SessionId>, message: &Message) {
         let mut encoded: BTreeMap<Wire, bytes::Bytes> = BTreeMap::new();
         for SessionId(id) in to {
@@ -76,7 +80,7 @@ impl Node {
         }
     }
 
-    /// A remote that does not read is not waited for.
+    /// Drops a connection whose send queue has overflowed, because the other end is not reading.
     pub(super) fn cut_off(&mut self, id: u64) {
         self.core.count("connections_cut_off");
         if let Some(connection) = self.connections.remove(id) {

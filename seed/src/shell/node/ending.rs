@@ -1,31 +1,31 @@
-//! How a seed ends.
+//! The state of a seed's graceful shutdown.
 
 use coterie_common::message::CloseReason;
 
-/// How far its end has come.
+/// The phase of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
-    /// It runs.
+    /// No shutdown has begun.
     Not,
-    /// It closes its sessions and hands leadership over.
+    /// The seed is closing its sessions and transferring leadership.
     Stopping(Reason),
-    /// That is done.
+    /// Raft has stopped, and the event loop may exit.
     Stopped(Reason),
 }
 
-/// Why it ends.
+/// The reason for a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// It was told to.
+    /// A signal or an API call requested it.
     Asked,
-    /// It was removed from its cluster: it stops for good.
+    /// The seed was permanently removed from its cluster.
     Removed,
-    /// Another seed has its address now: it stops for good, too.
+    /// Another seed has permanently replaced this one at its address.
     Replaced,
 }
 
 impl Reason {
-    /// Why a seed ends that is none any more, and is told so.
+    /// Converts the close reason that a removed or replaced seed receives.
     pub(super) fn told(parting: &CloseReason) -> Self {
         match parting {
             CloseReason::Replaced(_) => Reason::Replaced,
@@ -33,7 +33,7 @@ impl Reason {
         }
     }
 
-    /// Why it ends, if nobody asked.
+    /// Returns the message for a shutdown that was not requested.
     pub(super) fn text(self) -> Option<&'static str> {
         match self {
             Reason::Asked => None,
@@ -47,22 +47,22 @@ impl Reason {
 }
 
 impl Shutdown {
-    /// It is to end; a reason that was given before stands.
+    /// Begins the shutdown. If it has already begun, the first reason is kept.
     pub(super) fn begin(&mut self, reason: Reason) {
         if *self == Shutdown::Not {
             *self = Shutdown::Stopping(reason);
         }
     }
 
-    /// What had to be done before is done.
+    /// Marks the shutdown as complete.
     pub(super) fn complete(&mut self) {
         match *self {
             Shutdown::Stopping(reason) | Shutdown::Stopped(reason) => *self = Shutdown::Stopped(reason),
-            Shutdown::Not => panic!("a seed has stopped that was not to end"),
+            Shutdown::Not => panic!("a shutdown completed before it began"),
         }
     }
 
-    /// Whether it has begun.
+    /// Whether the shutdown has begun.
     pub(super) fn has_begun(self) -> bool {
         self != Shutdown::Not
     }

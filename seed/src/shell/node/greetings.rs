@@ -1,4 +1,4 @@
-//! Who the other seeds are, where they are, and what they said of themselves.
+//! The addresses of the other seeds, their latest hellos and the redial state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,36 +9,36 @@ use coterie_common::message::{History, SeedHello, SeedId};
 use coterie_common::seed_list::SeedEntry;
 use tokio::sync::Notify;
 
-/// How long to wait before another seed is dialled again.
+/// The minimum and maximum backoff before another seed is redialled.
 const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// The other seeds, as far as this one has heard.
+/// The node's knowledge of the other seeds.
 #[derive(Debug)]
 pub(super) struct Greetings {
-    /// The seeds in force, this one among them: by the log, once there is one, over any list.
+    /// The current seeds, including this one. They come from the log if it has any, otherwise from the seed list.
     pub(super) listed: BTreeMap<SeedId, SeedEntry>,
-    /// Seeds that are not in `listed`. Either this seed's log is empty and others told of them, or they were
-    /// removed before it started, and vote until Raft's membership entry says otherwise.
+    /// Seeds that are not in `listed`. Either this seed's log is empty and other seeds named them, or they were removed
+    /// before this seed started and still vote until Raft's membership entry changes.
     pub(super) met: BTreeMap<SeedId, SeedEntry>,
-    /// What the other seeds said last. It is forgotten when this seed's own connection to them ends. What came only on
-    /// a connection that the other seed had dialled stays after its end.
+    /// The latest hello of each seed. It is dropped when the outbound connection to that seed ends, but not when an
+    /// inbound one does.
     pub(super) hellos: BTreeMap<SeedId, SeedHello>,
-    /// Who is not here is not dialled again.
+    /// The seeds to redial after a failure. No other seed is redialled.
     pub(super) redials: BTreeMap<SeedId, Redial>,
-    /// The tale of the cluster that the others were told last.
+    /// The history that was last sent to the other seeds.
     pub(super) told_history: Option<History>,
 }
 
-/// How soon a seed is dialled again.
+/// The redial state of one seed.
 #[derive(Debug)]
 pub(super) struct Redial {
     pub(super) backoff: Backoff,
-    /// Ends the pause that is under way, or the next.
+    /// Cuts short the current pause, or the next one.
     pub(super) at_once: Arc<Notify>,
 }
 
 impl Greetings {
-    /// Nobody has been heard yet.
+    /// Creates the state for the `listed` seeds, with no hello received.
     pub(super) fn new(listed: BTreeMap<SeedId, SeedEntry>) -> Self {
         Greetings {
             listed,
@@ -49,41 +49,41 @@ impl Greetings {
         }
     }
 
-    /// Where a seed is reached, as the list, the log or another seed has it.
+    /// Returns the address of a seed, from the seed list, the log or another seed's hello.
     pub(super) fn entry(&self, seed: SeedId) -> Option<&SeedEntry> {
         self.listed.get(&seed).or_else(|| self.met.get(&seed))
     }
 
-    /// The seeds that are reached somewhere, this one among them.
+    /// Returns the seeds whose address is known, including this one.
     pub(super) fn known(&self) -> impl Iterator<Item = SeedId> {
         self.listed.keys().chain(self.met.keys()).copied()
     }
 
-    /// A seed is none any more; returns where it was reached.
+    /// Forgets a removed seed and returns its address.
     pub(super) fn forget(&mut self, seed: SeedId) -> Option<SeedEntry> {
         let met = self.met.remove(&seed);
         self.listed.remove(&seed).or(met)
     }
 
-    /// The seeds in force but for this one.
+    /// Returns the current seeds other than `me`.
     pub(super) fn others(&self, me: SeedId) -> Vec<SeedId> {
         self.listed.keys().copied().filter(|seed| *seed != me).collect()
     }
 
-    /// A seed is dialled again whenever that fails, soon at first.
+    /// Enables redialling of `seed`, starting from the shortest backoff.
     pub(super) fn dial_again_and_again(&mut self, seed: SeedId) {
         let backoff = Backoff::new(REDIAL.0, REDIAL.1);
         self.redials.insert(seed, Redial { backoff, at_once: Arc::default() });
     }
 
-    /// A seed that was away is there again: it has dialled this one, so there is nothing to wait for.
+    /// Skips the backoff for a seed that has just dialled this one and is therefore reachable.
     pub(super) fn dial_at_once(&self, seed: SeedId) {
         if let Some(redial) = self.redials.get(&seed) {
             redial.at_once.notify_one();
         }
     }
 
-    /// This seed goes by another id: nothing that was said to the former one counts.
+    /// Resets the state after this seed has taken another ID, because the earlier handshakes used the old one.
     pub(super) fn begin_anew(&mut self, listed: BTreeMap<SeedId, SeedEntry>) {
         *self = Greetings { told_history: self.told_history.take(), ..Greetings::new(listed) };
     }

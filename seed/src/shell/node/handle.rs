@@ -1,4 +1,4 @@
-//! A seed, for those in the same process.
+//! The in-process handle to a seed.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Arrival;
 use crate::core::Registry;
 
-/// A running seed, for those in the same process.
+/// A handle for controlling a seed that runs in this process.
 #[derive(Clone, Debug)]
 pub struct Handle {
     arrivals: mpsc::Sender<Arrival>,
@@ -19,31 +19,31 @@ impl Handle {
         Handle { arrivals }
     }
 
-    /// Registers a candidate, as a session would; none if the seed has ended.
+    /// Registers a candidate without a session. Returns `None` if the seed has stopped.
     pub async fn register(&self, candidate: Candidate) -> Option<Answer> {
         let (reply, answer) = oneshot::channel();
         self.arrivals.send(Arrival::Register(candidate, reply)).await.ok()?;
         answer.await.ok()
     }
 
-    /// A copy of the registry, the leader as this seed knows it, and what it has counted.
+    /// Returns a copy of the registry, the known leader and the counters, or `None` if the seed has stopped.
     pub async fn look(&self) -> Option<(Registry, Option<SeedId>, BTreeMap<&'static str, u64>)> {
         let (reply, answer) = oneshot::channel();
         self.arrivals.send(Arrival::Look(reply)).await.ok()?;
         answer.await.ok()
     }
 
-    /// Takes a snapshot of the registry now.
+    /// Triggers a snapshot of the registry.
     pub async fn snapshot(&self) {
         let _ = self.arrivals.send(Arrival::TakeSnapshot).await;
     }
 
-    /// Sets or clears the health warning about `what`.
+    /// Sets or clears the health warning about `subject`.
     pub async fn set_warning(&self, what: String, why: Option<String>) {
         let _ = self.arrivals.send(Arrival::Warning(what, why)).await;
     }
 
-    /// Stops the seed in order.
+    /// Requests a graceful shutdown.
     pub async fn stop(&self) {
         let _ = self.arrivals.send(Arrival::Stop).await;
     }

@@ -1,4 +1,5 @@
-//! The log, seen from the node: when it may begin, what it tells, and what other seeds are told of it.
+//! The node's side of Raft: starts it after the bootstrap decision, handles its requests and notices, and controls
+//! which seeds it may replicate to.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::raft::store::Identity;
 use crate::raft::{Consensus, LogThread, Notice, StateRequest, Store};
 use crate::shell::replication::{OwnLog, answering};
 
-/// What is wrong with a seed that is in no cluster yet.
+/// The subject of the health warning for a seed that has not joined a cluster yet.
 const WAITING: &str = "not in a cluster yet";
 
 impl NodeLog {
@@ -66,8 +67,8 @@ impl Node {
         self.check_own_directory()
     }
 
-    /// An error where the log gives this seed's seat to another directory. The cluster may have begun with the one that
-    /// this seed had before it was emptied.
+    /// Fails if the registry records another directory for this seed's ID. The cluster may have bootstrapped with this
+    /// seed's directory before it was emptied.
     fn check_own_directory(&self) -> Result<(), Failure> {
         let registry = self.core.registry();
         let Identity { id, directory_id } = self.identity;
@@ -94,7 +95,7 @@ impl Node {
             Notice::Failed(entry) => self.step(Input::ProposalFailed(entry)),
             Notice::Lost(entry) => self.step(Input::ProposalLost(entry)),
             Notice::Pulse(felt) => {
-                // Who asked may have waited too long.
+                // The watchdog may have timed out already.
                 let _ = felt.send(());
             }
             Notice::Fatal(_) if self.ending.has_begun() => {}
@@ -103,7 +104,7 @@ impl Node {
         Ok(())
     }
 
-    /// Begins the log, once it is clear that this seed may.
+    /// Starts Raft as soon as the bootstrap decision allows it.
     pub(super) fn begin_if_decided(&mut self) -> Result<(), Failure> {
         if self.log.consensus.borrow().is_some() || self.log.is_starting {
             return Ok(());
@@ -162,9 +163,9 @@ impl Node {
         Ok(())
     }
 
-    // ---- what the logs say to each other ----
+    // ---- Raft connections ----
 
-    /// This seed's log, as it speaks with that process.
+    /// Returns this seed's end of a Raft connection with the process `to`.
     pub(super) fn own_log(&self, to: u64) -> OwnLog {
         let Identity { id, directory_id } = self.identity;
         let process = self.directory().process;
@@ -174,8 +175,8 @@ impl Node {
         OwnLog { me, hello, store: self.log.store.clone(), guard }
     }
 
-    /// Another seed has opened a connection for its log alone. It is served while the one is open on which that seed
-    /// has said who it is, and closed where there is none.
+    /// Serves an inbound Raft connection for as long as the same process's mesh connection stays open. Closes it if
+    /// there is no such mesh connection.
     pub(super) fn answer_log(&mut self, handover: Handover) {
         let theirs = handover.hello;
         let speaker = Speaker { directory_id: theirs.directory_id, process: theirs.process };
@@ -189,7 +190,7 @@ impl Node {
         self.connections.stand_for_log(id, answering);
     }
 
-    /// What the operator says of seeds that will not come.
+    /// Builds the waiver from `--bootstrap-without` and `--directories`.
     fn waiver(&self) -> Waiver {
         let is_named = |entry: &SeedEntry| self.options.form_without.contains(entry);
         let named = self.greetings.listed.iter().filter(|(_, entry)| is_named(entry));
@@ -244,8 +245,8 @@ impl Node {
     pub(super) fn say_sometimes(&mut self, about: &str, text: &str) {
         let now = self.clock.now();
         let due = self.said.get(about).is_none_or(|at| now.since(*at) >= SAID_EVERY);
-        // What was said long ago may be said again, and is no different from what never was. Of too many things at a
-        // time, as when strangers come from everywhere, the first tell enough.
+        // Expired subjects need no entry. If there are more than `WARN_SUBJECTS_MAX` at once, as when many unknown
+        // hosts connect, the first warnings are enough.
         self.said.retain(|_, at| now.since(*at) < SAID_EVERY);
         if due && self.said.len() < SAID_MAX {
             self.said.insert(about.to_owned(), now);
@@ -253,7 +254,7 @@ impl Node {
         }
     }
 
-    /// Tells the other seeds when the log's tale of the cluster has changed.
+    /// Sends a new hello to the other seeds if the log's history has changed.
     pub(super) fn tell_history(&mut self) {
         if self.log.store.has_other_history(self.greetings.told_history.as_ref()) {
             self.greetings.told_history = self.log.store.history();
@@ -278,13 +279,13 @@ impl Node {
         }
     }
 
-    /// A seed is sent the log only while nobody has a history, or when its directory id is in it and it has none of
-    /// another cluster.
+    /// Decides whether Raft may send to `seed`. It may if neither seed has a history, or if the history records the
+    /// directory ID of the other seed and both belong to the same cluster.
     pub(super) fn update_gate(&self, seed: SeedId) {
         let Some(hello) = self.greetings.hellos.get(&seed) else { return };
         let takes_log = match (self.log.store.history(), &hello.history) {
             (None, None) => true,
-            // Its first leader may have died with the Found of this very founding on its own disk alone.
+            // The first leader may have crashed with this cluster's bootstrap entry only on its own disk.
             (None, Some(theirs)) => theirs.is_seated(self.identity.id, self.identity.directory_id),
             (Some(own), theirs) => {
                 let is_ours = theirs.as_ref().is_none_or(|theirs| theirs.cluster == own.cluster);

@@ -1,4 +1,4 @@
-//! Data directories that a seed refuses to start on, and what the operator can do about them.
+//! Errors for data directories that a seed cannot start on, with advice for the operator.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Who the seeds are: by the log, once there is one, over any list.
+//! Keeps the mesh in line with the set of seeds. Once the log records the seeds, it overrides the seed list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::core::hello::parting;
 use crate::raft::Store;
 use crate::raft::store::Identity;
 
-/// By which keys they are known.
+/// Returns the address and public key of each seed record that has a key.
 pub(super) fn keys_of<'a>(
     seats: impl Iterator<Item = &'a Seat>,
 ) -> impl Iterator<Item = (String, PublicKey)> {
     seats.filter_map(|seat| Some((seat.address.clone(), seat.key?)))
 }
 
-/// The key that the list has for a seed, wherever that one is from.
+/// Returns the key that the seed list has for the address of `seed`.
 pub(super) fn key_in(list: &[SeedEntry], seed: &SeedEntry) -> Option<PublicKey> {
     list.iter().find(|listed| listed.to_string() == seed.to_string())?.key
 }
 
-/// The log's own seeds rule; a list that differs is worth a warning.
+/// Returns the seeds in the log, or the listed ones if the log has none. Warns if the two differ.
 pub(super) fn seeds_in_force(
     listed: BTreeMap<SeedId, SeedEntry>,
     history: Option<&History>,
@@ -48,7 +48,7 @@ pub(super) fn seeds_in_force(
     logged
 }
 
-/// A data directory is that of one seat, and a seat has one address.
+/// Checks that this seed has the address and the key that the log records for its data directory.
 pub(super) fn check_own_seat(store: &Store, identity: Identity, options: &Options) -> Result<(), Failure> {
     let history = store.history();
     let seat = history.as_ref().and_then(|history| history.seats.get(&identity.id));
@@ -79,8 +79,8 @@ fn entries<'a>(seeds: impl Iterator<Item = (SeedId, &'a str)>) -> BTreeMap<SeedI
 }
 
 impl Node {
-    /// Once a seed has what is decided, nobody is a seed to it but by the log. A removed seed keeps its key until
-    /// it has lost its vote, because the change of voters may need that vote.
+    /// Once this seed is ready, trusts only the seed keys in the registry. A removed seed stays trusted until it has
+    /// lost its vote, because the change of voters may need that vote.
     pub(super) fn know_seeds(&self) {
         let registry = self.core.registry();
         let is_settled = registry.removed_seeds().keys().all(|seed| registry.is_gone(*seed));
@@ -89,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Connects with all seeds in force.
+    /// Dials every other current seed.
     pub(super) fn dial_others(&mut self) {
         for seed in self.greetings.others(self.identity.id) {
             self.greetings.dial_again_and_again(seed);
@@ -97,7 +97,7 @@ impl Node {
         }
     }
 
-    /// Connects with seeds that are in no list of this one, but in the logs of those it has heard.
+    /// Dials those of `seeds` that this seed knows only from the histories of other seeds.
     pub(super) fn meet(&mut self, seeds: &[SeedId]) {
         let unknown: Vec<SeedId> =
             seeds.iter().copied().filter(|seed| self.greetings.entry(*seed).is_none()).collect();
@@ -109,8 +109,8 @@ impl Node {
         }
     }
 
-    /// A seed that has dialled this one may have been removed, and have a vote all the same until the log's own entry
-    /// takes it. A seed that has started since then has it in no list.
+    /// Dials removed seeds that have sent a hello and still vote until Raft's membership entry changes. A seed that
+    /// started after the removal does not have them in `listed`.
     pub(super) fn meet_leaving(&mut self) {
         let registry = self.core.registry();
         let is_unmet = |seed: SeedId| self.greetings.entry(seed).is_none() && registry.votes(seed);
@@ -125,14 +125,14 @@ impl Node {
         self.dial(seed, Duration::ZERO);
     }
 
-    /// Connects with seeds that are new, and leaves those alone that are none any more.
+    /// Dials new seeds and disconnects from those that are `gone`.
     pub(super) fn follow_seeds(&mut self, seeds: &BTreeMap<SeedId, String>, gone: &BTreeSet<SeedId>) {
         let gone: BTreeSet<SeedId> = self.greetings.known().filter(|id| gone.contains(id)).collect();
-        // Not in place of those that it knows: this may be what was decided long ago. See `know_seeds`.
+        // Add keys without replacing any, because the registry may still be catching up. See `trust_current_seeds`.
         self.options.guard.learn(keys_of(self.core.registry().seeds().values()));
         self.part_with_strangers();
         let new = entries(seeds.iter().map(|(id, name)| (*id, name.as_str())));
-        // Includes seats that had another address in entries since overwritten.
+        // This includes IDs that had another address in entries that were later truncated.
         let is_new = |(id, entry): &(SeedId, SeedEntry)| {
             let listed = self.greetings.listed.get(id);
             listed.is_none_or(|listed| listed.to_string() != entry.to_string())
@@ -154,7 +154,7 @@ impl Node {
             if seed == self.identity.id {
                 continue;
             }
-            // Or somebody has greeted by a seat that was given to him and never committed.
+            // Another process may have sent a hello under this ID, from an entry that was never committed.
             let greeted = self.greetings.hellos.get(&seed).map(|hello| hello.address.clone());
             if let Some(former) = former.or(greeted).filter(|former| *former != address) {
                 self.leave_address(seed, &former, &CloseReason::ShuttingDown);
@@ -166,15 +166,16 @@ impl Node {
         self.tell_history();
     }
 
-    /// A seed is none any more: it is told so, and not listened to.
+    /// Notifies a removed seed of its removal and disconnects from it.
     fn part_with(&mut self, seed: SeedId, address: &str) {
         let parting = parting(self.core.registry(), seed, address);
         self.leave_address(seed, address, &parting);
         self.step(Input::SeedSilent(seed));
     }
 
-    /// A seed is not there any more: who listens there is told why, and not dialled again. A seed whose directory
-    /// was emptied is not the one that has left: it may take a seat there, and is not told that it is removed.
+    /// Closes the connections with `seed` at `address` and stops redialling it. Only a process with the recorded
+    /// directory gets `reason`. One with an emptied directory may become a new seed at that address, so it must not
+    /// conclude that it was removed.
     fn leave_address(&mut self, seed: SeedId, address: &str, why: &CloseReason) {
         self.greetings.redials.remove(&seed);
         self.core.trouble(&not_connected(address), None);
@@ -188,20 +189,19 @@ impl Node {
         self.step(Input::SeedDown(seed));
     }
 
-    /// This seed is none any more. It ends when leadership is handed over, if it has it.
+    /// Begins a shutdown because this seed was removed or replaced, unless one has already begun.
     pub(super) fn end_as(&mut self, reason: Reason) {
         if !self.ending.has_begun() {
             self.stop(reason);
         }
     }
 
-    /// A cluster keeps a seat for this seed's address: it is that seed from now on, and greets the others again as
-    /// such.
-    pub(super) fn take_seat(&mut self, seat: SeedId) -> Result<(), Failure> {
+    /// Adopts the seed ID that a cluster has reserved for this address, and repeats all handshakes under that ID.
+    pub(super) fn take_seat(&mut self, seed_id: SeedId) -> Result<(), Failure> {
         let told =
-            |hello: &SeedHello| hello.history.clone().filter(|history| history.seats.contains_key(&seat));
+            |hello: &SeedHello| hello.history.clone().filter(|history| history.seats.contains_key(&seed_id));
         let Some(history) = self.greetings.hellos.values().find_map(told) else { return Ok(()) };
-        self.identity.id = seat;
+        self.identity.id = seed_id;
         self.log.store.take_seat(self.identity).map_err(|e| unusable(&self.options.data, &e))?;
         self.greetings.listed.keys().for_each(|seed| self.mesh.disconnect(*seed));
         let listed = entries(history.seats.iter().map(|(id, seat)| (*id, seat.address.as_str())));
@@ -209,7 +209,7 @@ impl Node {
         others.into_iter().for_each(|seed| self.not_connected(seed, None));
         self.greetings.begin_anew(listed);
         let seeds = history.seats.into_iter().map(|(id, seat)| (id, seat.address)).collect();
-        self.step(Input::IdAssigned { id: seat, seeds });
+        self.step(Input::IdAssigned { id: seed_id, seeds });
         for id in self.connections.that_are(ConnectionKind::is_mesh) {
             self.refuse(id, CloseReason::ShuttingDown);
         }

@@ -1,4 +1,4 @@
-//! What the process lacks, for the seed's status.
+//! Periodic checks of the process's resources, the disk and Raft, reported as health warnings.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use coterie_common::net::shortages::shortages;
 
 use super::Node;
 
-/// Between two looks at least: a little less than between two wakes of a seed to which nothing happens. With each frame
-/// they would cost more than the frame.
+/// The minimum interval between checks. It is slightly shorter than an idle seed's wake-up interval. A check on every
+/// frame would cost more than handling the frame.
 const LOOKS_EVERY: Duration = Duration::from_millis(90);
 
 impl Node {
-    /// Tells the core what is wrong below it, if it is time.
+    /// Runs the checks if they are due, and reports the results to the core.
     pub(super) fn look_around(&mut self) {
         let now = self.clock.now();
         if now >= self.log.next_look {
@@ -23,7 +23,7 @@ impl Node {
         }
     }
 
-    /// Says what it lacks.
+    /// Sets or clears the warnings about exhausted resources and failed Raft connections.
     fn note_shortages(&mut self) {
         let open = self.connections.len();
         let most = connections_max();

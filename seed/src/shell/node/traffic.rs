@@ -1,4 +1,4 @@
-//! What arrives at a seed: connections, sessions, the mesh.
+//! Dispatches a seed's inbound events: task results, session messages and the mesh handshake.
 
 use std::time::Duration;
 
@@ -18,17 +18,16 @@ use crate::core::{Input, SessionId};
 use crate::shell::mesh;
 use crate::shell::replication::Route;
 
-/// What is wrong with a seed that is not reached.
+/// Returns the subject of the health warning for an unreachable seed.
 pub(super) fn not_connected(seed: &str) -> String {
     format!("seed {seed} is not connected")
 }
 
 impl Node {
     pub(super) fn dial(&self, seed: SeedId, pause: Duration) {
-        let (Some(entry), arrivals) = (self.greetings.entry(seed).cloned(), self.arrivals.0.clone()) else {
-            return;
-        };
-        // The seat that this one is about to take.
+        let Some(entry) = self.greetings.entry(seed).cloned() else { return };
+        let arrivals = self.arrivals.0.clone();
+        // This entry is the ID that this seed is about to adopt.
         if entry.to_string() == self.options.own.to_string() {
             return;
         }
@@ -39,8 +38,7 @@ impl Node {
         report(arrivals, work, move |why| Arrival::Dialled(seed, Err(why)));
     }
 
-    /// A connection with that seed has ended. If it leads, and none is left, it is worth knowing whether its process is
-    /// there at all.
+    /// If `seed` is the leader and its last connection has ended, checks whether its port refuses connections.
     fn try_port(&self, seed: SeedId) {
         let entry = self.greetings.entry(seed).cloned();
         let Some(entry) = entry.filter(|_| self.core.leader() == Some(seed)) else { return };
@@ -56,7 +54,9 @@ impl Node {
 
     fn redial(&mut self, seed: SeedId) {
         let pause = self.greetings.redials.get_mut(&seed).map(|redial| redial.backoff.pause());
-        if let (Some(pause), false) = (pause, self.ending.has_begun()) {
+        if let Some(pause) = pause
+            && !self.ending.has_begun()
+        {
             self.dial(seed, pause);
         }
     }
@@ -64,7 +64,7 @@ impl Node {
     pub(super) fn on_arrival(&mut self, arrival: Arrival) -> Result<(), Failure> {
         match arrival {
             Arrival::Accepted(stream) => self.on_accepted(stream),
-            // Two dials were under way, as when this seed took a seat meanwhile.
+            // Two dials overlapped, for example because this seed adopted another ID meanwhile.
             Arrival::Dialled(seed, _) if self.connections.has_dialled(seed) => {}
             Arrival::Dialled(seed, Ok(stream)) => {
                 let id = self.connections.keep(stream, seed);
@@ -109,7 +109,7 @@ impl Node {
                     tokio::spawn(async move { consensus.snapshot().await });
                 }
             }
-            // The log would find it out with the next entry, which may be long in coming.
+            // Fail now. Raft would notice only at its next write, which may be much later.
             Arrival::NotWritten(error) => return Err(log_stopped(&self.options.data, &error)),
             Arrival::Warning(what, why) => self.core.trouble(&what, why),
             Arrival::Stop => self.stop(Reason::Asked),
@@ -118,7 +118,8 @@ impl Node {
         Ok(())
     }
 
-    /// Closes the sessions, hands leadership over, and ends when that is done. The mesh is served meanwhile.
+    /// Begins a graceful shutdown: closes the sessions, transfers leadership and stops Raft. The mesh stays in service
+    /// meanwhile.
     pub(super) fn stop(&mut self, reason: Reason) {
         self.ending.begin(reason);
         self.step(Input::Stop);
@@ -145,7 +146,7 @@ impl Node {
                     self.core.count("connections_broken_off");
                     let remote = self.connections.get(id).map(|connection| connection.outbox.remote());
                     let remote = remote.unwrap_or_default();
-                    // Once for each host, and not for each of its ports.
+                    // Rate-limit the warning by host, not by port.
                     let host = remote.rsplit_once(':').map_or(remote.as_str(), |(host, _)| host);
                     let text = format!("the connection with {remote} was closed: {error}");
                     self.say_sometimes(&format!("broken off {host}"), &text);
@@ -180,7 +181,7 @@ impl Node {
                 let reporter =
                     self.greetings.entry(seed).map_or_else(|| seed.to_string(), ToString::to_string);
                 let report = format!("{doubt} (reported by seed {reporter})");
-                // Whether that can be written or not, it ends.
+                // The seed exits even if it cannot write the mark.
                 let _ = self.log.store.mark_as_copy(&report);
                 Err(is_a_copy(&self.options, &self.log.store, &report))
             }
@@ -215,7 +216,7 @@ impl Node {
         }
     }
 
-    /// A connection is none any more: what it was for is over, or begins again with another one.
+    /// Notifies the core that a connection has closed, and redials if it was an outbound mesh connection.
     pub(super) fn is_over(&mut self, id: u64, kind: ConnectionKind) {
         match kind {
             ConnectionKind::New => {}
@@ -238,7 +239,7 @@ impl Node {
 
     // ---- the mesh ----
 
-    /// Another seed has dialled this one and says who it is.
+    /// Handles the first hello on an inbound mesh connection.
     fn on_dialled_by(&mut self, id: u64, hello: SeedHello) -> Result<(), Failure> {
         let Some(hello) = self.welcome(id, hello) else { return Ok(()) };
         self.connections.set_kind(id, ConnectionKind::MeshIn(hello.id));
@@ -250,8 +251,8 @@ impl Node {
         Ok(())
     }
 
-    /// The hello of a seed that was not dialled by its id. A list may name seeds of two clusters, which may have
-    /// the same id: then the id means the one that was dialled by it and answered.
+    /// Records a hello that did not come from dialling the sender's ID. A seed list may mix two clusters that use the
+    /// same ID. In that case the seed that answered the dial keeps the ID.
     fn hear_hello(&mut self, hello: SeedHello) -> Result<(), Failure> {
         let is_dialled = |kind| kind == ConnectionKind::MeshOut(hello.id);
         let held = self.greetings.hellos.get(&hello.id).and_then(SeedHello::cluster);
@@ -262,8 +263,8 @@ impl Node {
         self.note_hello(hello)
     }
 
-    /// The hello of a seed that can be of one cluster with this one. Of any other the connection is closed with the
-    /// reason: at whichever end, and whenever one of them has changed.
+    /// Validates a hello and returns it if its sender may be in this seed's cluster. Otherwise closes the connection
+    /// with the reason. Both ends check every hello, because either history may have changed.
     fn welcome(&mut self, id: u64, hello: SeedHello) -> Option<SeedHello> {
         let own = self.hello();
         let address = hello.address.clone();
@@ -276,7 +277,8 @@ impl Node {
                 self.connections.set_speaker(id, Speaker::of(&hello));
                 self.remember(hello.directory_id, hello.directory);
                 if let Some(history) = &hello.history {
-                    // One that was added while this seed was away may lead, and be the only one that could tell.
+                    // A seed that was added while this one was down may now lead, and be the only source of the entry
+                    // that added it.
                     self.options.guard.hear_of(keys_of(history.seats.values()));
                     let cluster = history.cluster;
                     let index = hello.directory.committed.index;
@@ -296,7 +298,7 @@ impl Node {
         }
     }
 
-    /// Closes a connection with a reason, and forgets it: nothing that has come on it is looked at any more.
+    /// Closes a connection with a reason and removes it. Its queued messages are then ignored.
     pub(super) fn refuse(&mut self, id: u64, reason: CloseReason) {
         self.say(id, &Message::Close(reason));
         if let Some(connection) = self.connections.remove(id) {
@@ -312,7 +314,7 @@ impl Node {
         self.begin_if_decided()
     }
 
-    /// A seed that this one has dialled answers.
+    /// Handles a message on an outbound mesh connection.
     fn on_mesh_reply(&mut self, id: u64, seed: SeedId, message: MeshMessage) -> Result<(), Failure> {
         match message {
             MeshMessage::Hello(hello) => match self.welcome(id, *hello) {
@@ -325,7 +327,8 @@ impl Node {
         Ok(())
     }
 
-    /// Another seed is not connected, and `why`; or it is. One that is none any more is nobody's trouble.
+    /// Sets the health warning that `seed` is not connected, or clears it if `reason` is `None`. A removed seed gets no
+    /// warning.
     pub(super) fn not_connected(&mut self, seed: SeedId, why: Option<String>) {
         if let Some(entry) = self.greetings.entry(seed) {
             let is_one = self.greetings.redials.contains_key(&seed);
@@ -333,7 +336,7 @@ impl Node {
         }
     }
 
-    /// The seed that was dialled says who it is.
+    /// Completes the handshake with a dialled seed that has answered with the expected ID.
     fn on_greeted(&mut self, id: u64, seed: SeedId, hello: SeedHello) -> Result<(), Failure> {
         let directory_id = hello.directory_id;
         let address = hello.address.clone();
@@ -348,15 +351,16 @@ impl Node {
         }
         self.not_connected(seed, None);
         self.note_hello(hello)?;
-        // What it said may have led to this connection being closed.
+        // Handling the hello may have closed this connection.
         if self.connections.get(id).is_some() {
             self.step(Input::SeedUp { seed, directory_id, address, key_changes });
         }
         Ok(())
     }
 
-    /// Another seed answers. A new seed that knows only its list may have wrong ids for a cluster that has changed
-    /// since: then it uses the hello but drops the connection, where it would mistake one seed for another.
+    /// Handles a dialled seed that answers with an unexpected ID. A new seed derives IDs from its seed list, and they
+    /// are wrong if the cluster has changed since. It uses the hello but closes the connection, which is filed under
+    /// the wrong ID.
     fn on_met_another(&mut self, id: u64, seed: SeedId, hello: SeedHello) -> Result<(), Failure> {
         if self.log.store.history().is_none() && hello.history.is_some() {
             self.hear_hello(hello)?;
@@ -376,7 +380,7 @@ impl Node {
         Ok(())
     }
 
-    /// A seed that has dialled this one asks or tells.
+    /// Handles a message on an inbound mesh connection.
     fn on_mesh(&mut self, id: u64, seed: SeedId, message: MeshMessage) -> Result<(), Failure> {
         match message {
             MeshMessage::Hello(hello) => match self.welcome(id, *hello) {
