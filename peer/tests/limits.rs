@@ -1,4 +1,4 @@
-//! What is too much for a peer is refused or counted, and nothing else suffers.
+//! Tests of the peer's limits. Input beyond a limit is rejected or counted, and affects nothing else.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use coterie_common::{
 };
 use coterie_peer::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
-/// Jurors of one suspect that one probe answers.
+/// The maximum number of vote requests that one probe answers.
 const ASKERS: usize = 64;
 
 fn id(number: usize) -> MemberId {
@@ -25,7 +25,7 @@ fn id(number: usize) -> MemberId {
     MemberId { address, incarnation: Incarnation(number as u64 + 1) }
 }
 
-/// Number 0, a member among so many that speak JSON.
+/// Returns peer number 0, admitted to a cluster with `count` JSON members.
 fn member_among(count: usize) -> Peer {
     let config = Config { seeds: vec!["seed".to_owned()], max_neighbours: 1, ..Config::default() };
     let mut peer = Peer::new(id(0).address, config, [7; 32]);
@@ -77,8 +77,7 @@ fn one_link_too_many_is_closed_and_the_others_stay() {
     assert_eq!(peer.neighbours().len(), LINKS_MAX);
 }
 
-/// A dial that is to mend the overlay goes over the neighbours that a peer wants, and not over the links that it can
-/// hold: it was linked once more than the limit says.
+/// A repair dial may exceed the desired number of neighbours, but not `LINKS_MAX`.
 #[test]
 fn a_dial_that_mends_the_overlay_is_one_link_too_many_too() {
     let mut peer = member_among(LINKS_MAX + 1);
@@ -95,7 +94,7 @@ fn a_dial_that_mends_the_overlay_is_one_link_too_many_too() {
     peer.verify();
 }
 
-/// The core does not rely on its shell to hear nothing after the end.
+/// The core must not rely on its shell to stop delivering input after it has exited.
 #[test]
 fn an_admission_that_comes_after_the_end_makes_no_member() {
     let config = Config { seeds: vec!["seed".to_owned()], ..Config::default() };
@@ -177,7 +176,10 @@ fn a_message_that_is_too_long_is_neither_said_nor_passed_on() {
     assert_eq!(gossip(&mut peer, 1, long.clone()), []);
     assert_eq!(peer.counters().get("gossip_unsound"), Some(&1));
     let effects = gossip(&mut peer, 1, long.slice(1..));
-    assert!(effects.iter().any(|e| matches!(e, Effect::SendMany { .. })), "the longest is passed on");
+    assert!(
+        effects.iter().any(|e| matches!(e, Effect::SendMany { .. })),
+        "a rumor of the maximum size is forwarded"
+    );
 }
 
 #[test]
@@ -187,14 +189,18 @@ fn a_greeter_that_waits_is_listened_to_within_limits() {
     for number in 0..=HELD_MAX.get() {
         assert_eq!(gossip(&mut peer, 100, Bytes::from(format!("word {number}"))), []);
     }
-    assert_eq!(peer.counters().get("gossip_held_over_limit"), Some(&1), "one too many");
+    assert_eq!(peer.counters().get("gossip_held_over_limit"), Some(&1), "one frame exceeds the count limit");
     hello(&mut peer, 101);
     let long = Bytes::from(vec![b'x'; CONTENT_BYTES_MAX]);
     (0..=HELD_BYTES_MAX.get() / CONTENT_BYTES_MAX).for_each(|_| drop(gossip(&mut peer, 101, long.clone())));
-    assert_eq!(peer.counters().get("gossip_held_over_limit"), Some(&3), "too long, all together");
+    assert_eq!(
+        peer.counters().get("gossip_held_over_limit"),
+        Some(&3),
+        "two more frames exceed the byte limit"
+    );
 }
 
-/// Whoever comes before the news of him is let in with it, however many others say that they are new.
+/// A HELLO that precedes its member's join is accepted with the join, however many other HELLOs are waiting.
 #[test]
 fn who_greets_early_is_let_in_among_thousands_that_nobody_knows() {
     let mut peer = member_among(3);
@@ -212,7 +218,7 @@ fn who_greets_early_is_let_in_among_thousands_that_nobody_knows() {
     assert!(peer.neighbours().any(|neighbour| neighbour == id(3_000)));
     let effects = peer.step(Instant::START + HELLO_WAITS.get(), Input::Wake);
     let closed = effects.iter().filter(|effect| matches!(effect, Effect::Close(_))).count();
-    assert_eq!(closed, 4_899, "the others are given up together");
+    assert_eq!(closed, 4_899, "the other handshakes time out together");
 }
 
 #[test]
@@ -260,5 +266,9 @@ fn a_peer_judges_so_many_suspects_at_once_and_no_more() {
     }
     assert_eq!(probes, PROBES_MAX.get());
     assert_eq!(peer.counters().get("probes_over_limit"), Some(&1));
-    assert_eq!(peer.counters().get("votes_undecided"), Some(&1), "who asked is told, and asks another");
+    assert_eq!(
+        peer.counters().get("votes_undecided"),
+        Some(&1),
+        "the juror abstains, so that the reporter asks another"
+    );
 }

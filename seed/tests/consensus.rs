@@ -1,4 +1,4 @@
-//! Three seeds over real sockets and real disks: elect, write, lose the leader, snapshot, restart.
+//! Tests of three seeds on real sockets and disks: elections, writes, leader loss, snapshots and restarts.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ use tokio::runtime::{Builder, Runtime};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// How often a condition is looked at that is waited for, up to the deadline.
+/// The interval at which a test polls the condition that it waits for.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 type Ended = tokio::task::JoinHandle<Result<(), Failure>>;
 
-/// Each seed has a runtime of its own, with which all of it can be ended at once.
+/// A running seed. It has its own runtime, so that a test can kill all its tasks at once.
 struct Running {
     handle: Handle,
     runtime: Runtime,
@@ -47,7 +47,7 @@ impl Drop for Seeds {
 }
 
 impl Seeds {
-    /// Three seeds at ports that were free a moment ago and stay theirs.
+    /// Starts three seeds on free ports.
     fn start(snapshot_every: u64) -> Self {
         // These ports are below the ephemeral range, so no outgoing connection takes one while its seed is down.
         let addresses = ports::free(Ipv4Addr::LOCALHOST.into(), 3).unwrap();
@@ -115,7 +115,7 @@ impl Seeds {
         &self.running[index].as_ref().unwrap().handle
     }
 
-    /// Ends all tasks of a seed where they stand, as kill -9 does.
+    /// Drops all tasks of a seed without a shutdown, as `kill -9` does.
     fn kill(&mut self, index: usize) {
         self.running[index].take().unwrap().runtime.shutdown_background();
     }
@@ -125,12 +125,12 @@ impl Seeds {
         loop {
             let socket = tcp::bind(self.addresses[index].socket());
             let Ok(socket) = socket else {
-                // The listener of the former life is not closed yet.
+                // The listener of the previous run is not closed yet.
                 assert!(clock.now() < Instant::START + DEADLINE, "{socket:?}");
                 tokio::time::sleep(LOOK_EVERY).await;
                 continue;
             };
-            // The tasks of the former life let go of the file as soon as they have noticed its end.
+            // The tasks of the previous run release the store once they notice the kill.
             match self.run(socket, index) {
                 Ok(running) => {
                     self.running[index] = Some(running);
@@ -143,7 +143,7 @@ impl Seeds {
     }
 
     async fn registry(&self, index: usize) -> (Registry, Option<SeedId>) {
-        let (registry, leader, _) = self.handle(index).look().await.expect("it runs");
+        let (registry, leader, _) = self.handle(index).look().await.expect("the seed is running");
         (registry, leader)
     }
 
@@ -170,7 +170,7 @@ impl Seeds {
         }
     }
 
-    /// Registers a member by way of a seed, until the cluster takes it.
+    /// Registers a member through a seed, and retries until it is admitted. Returns the incarnation.
     async fn register(&self, index: usize, port: u16, life: u64) -> u64 {
         let clock = Clock::start();
         loop {
@@ -183,7 +183,7 @@ impl Seeds {
         }
     }
 
-    /// A copy of a seed's directory that lacks nothing, and has seen one more start than the original.
+    /// Makes an up-to-date copy of a seed's data directory. The copy has recorded one more start than the original.
     async fn copy(&mut self, index: usize) -> PathBuf {
         self.kill(index);
         // The killed seed may still be writing. The store opens once the seed has released it.
@@ -197,11 +197,12 @@ impl Seeds {
         std::fs::copy(self.data(index).join("log.redb"), copy.join("log.redb")).unwrap();
         assert_eq!(Store::open(&copy).unwrap().begin_run().unwrap(), 2);
         self.restart(index).await;
-        self.wait(index, "its return", |_, leader| leader.is_some()).await;
+        self.wait(index, "a leader after the restart", |_, leader| leader.is_some()).await;
         copy
     }
 
-    /// A seed of that name on a copy of its directory. Elsewhere, for the address is taken.
+    /// Starts a second process of a seed on a copy of its directory. It binds another port, because the seed's is in
+    /// use.
     fn start_copy(&self, index: usize, data: PathBuf) -> Ended {
         let socket = tcp::bind((IpAddr::V4(Ipv4Addr::LOCALHOST), 0).into()).unwrap();
         let address = Address::from(socket.local_addr().unwrap());
@@ -217,8 +218,7 @@ impl Seeds {
     }
 }
 
-/// Two seeds that were never started, in the order of their names, and the options of the second for a list that names
-/// no other.
+/// Returns two seeds that have never run, sorted by address, and options in which the second lists only itself.
 fn never_started() -> (Seeds, Options) {
     let mut addresses = ports::free(Ipv4Addr::LOCALHOST.into(), 2).unwrap();
     addresses.sort_by_key(ToString::to_string);
@@ -229,7 +229,7 @@ fn never_started() -> (Seeds, Options) {
     (seeds, alone)
 }
 
-/// The seed had written down its rank in the first list, and waited for itself.
+/// A seed must not keep the ID that it took from its first seed list, because it would then wait for itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_may_be_corrected_until_the_cluster_has_begun() {
     let (mut seeds, alone) = never_started();
@@ -245,20 +245,19 @@ async fn a_list_may_be_corrected_until_the_cluster_has_begun() {
         tokio::time::sleep(LOOK_EVERY).await;
     };
     while handle.look().await.unwrap().0.cluster().is_none() {
-        assert!(clock.now() < Instant::START + DEADLINE, "it does not begin");
+        assert!(clock.now() < Instant::START + DEADLINE, "the cluster does not bootstrap");
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// A cluster began with the directory that a seed had before it was emptied. The seed ran on, took part in nothing, and
-/// did not say so.
+/// The log records another directory ID for the seed. It could never vote, so it must exit with the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_seed_whose_seat_belongs_to_another_directory_ends_with_the_reason() {
     let (_seeds, alone) = never_started();
     let (handle, running) = start(tcp::bind(alone.address.socket()).unwrap(), alone.clone()).unwrap();
     let clock = Clock::start();
     while handle.look().await.unwrap().0.cluster().is_none() {
-        assert!(clock.now() < Instant::START + DEADLINE, "it does not begin");
+        assert!(clock.now() < Instant::START + DEADLINE, "the cluster does not bootstrap");
         tokio::time::sleep(LOOK_EVERY).await;
     }
     handle.stop().await;
@@ -286,13 +285,13 @@ async fn what_was_acknowledged_survives_the_loss_of_the_leader() {
     let third = (leader + 2) % 3;
     seeds.wait(other, "twenty members", |registry, _| registry.members().len() == 20).await;
     seeds.register(other, 21, 1).await;
-    seeds.wait(third, "the one registered since", |registry, _| registry.members().len() == 21).await;
+    seeds.wait(third, "the 21st member", |registry, _| registry.members().len() == 21).await;
     seeds.restart(leader).await;
-    seeds.wait(leader, "what it missed", |registry, _| registry.members().len() == 21).await;
+    seeds.wait(leader, "the missed entries", |registry, _| registry.members().len() == 21).await;
     assert_eq!(seeds.registry(leader).await.0.view(), seeds.registry(other).await.0.view());
 }
 
-/// Its log has a thread of its own, which must not keep a seed in office that decides nothing.
+/// Raft runs on its own thread, and must not keep a seed in the lead whose core has stalled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stands_still_is_replaced_though_its_log_goes_on() {
     let seeds = Seeds::start(5_000);
@@ -305,11 +304,10 @@ async fn a_leader_that_stands_still_is_replaced_though_its_log_goes_on() {
     seeds.wait(other, "another leader", |_, leader| leader.is_some() && leader != leads).await;
     seeds.register(other, 1, 1).await;
     drop(over);
-    seeds.wait(leader, "what it missed", |registry, _| registry.members().len() == 1).await;
+    seeds.wait(leader, "the missed entries", |registry, _| registry.members().len() == 1).await;
 }
 
-/// Its log has a thread of its own. The other one works for 100 ms at a time, five times as long as any seed hears
-/// nothing from a leader without standing for election itself.
+/// Raft runs on its own thread. The core's thread is blocked for 100 ms at a time, during five election timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_sessions_keep_its_thread_busy_goes_on_leading() {
     let seeds = Seeds::start(5_000);
@@ -400,7 +398,7 @@ async fn many_members_restart_from_a_snapshot() {
     for index in 0..3 {
         seeds.restart(index).await;
     }
-    // The greatest part comes from the snapshot, at once; the rest with the first commit of the new leader.
+    // Most members come from the snapshot at once. The rest follow with the new leader's first commit.
     for index in 0..3 {
         assert!(seeds.registry(index).await.0.members().len() > all / 2, "most are in the snapshot");
         seeds.wait(index, "all members", |registry, _| registry.members().len() == all).await;
@@ -424,11 +422,11 @@ async fn without_a_majority_a_registration_times_out_and_nothing_is_written() {
 }
 
 async fn reason_of(ended: &mut Ended) -> String {
-    let ended = tokio::time::timeout(DEADLINE, ended).await.expect("it ends").unwrap();
-    ended.expect_err("with a reason").to_string()
+    let ended = tokio::time::timeout(DEADLINE, ended).await.expect("the seed exits").unwrap();
+    ended.expect_err("the seed exits with an error").to_string()
 }
 
-/// Two processes on two copies of one directory, which lack nothing: both would vote, for one seat.
+/// Two processes on up-to-date copies of one directory would both vote as the same seed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_is_started_beside_its_original_is_refused_while_that_one_answers() {
     let mut seeds = Seeds::start(5_000);
@@ -438,14 +436,14 @@ async fn a_copy_that_is_started_beside_its_original_is_refused_while_that_one_an
     let copied = seeds.copy(original).await;
     let reason = reason_of(&mut seeds.start_copy(original, copied)).await;
     assert!(reason.contains("another running process uses the same data directory ID"), "{reason}");
-    // The original votes on: without its vote there is no majority now.
+    // The quorum now depends on the original, which must still vote.
     seeds.kill(leader);
     seeds.register(original, 2, 1).await;
     seeds.wait(other, "the member", |registry, _| registry.members().len() == 1).await;
 }
 
-/// A host vanishes and leaves its connections open; its disk is started elsewhere. Nobody answers on the old ones, so
-/// the new one takes the seat. The old one, when it comes back after all, ends.
+/// A host vanishes with its connections open, and a copy of its disk starts elsewhere. The original does not answer, so
+/// the copy takes over. When the original resumes, it exits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_takes_the_seat_of_an_original_that_does_not_answer_and_keeps_it() {
     let mut seeds = Seeds::start(5_000);
@@ -454,12 +452,12 @@ async fn a_copy_takes_the_seat_of_an_original_that_does_not_answer_and_keeps_it(
     let copied = seeds.copy(frozen).await;
     let (thaw, until_thawed) = std::sync::mpsc::channel::<()>();
     let running = seeds.running[frozen].as_mut().unwrap();
-    // On the only thread that it has.
+    // Block the runtime's only worker thread.
     running.runtime.spawn(async move { until_thawed.recv() });
     let copy = seeds.start_copy(frozen, copied);
     let clock = Clock::start();
     while clock.now() < Instant::START + 3 * OLDER_RUN_TIME_MAX {
-        assert!(!copy.is_finished(), "nobody answers in the place of the original");
+        assert!(!copy.is_finished(), "the copy exited although the original does not answer");
         tokio::time::sleep(LOOK_EVERY).await;
     }
     drop(thaw);

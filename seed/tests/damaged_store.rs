@@ -1,4 +1,4 @@
-//! A store that is damaged, or whose disk failed a sync, either opens with its whole content or is refused.
+//! A store that is damaged, or whose disk failed a sync, either opens with its whole content or is rejected.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -34,7 +34,7 @@ impl CachedFile {
         CachedFile(Arc::new(Mutex::new(Pages { cache: bytes.clone(), disk: bytes, ..Pages::default() })))
     }
 
-    /// What a reboot would leave of the file.
+    /// Returns the bytes that would survive a reboot.
     fn on_disk(&self) -> Vec<u8> {
         self.0.lock().unwrap().disk.clone()
     }
@@ -83,7 +83,7 @@ impl redb::StorageBackend for CachedFile {
     }
 }
 
-/// An entry with a tag of 500 bytes, so that the log spans many pages.
+/// Returns an entry with a tag of 500 bytes, so that the log spans many pages.
 fn entry(index: u64) -> openraft::alias::EntryOf<Types> {
     let member = MemberId { address: "10.0.0.1:7000".parse().unwrap(), incarnation: Incarnation(1) };
     let update =
@@ -92,14 +92,14 @@ fn entry(index: u64) -> openraft::alias::EntryOf<Types> {
     RaftEntry::new_normal(openraft::LogId::new(CommittedLeaderId::new(1), index), Entry::new(body))
 }
 
-/// The identity and the entries, as text.
+/// Returns the store's identity and entries as text.
 async fn content(mut store: Store) -> String {
     let identity = store.identity(Identity { id: SeedId(9), directory_id: 99 }).unwrap();
     let entries = RaftLogReader::<Types>::try_get_log_entries(&mut store, ..).await.unwrap();
     format!("{identity:?} {entries:?}")
 }
 
-/// The bytes of a store that was closed in order, and its content.
+/// Returns the bytes and the content of a store that was closed cleanly.
 async fn closed_store() -> (Vec<u8>, String) {
     let file = CachedFile::default();
     let mut store = Store::open_on(file.clone()).unwrap();
@@ -111,7 +111,7 @@ async fn closed_store() -> (Vec<u8>, String) {
     (file.on_disk(), content)
 }
 
-/// Returns whether the store was refused. Fails if it opened with other content, or the error is not about damage.
+/// Returns whether the store was rejected. Panics if it opened with other content, or the error is not about damage.
 async fn is_refused(opened: io::Result<Store>, expected: &str, damage: &str) -> bool {
     match opened {
         Ok(store) => {

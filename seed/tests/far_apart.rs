@@ -1,4 +1,4 @@
-//! Three seeds on three continents: what one says reaches the next after 120 ms.
+//! Tests of three seeds with a one-way delay of 120 ms, as between continents.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -24,7 +24,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Passes on what comes, each byte [`ONE_WAY`] later.
+/// Copies bytes from `from` to `to` with a delay of [`ONE_WAY`].
 async fn carry(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin) {
     let clock = &Clock::start();
     let (queue, mut under_way) = mpsc::unbounded_channel();
@@ -46,7 +46,7 @@ async fn carry(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt +
     tokio::join!(reads, writes);
 }
 
-/// Whoever connects there is connected with `to`, which is far away.
+/// Proxies each connection to `to`, with the delay in both directions.
 async fn stand_between(listener: TcpListener, to: SocketAddr) {
     while let Ok((here, _)) = listener.accept().await {
         tokio::spawn(async move {
@@ -58,7 +58,7 @@ async fn stand_between(listener: TcpListener, to: SocketAddr) {
     }
 }
 
-/// Three seeds whose logs have that time between heartbeats, and where each is reached.
+/// Starts three seeds behind delaying proxies, with the given heartbeat interval. Returns their handles and addresses.
 async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handle, Address)> {
     let mut ways = Vec::new();
     for _ in 0..3 {
@@ -104,15 +104,15 @@ async fn register(seed: &Handle, life: u64) -> Option<Answer> {
     seed.register(candidate).await
 }
 
-/// Registers until it is admitted. [`DEADLINE`] is enough for three attempts that take the longest, ten seconds each.
+/// Registers until the member is admitted. [`DEADLINE`] allows three attempts that each time out after 10 s.
 async fn is_admitted(seed: &Handle, life: u64) {
     let clock = Clock::start();
     while !matches!(register(seed, life).await, Some(Answer::Admitted { .. })) {
-        assert!(clock.now() < Instant::START + DEADLINE, "nothing is decided");
+        assert!(clock.now() < Instant::START + DEADLINE, "the member is not admitted");
     }
 }
 
-/// After a third of a second without an entry the log took no more of them, for good.
+/// Regression test: Raft stopped accepting entries for good after a third of a second without one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seeds_that_are_far_apart_decide_after_a_quiet_time_where_their_heartbeats_wait_long_enough() {
     let directory = tempfile::tempdir().unwrap();
@@ -122,7 +122,7 @@ async fn seeds_that_are_far_apart_decide_after_a_quiet_time_where_their_heartbea
     is_admitted(&seeds[1].0, 2).await;
 }
 
-/// The leader could decide nothing, and called itself ready.
+/// Regression test: the leader could not commit, but reported itself ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_heartbeats_come_back_too_late_says_what_is_to_be_done() {
     let directory = tempfile::tempdir().unwrap();
@@ -136,11 +136,11 @@ async fn a_leader_whose_heartbeats_come_back_too_late_says_what_is_to_be_done() 
             let Ok(status) = session.status().await else { continue };
             if status.troubles.iter().any(|(trouble, _)| trouble.contains("with a longer --failure-timeout"))
             {
-                assert_eq!(status.leader, None, "it says that it takes no part");
+                assert_eq!(status.leader, None, "the seed must report that it is not ready");
                 return;
             }
         }
-        assert!(clock.now() < Instant::START + DEADLINE, "nobody says anything");
+        assert!(clock.now() < Instant::START + DEADLINE, "no seed reports the health warning");
         sleep(Duration::from_millis(50)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! As many members as a cluster may have.
+//! Tests that the messages of a cluster of the maximum size fit their limits.
 
 use std::net::Ipv6Addr;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use coterie_common::{
     tag_bytes,
 };
 
-/// What takes most bytes: addresses of IPv6, and numbers that are no small ones.
+/// Returns a member ID with the longest encoding: an IPv6 address and large numbers.
 fn id(number: usize) -> MemberId {
     let number = number as u64;
     let address = Address::new(Ipv6Addr::from(u128::MAX - u128::from(number)).into(), 60_000);
     MemberId { address, incarnation: Incarnation(u64::MAX - number) }
 }
 
-/// So many members, with as many tags as all may have together.
+/// Returns a roster of `members` members whose tags together reach `ALL_TAGS_BYTES_MAX`.
 fn roster(members: usize) -> SharedRoster {
     let mut room = ALL_TAGS_BYTES_MAX;
     let mut member = |number: usize| {
@@ -50,8 +50,12 @@ fn the_largest_view_fits_a_message_and_is_the_same_at_the_other_end() {
     let ended = (MEMBERS_MAX..MEMBERS_MAX + ENDED_KEPT).map(ended).collect();
     let whole = Message::Session(SessionMessage::Whole { roster: roster(MEMBERS_MAX), ended });
     let frames = encode(&whole, Wire::Native, id(0).address);
-    assert!(frames.len() <= MESSAGE_BYTES_MAX, "{} bytes, {MESSAGE_BYTES_MAX} are a message", frames.len());
-    // Not printed where it differs: it has two million bytes.
+    assert!(
+        frames.len() <= MESSAGE_BYTES_MAX,
+        "{} bytes exceed the message limit of {MESSAGE_BYTES_MAX}",
+        frames.len()
+    );
+    // `assert_eq!` would print 2 MB on failure.
     assert!(decode(&frames[4..]).unwrap().message == Some(whole));
 }
 
@@ -59,7 +63,11 @@ fn the_largest_view_fits_a_message_and_is_the_same_at_the_other_end() {
 fn the_longest_list_for_a_program_of_another_language_fits_a_frame() {
     let list = Message::Session(SessionMessage::List(roster(JSON_PEER_LIST_MAX)));
     let frames = encode(&list, Wire::Json, id(0).address);
-    assert!(frames.len() <= FRAME_BYTES_MAX, "{} bytes, {FRAME_BYTES_MAX} are a frame", frames.len());
+    assert!(
+        frames.len() <= FRAME_BYTES_MAX,
+        "{} bytes exceed the frame limit of {FRAME_BYTES_MAX}",
+        frames.len()
+    );
     let text = std::str::from_utf8(&frames[4..]).unwrap();
     assert_eq!(text.matches("\"degree\"").count(), JSON_PEER_LIST_MAX);
 }

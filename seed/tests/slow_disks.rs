@@ -1,4 +1,4 @@
-//! Three logs on disks that take long for each write, as where they share a storage that is overloaded.
+//! Tests of three Raft nodes with slow disks, as on overloaded shared storage.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,16 +18,16 @@ use redb::backends::InMemoryBackend;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// Within so long there is a leader. It takes some seconds, and as many more each time that two stand at once.
+/// The time limit for an election. One takes a few seconds, and as long again after each split vote.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// So many are decided one after the other.
+/// The number of entries that the test commits, one after the other.
 const ENTRIES: u32 = 2;
 
-/// How long each write takes then, in milliseconds: about twice as long as a silent leader is borne at most.
+/// The sync time in milliseconds for the second phase: about twice the longest election timeout.
 const FAR_TOO_SLOW: u64 = 1_000;
 
-/// A disk in memory, each of whose syncs takes that many milliseconds.
+/// An in-memory disk whose syncs take the given number of milliseconds.
 #[derive(Debug)]
 struct SlowDisk(InMemoryBackend, Arc<AtomicU64>);
 
@@ -45,7 +45,7 @@ impl redb::StorageBackend for SlowDisk {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // Nobody wakes it sooner.
+        // Nothing unparks this thread, so this is a sleep.
         std::thread::park_timeout(Duration::from_millis(self.1.load(Ordering::Relaxed)));
         self.0.sync_data()
     }
@@ -55,10 +55,10 @@ impl redb::StorageBackend for SlowDisk {
     }
 }
 
-/// The logs that are connected.
+/// The Raft nodes that are connected.
 type Connected = Arc<Mutex<BTreeMap<SeedId, Consensus>>>;
 
-/// Carries what one log asks another to it, at once, as long as both are connected.
+/// Delivers one node's Raft calls without delay, while both ends are connected.
 struct Cable(SeedId, Connected);
 
 impl Carrier for Cable {
@@ -72,14 +72,14 @@ impl Carrier for Cable {
     }
 }
 
-/// Any.
+/// Returns an arbitrary entry.
 fn an_entry() -> Entry {
     let member = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
     Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnWish::Leave(member))))
 }
 
-/// Takes what the log tells as a seed's core does, at once: a leader whose core takes nothing hands over. Returns the
-/// leaders that it tells of.
+/// Consumes Raft's notices at once, because a leader whose core does not consume them transfers leadership. Returns the
+/// leader changes.
 fn leaders_told(mut notices: mpsc::Receiver<Notice>) -> mpsc::UnboundedReceiver<Option<SeedId>> {
     let (telling, told) = mpsc::unbounded_channel();
     tokio::spawn(async move {
@@ -94,17 +94,17 @@ fn leaders_told(mut notices: mpsc::Receiver<Notice>) -> mpsc::UnboundedReceiver<
     told
 }
 
-/// Waits until this log knows of a leader other than `than`.
+/// Waits until the node knows of a leader other than `than`.
 async fn other_leader(leaders: &mut mpsc::UnboundedReceiver<Option<SeedId>>, than: Option<SeedId>) -> SeedId {
     let found = async {
         loop {
-            match leaders.recv().await.expect("the log runs") {
+            match leaders.recv().await.expect("Raft is running") {
                 Some(leader) if Some(leader) != than => return leader,
                 _ => {}
             }
         }
     };
-    timeout(DEADLINE, found).await.expect("a leader")
+    timeout(DEADLINE, found).await.expect("a leader is elected")
 }
 
 #[tokio::test]
@@ -132,16 +132,19 @@ async fn a_leader_is_elected_and_stays_though_each_write_takes_half_a_second() {
     let mut leaders = all_leaders.into_values().next().unwrap();
     let second = other_leader(&mut leaders, Some(first)).await;
     assert_ne!(first, second);
-    // What is written keeps nobody from hearing the leader.
+    // Slow writes must not block heartbeats.
     pace.store(FAR_TOO_SLOW, Ordering::Relaxed);
     let log = connected.lock().unwrap().get(&second).cloned().unwrap();
     let applied = all_applied.get_mut(&second).unwrap();
     for _ in 0..ENTRIES {
         let before = *applied.borrow_and_update();
         log.propose(vec![an_entry()]);
-        timeout(DEADLINE, applied.wait_for(|now| *now > before)).await.expect("it is decided").unwrap();
+        timeout(DEADLINE, applied.wait_for(|now| *now > before))
+            .await
+            .expect("the entry is committed")
+            .unwrap();
     }
     while let Ok(leader) = leaders.try_recv() {
-        assert_eq!(leader, Some(second), "another leads, or nobody does");
+        assert_eq!(leader, Some(second), "the leader changed");
     }
 }

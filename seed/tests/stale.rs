@@ -1,5 +1,5 @@
-//! Carried deaths whose evidence has grown too old are voted on again, after a pause. That may decide one of them
-//! before the next is asked about.
+//! The leader retries passed death ballots whose evidence has expired, after a pause. One retry may be decided before
+//! the next starts.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn vote(seed: u64, ballot: BallotId, subject: &Subject, finding: Finding) -> Vot
     Vote::new(SeedId(seed), ballot, subject.clone(), finding)
 }
 
-/// The first of two seeds, leading, with members 0, 1 and 2, of which the first holds a session here.
+/// Returns the leader of two seeds, with members 0, 1 and 2. Member 0 has a session with it.
 fn leader() -> Seed {
     let name = |seed: u64| format!("10.255.0.{seed}:5011");
     let mut registry = Registry::default();
@@ -87,7 +87,7 @@ fn probed(number: u64, finding: Finding) -> Input {
     Input::Probed { target, finding, host: HostEvidence::Unknown }
 }
 
-/// The other seed forwards a report about a member; returns what it is asked to vote on.
+/// Forwards a report about a member from the other seed, and returns the resulting proposal.
 fn report(seed: &mut Seed, now: Instant, number: u64) -> DeathProposal {
     let report = DeathReport {
         dead: id(number),
@@ -107,8 +107,8 @@ fn report(seed: &mut Seed, now: Instant, number: u64) -> DeathProposal {
     proposal.unwrap()
 }
 
-/// Two members seem dead and come back. The leader has voted by what it had found first, the other seed votes late:
-/// both deaths are carried, by evidence that is too old. Asked again, the leader finds both alive.
+/// Two members seem dead and recover. The leader votes from its first findings, and the other seed votes late, so both
+/// ballots pass with expired evidence. On the retry the leader finds both members alive.
 #[test]
 fn a_stale_death_that_another_one_has_settled_meanwhile_is_not_held_again() {
     let mut seed = leader();
@@ -132,7 +132,7 @@ fn a_stale_death_that_another_one_has_settled_meanwhile_is_not_held_again() {
     }
     let counted =
         |seed: &Seed| ["ballots_held_again", "ballots_lost"].map(|name| seed.counters().get(name).copied());
-    assert_eq!(counted(&seed), [None, None], "at once the same findings would carry them again");
+    assert_eq!(counted(&seed), [None, None], "an immediate retry would pass with the same findings");
     seed.step(at(2_400), Input::Wake);
     for number in [1, 2] {
         seed.step(at(2_401), probed(number, Finding::Alive));

@@ -1,4 +1,4 @@
-//! The log store: openraft's own conformance suite, and disks that fail.
+//! Tests of the log store: openraft's conformance suite, and disks that fail.
 
 use std::io;
 use std::path::Path;
@@ -30,7 +30,8 @@ async fn the_store_conforms_to_what_openraft_expects() {
     Suite::test_all(Builder).await.unwrap();
 }
 
-/// It always keeps its number. It keeps its id once its log has begun: before that the list may be corrected.
+/// The directory ID never changes. The seed ID is fixed once the log has begun, because until then the operator may
+/// correct the seed list.
 #[tokio::test]
 async fn a_directory_keeps_the_identity_it_was_given_first() {
     let directory = tempfile::tempdir().unwrap();
@@ -44,7 +45,7 @@ async fn a_directory_keeps_the_identity_it_was_given_first() {
     assert_eq!(identity(1), first);
     {
         use openraft::storage::RaftStateMachine;
-        // As a seed leaves it that is killed after it has written a snapshot, and before the log that goes with it.
+        // This is the state after a seed is killed between writing a snapshot and writing the matching log.
         let store = Store::open(directory.path()).unwrap();
         let mut machine = Machine::new(own_registry(&store).0, store.clone()).unwrap();
         let registry = coterie_common::codec::to_bytes(&with_one_member());
@@ -67,7 +68,7 @@ fn a_torn_file_is_refused_rather_than_read() {
     drop(Store::open(directory.path()).unwrap());
     let file = directory.path().join("log.redb");
     tear(&file);
-    assert!(Store::open(directory.path()).is_err(), "half a file is no log");
+    assert!(Store::open(directory.path()).is_err(), "a truncated file must not open");
 }
 
 fn tear(file: &Path) {
@@ -75,7 +76,7 @@ fn tear(file: &Path) {
     std::fs::File::options().write(true).open(file).unwrap().set_len(length / 3).unwrap();
 }
 
-/// A disk in memory that fails when it is told to.
+/// An in-memory disk whose writes and syncs fail while `full` is set.
 #[derive(Clone, Debug, Default)]
 struct Disk {
     bytes: Arc<Mutex<Vec<u8>>>,
@@ -85,9 +86,10 @@ struct Disk {
 
 impl Disk {
     fn check(&self) -> io::Result<()> {
-        match self.full.load(Ordering::SeqCst) {
-            true => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
-            false => Ok(()),
+        if self.full.load(Ordering::SeqCst) {
+            Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -135,15 +137,14 @@ async fn after_a_failed_write_everything_that_follows_fails_and_what_was_written
     let error = store.save_vote(&vote(2)).await.unwrap_err().to_string();
     assert!(error.contains("no space left"), "{error}");
     disk.full.store(false, Ordering::SeqCst);
-    assert!(store.save_vote(&vote(3)).await.is_err(), "a log with a hole is not written on");
+    assert!(store.save_vote(&vote(3)).await.is_err(), "writes must keep failing after a failed write");
     drop(store);
     let mut again = Store::open_on(disk).unwrap();
     let kept = openraft::RaftLogReader::<Types>::read_vote(&mut again).await.unwrap();
     assert_eq!(kept, Some(vote(1)));
 }
 
-/// A seed that was brought up by a snapshot counted as empty until its next start, and two such could have begun a
-/// cluster anew.
+/// A seed that has only a snapshot must not count as empty, because two such seeds could bootstrap a new cluster.
 #[tokio::test]
 async fn a_received_snapshot_is_history() {
     use coterie_common::codec::to_bytes;
@@ -163,7 +164,7 @@ async fn a_received_snapshot_is_history() {
     let history = store.history().unwrap();
     let seat = Seat { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
     assert_eq!((history.cluster, history.seats), (ClusterId([3; 16]), [(SeedId(0), seat)].into()));
-    // It was acknowledged; a seed that is killed before its log follows has it all the same, and has forgotten nothing.
+    // The snapshot was acknowledged, so it must count even if the seed is killed before its log catches up.
     let has = |store: &Store| store.directory_state((1, 1));
     assert_eq!((has(&store).last.index, has(&store).committed.index), (1, 1));
     drop((machine, store));
@@ -171,14 +172,14 @@ async fn a_received_snapshot_is_history() {
     assert_eq!((has(&store).last.index, has(&store).committed.index), (1, 1));
 }
 
-/// What is said about a snapshot whose last entry has that index.
+/// Returns the metadata of a snapshot whose last entry has `index`.
 fn snapshot_up_to(index: u64) -> openraft::alias::SnapshotMetaOf<Types> {
     let leader = openraft::vote::leader_id_std::CommittedLeaderId::new(1);
     let last_log_id = Some(openraft::LogId::new(leader, index));
     openraft::alias::SnapshotMetaOf::<Types> { last_log_id, last_membership: Default::default() }
 }
 
-/// The registry of one seed and one member, up to entry 2.
+/// Returns a registry with one seed and one member, applied up to entry 2.
 fn with_one_member() -> Registry {
     use coterie_common::message::{BallotId, Candidate, ClusterId, Seat, Subject, Vote};
     use coterie_common::{Finding, Incarnation, Life};
@@ -201,7 +202,7 @@ fn with_one_member() -> Registry {
     registry
 }
 
-/// A snapshot is what another seed says: one that no log makes is refused, and nothing of it is kept.
+/// A snapshot is input from another seed. The store rejects one that no log could produce, and keeps none of it.
 #[tokio::test]
 async fn a_snapshot_that_no_log_makes_is_refused() {
     use coterie_common::codec::to_bytes;
@@ -267,8 +268,7 @@ async fn what_is_sent_at_once_is_limited_by_bytes() {
     assert_eq!(count(98).await, 3, "the rest fits");
 }
 
-/// A disk that was full when a seed was first started left a file of the right size without a word in it, and the seed
-/// could not be started any more when there was room again.
+/// Regression test: a full disk at the first start left a zeroed file, and the seed could never start again.
 #[tokio::test]
 async fn what_a_full_disk_left_half_made_does_not_keep_a_seed_from_starting() {
     let directory = tempfile::tempdir().unwrap();
@@ -279,5 +279,5 @@ async fn what_a_full_disk_left_half_made_does_not_keep_a_seed_from_starting() {
     drop(store);
     let store = Store::open(directory.path()).unwrap();
     let another = Identity { directory_id: 78, ..identity };
-    assert_eq!(store.identity(another).unwrap(), identity, "it is the directory that it was");
+    assert_eq!(store.identity(another).unwrap(), identity, "the directory keeps its identity");
 }

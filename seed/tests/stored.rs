@@ -1,7 +1,8 @@
-//! What is on disks: the bytes of every entry, and a store of each format, as they have been since.
+//! Tests that the stored formats stay compatible: the bytes of every entry and of a snapshot, and a store of each
+//! format.
 //!
 //! A log outlives the program that wrote it, so the files in `stored/` are never rewritten. A new format gets the next
-//! number and files of its own.
+//! number and its own files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -36,7 +37,7 @@ fn own(wish: OwnWish) -> Body {
     Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), wish))
 }
 
-/// One entry of each kind, or more.
+/// Returns at least one entry of each kind.
 fn entries() -> Vec<Entry> {
     let ballot = BallotId { term: 2, number: 5 };
     let vote = |subject| Vote {
@@ -111,9 +112,9 @@ fn every_entry_has_the_bytes_that_it_had() {
         let (name, released_bytes) = line.split_once(' ').unwrap();
         let bytes = to_bytes(entry);
         assert_eq!(hex(&bytes), released_bytes, "the released encoding of {name} has changed");
-        assert_eq!(&from_own_bytes::<Entry>(&bytes).unwrap(), entry, "it comes back as it was");
+        assert_eq!(&from_own_bytes::<Entry>(&bytes).unwrap(), entry, "the entry round-trips");
     }
-    // One kind more, and no bytes of it here, is a format that nobody has looked at.
+    // Every kind of entry must have released bytes. The error for an unknown variant reveals the number of kinds.
     let unknown = from_own_bytes::<Entry>(&[1, 0, 250]).unwrap_err().to_string();
     let (_, count) = unknown.rsplit_once("i < ").unwrap();
     let count: usize = count.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap();
@@ -121,7 +122,7 @@ fn every_entry_has_the_bytes_that_it_had() {
     assert_eq!(kinds.len(), count);
 }
 
-/// What a snapshot is made of: a registry in which something of everything has happened.
+/// Returns a registry to snapshot, which has seen joins, a tag update, a leave, a death and a seed change.
 fn registry() -> Registry {
     let ballot = BallotId { term: 2, number: 5 };
     let vote = |subject, finding| Vote {
@@ -173,7 +174,7 @@ fn registry() -> Registry {
 fn a_snapshot_has_the_bytes_that_it_had() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/registry.txt");
     let bytes = to_bytes(&registry());
-    assert_eq!(from_own_bytes::<Registry>(&bytes).unwrap(), registry(), "it comes back as it was");
+    assert_eq!(from_own_bytes::<Registry>(&bytes).unwrap(), registry(), "the registry round-trips");
     let released = std::fs::read_to_string(path).unwrap().replace('\n', "");
     assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
@@ -185,14 +186,14 @@ fn copy_of(name: &str) -> tempfile::TempDir {
     directory
 }
 
-/// It was written by a seed alone, to which a peer came, and left, and came again and was killed.
+/// A single seed wrote this store. A peer joined, left, joined again and was killed.
 #[tokio::test]
 async fn a_store_of_each_format_is_opened() {
     let directory = copy_of("format-5.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let identity = store.identity(Identity { id: SeedId(9), directory_id: 9 }).unwrap();
     assert_eq!(identity.id, SeedId(0));
-    assert_eq!(store.begin_run().unwrap(), 2, "it was started once");
+    assert_eq!(store.begin_run().unwrap(), 2, "the store has recorded one earlier run");
     let history = store.history().unwrap();
     let (_, seat) = history.seat_at("127.0.0.1:5911").unwrap();
     assert_eq!(seat.directory_id, Some(identity.directory_id));
@@ -211,7 +212,7 @@ async fn a_store_of_each_format_is_opened() {
 
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
-/// Changes what a store says of its format.
+/// Overwrites or removes a store's format version.
 fn set_format(directory: &Path, format: Option<&[u8]>) {
     let database = Database::open(directory.join("log.redb")).unwrap();
     let write = database.begin_write().unwrap();
@@ -240,5 +241,5 @@ fn a_store_of_another_format_is_refused_by_name_and_left_as_it_is() {
         Some("the store has no format version, so it predates the first release")
     );
     set_format(directory.path(), Some(&to_bytes(&5_u32)));
-    assert_eq!(refused(), None, "nothing of it was touched");
+    assert_eq!(refused(), None, "the rejected opens left the store intact");
 }

@@ -1,9 +1,9 @@
-//! What a script has others say: neighbours and seeds.
+//! Parses script commands into the messages that neighbours and seeds send to the peer.
 
 use super::*;
 
 impl Player {
-    /// A frame of a link. A member's life is its incarnation's number.
+    /// Parses a frame on a link. By default a member's run ID equals its incarnation.
     pub(super) fn link(&mut self, words: Words<'_>) -> Message {
         let life = |text: &str| Life(words.number("life").unwrap_or(member(text).life.0));
         match words.at(0) {
@@ -55,11 +55,12 @@ impl Player {
             "how-far" => Message::Link(LinkMessage::RoundTripRequest(address(words.at(1)))),
             "when-confirmed" => Message::ConfirmedRequest(id(words.at(1))),
             "misplaced" => Message::Session(SessionMessage::StatusRequest),
-            other => panic!("{other:?} is no frame"),
+            other => panic!("unknown frame {other:?}"),
         }
     }
 
-    /// `6003#4.1 words` is numbered; `6005 words` is a JSON program's. `hex:ff` are bytes.
+    /// Parses a rumor. `6003#4.1 text` has a sequence number, and `6005 text` comes from a JSON peer. The content
+    /// `hex:ff` is one raw byte.
     pub(super) fn rumor(&mut self, who: &str, said: &str) -> Rumor {
         let content = match said.strip_prefix("hex:") {
             Some(hex) => Bytes::from(vec![u8::from_str_radix(hex, 16).unwrap_or_else(|e| panic!("{e}"))]),
@@ -92,7 +93,7 @@ impl Player {
         self.rumor(name, "words that were not heard here").id
     }
 
-    /// What a seed says.
+    /// Parses a message from a seed.
     pub(super) fn session(&self, words: Words<'_>) -> Message {
         let own = |mut m: Arc<Member>| {
             if m.id.address == self.me {
@@ -118,7 +119,7 @@ impl Player {
                     .iter()
                     .find_map(|word| word.strip_prefix('#'))
                     .map(|n| Incarnation(number(n))),
-                by: SeedId(words.number("by").unwrap_or_else(|| panic!("by whom?"))),
+                by: SeedId(words.number("by").unwrap_or_else(|| panic!("the lease needs by=SEED"))),
                 voters: vec![words.list("of").into_iter().map(|seed| SeedId(number(seed))).collect()],
             }),
             "ping-every" => SessionMessage::PingEvery(duration(words.at(1))),
@@ -130,10 +131,10 @@ impl Player {
                     roster: roster(epoch).into(),
                 })
             }
-            "refused" => SessionMessage::Registered(Registration::Refused(refusal(words.from(1)))),
+            "refused" => SessionMessage::Registered(Registration::Refused(parse_rejection(words.from(1)))),
             "changes" => {
                 let (previous, epoch) =
-                    words.at(1).split_once("..").unwrap_or_else(|| panic!("from where to where?"));
+                    words.at(1).split_once("..").unwrap_or_else(|| panic!("expected FROM..TO"));
                 let changes = words.from(2).0.iter().map(|c| change(c)).collect();
                 SessionMessage::Changes {
                     previous: Epoch(number(previous)),
@@ -152,10 +153,13 @@ impl Player {
                 is_member: words.at(3) == "member",
             },
             "list" => SessionMessage::List(roster(number(words.at(1))).into()),
-            "rejected" => SessionMessage::Rejected { dead: id(words.at(1)), refusal: refusal(words.from(2)) },
-            "refused-tags" => {
-                SessionMessage::TagsRefused { tags: tags(words.at(1)), refusal: refusal(words.from(2)) }
+            "rejected" => {
+                SessionMessage::Rejected { dead: id(words.at(1)), refusal: parse_rejection(words.from(2)) }
             }
+            "refused-tags" => SessionMessage::TagsRefused {
+                tags: tags(words.at(1)),
+                refusal: parse_rejection(words.from(2)),
+            },
             "dial" => SessionMessage::Dial(address(words.at(1))),
             "seeds" => SessionMessage::Seeds {
                 since: number(words.at(1)),
@@ -165,7 +169,7 @@ impl Player {
             "say" => {
                 SessionMessage::Say { via: words.at(1).to_owned(), content: words.from(2).text().into() }
             }
-            other => panic!("no seed says {other:?}"),
+            other => panic!("unknown seed message {other:?}"),
         })
     }
 }

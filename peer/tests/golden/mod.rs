@@ -1,19 +1,20 @@
-//! The peer's core, played from scripts: commands in, the whole trace of effects out.
+//! Golden tests for the peer's core. A script gives it commands and lists every effect of each.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p coterie-peer --test integration golden` writes what is expected anew; read the diff.
+//! `UPDATE_GOLDEN=1 cargo test -p coterie-peer --test integration golden` rewrites the expected output. Review the diff
+//! afterwards.
 //!
 //! ```text
-//! peer seeds=3 ...                   a peer that has not started; options as in `Player::configure`
-//! given incarnation=5 members=6002#3,6003#4 linked=6002 ...      a member at 200 ms, joined and linked quietly;
-//!                                    handshake=100ms is how long a neighbour took for each answer, else no time
-//! at 3s | wait | stopped until 3s    time passes; ... to the next deadline; ... while the process stands still
-//! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          a seed's session
-//! c1 hello 6002#3 | c1 json gossip 6005 words | c1 ended | ...   a connection's frames
-//! dialled 6002 c1 | refused 6002 | unreachable 6002              what became of a dial
-//! probed 6002#3 silent | 6004 votes 6002#3 dead                  what became of a probe, of a question
+//! peer seeds=3 ...                   a peer that has not started; see `Player::configure` for the options
+//! given incarnation=5 members=6002#3,6003#4 linked=6002 ...      a joined and linked member at 200 ms;
+//!                                    handshake=100ms delays each handshake answer (default 0)
+//! at 3s | wait | stopped until 3s    advance to a time; to the next deadline; to a time, with the process stalled
+//! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          input on a seed's session
+//! c1 hello 6002#3 | c1 json gossip 6005 words | c1 ended | ...   input on a connection
+//! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
+//! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! ```
-//! Seeds answer the pings of their sessions, unseen, until `hush s0`; so do neighbours from `auto c1` on.
-//! Seeds answer reads with the peer's own view, unseen, until `s0 scripted-reads`.
+//! The trace omits three kinds of automatic answer. A seed answers pings until `hush s0`. A neighbour answers pings
+//! after `auto c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`.
 
 mod heard;
 mod script;
@@ -41,21 +42,21 @@ fn every_script_goes_as_written() {
     assert!(played >= 24, "only {played} scripts were found");
 }
 
-/// One core and the world around it.
+/// A peer core and its mock seeds and neighbours.
 struct Player {
     core: Peer,
     now: Instant,
     me: Address,
-    /// The lives that this peer has gone by, in order.
+    /// The run IDs that the peer has used, in order.
     lives: Vec<Life>,
     rumors: BTreeMap<RumorId, String>,
     hushed: BTreeSet<usize>,
     answering: BTreeSet<ConnectionId>,
-    /// Of which cluster a seed says that it is, where that is not `abab`.
+    /// The cluster ID that each seed reports, if it is not `abab`.
     clusters: BTreeMap<usize, Option<ClusterId>>,
-    /// Seeds whose clusters go on for the one before.
+    /// Seeds whose cluster was recovered from the peer's cluster.
     heirs: BTreeSet<usize>,
-    /// Seeds that can have nothing decided, as they say when they are pinged.
+    /// Seeds whose pongs report that they are not ready.
     powerless: BTreeSet<usize>,
     /// The seeds whose answers to reads are in the script. The others answer with the peer's own view.
     scripted_reads: BTreeSet<usize>,
@@ -104,13 +105,13 @@ impl Player {
         self.core = Peer::new(self.me, config, [words.number("chance").unwrap_or(1) as u8; 32]);
     }
 
-    /// A member with sessions and links, as the scripts about joining and linking show it to come about.
+    /// Sets up a member with sessions and links, by the steps that the joining and link scripts show.
     fn given(&mut self, words: Words<'_>) -> Vec<String> {
         self.configure(words);
         let linked: BTreeSet<Address> = words.list("linked").into_iter().map(address).collect();
         let mut todo = self.core.step(self.now, Input::Start);
         let incarnation =
-            Incarnation(words.number("incarnation").unwrap_or_else(|| panic!("whose incarnation?")));
+            Incarnation(words.number("incarnation").unwrap_or_else(|| panic!("`given` needs incarnation=N")));
         let mut members: Vec<_> = words.list("members").into_iter().map(member).collect();
         members.push(member(&format!("{}#{incarnation}", self.me)));
         let epoch = Epoch(words.number("epoch").unwrap_or(incarnation.0));
@@ -134,13 +135,12 @@ impl Player {
                             message: Message::Session(SessionMessage::Registered(registration)),
                         }
                     }
-                    Effect::Dial { address, .. } => match linked.contains(&address) {
-                        true => Input::Dialled {
-                            address,
-                            connection: ConnectionId(u64::from(address.port()) % 1000),
-                        },
-                        false => Input::DialFailed { address, failure: DialFailure::Other },
-                    },
+                    Effect::Dial { address, .. } if linked.contains(&address) => {
+                        Input::Dialled { address, connection: ConnectionId(u64::from(address.port()) % 1000) }
+                    }
+                    Effect::Dial { address, .. } => {
+                        Input::DialFailed { address, failure: DialFailure::Other }
+                    }
                     _ => continue,
                 };
                 todo.extend(self.core.step(self.now, input));
@@ -152,20 +152,20 @@ impl Player {
         let neighbours: Vec<String> = self.core.neighbours().map(|n| n.address.to_string()).collect();
         let view = self.core.view();
         let neighbours = neighbours.join(",");
-        vec![brief(&format!(
+        vec![strip_host(&format!(
             "a member at 200ms: epoch {}, {} members, linked with {neighbours}",
             view.epoch,
             view.len()
         ))]
     }
 
-    /// Its neighbours answer its HELLOs. Nothing falls due meanwhile that a script would want to see.
+    /// Answers the peer's HELLOs. No deadline that a script would check falls within the handshakes.
     fn link_with(&mut self, linked: &BTreeSet<Address>, handshake: Duration) {
         self.now = self.now + handshake;
         let mut natives = Vec::new();
         for address in linked {
             let member =
-                self.core.view().at(*address).cloned().unwrap_or_else(|| panic!("{address} is no member"));
+                self.core.view().at(*address).cloned().unwrap_or_else(|| panic!("{address} is not a member"));
             let connection = ConnectionId(u64::from(address.port()) % 1000);
             if member.wire == Wire::Native {
                 natives.push(connection);
@@ -185,16 +185,14 @@ impl Player {
         }
         self.now = self.now + handshake;
         for connection in natives {
-            // A native neighbour also tells what it heard lately.
+            // A native neighbour also lists its recent rumors.
             let wire = Wire::Native;
             let message = Message::Link(LinkMessage::Recent(Vec::new()));
             self.core.step(self.now, Input::Frame { connection, wire, message });
         }
     }
 
-    // ---- time ----
-
-    /// Lets time pass, waking the core whenever it wished to be woken.
+    /// Advances the clock to `end`, and wakes the core at each of its deadlines.
     fn pass_until(&mut self, end: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         let mut wakes = 0;
@@ -203,13 +201,13 @@ impl Player {
             let time = show_time(self.now);
             lines.extend(self.step(Input::Wake).into_iter().map(|line| format!("{time}: {line}")));
             wakes += 1;
-            assert!(wakes < 10_000, "the core wishes to be woken again and again at {time}");
+            assert!(wakes < 10_000, "the core keeps requesting a wake-up at {time}");
         }
         self.now = self.now.max(end);
         lines
     }
 
-    /// Gives one input, lets seeds and neighbours answer pings, and shows the rest of what the core wants done.
+    /// Steps the core with one input, gives the automatic answers, and returns the other effects as lines.
     fn step(&mut self, input: Input) -> Vec<String> {
         let mut lines = Vec::new();
         let mut answers = Vec::new();
@@ -221,12 +219,12 @@ impl Player {
                     let cluster = self.clusters.get(&seed.0).copied().unwrap_or(cluster("abab"));
                     let Some(theirs) = cluster else { continue };
                     let is_another = own.is_some_and(|own| own != theirs);
-                    let message = match is_another {
-                        true if self.heirs.contains(&seed.0) => {
-                            Message::Close(CloseReason::Succeeded(theirs))
-                        }
-                        true => Message::Close(CloseReason::OtherCluster(theirs)),
-                        false => Message::Session(SessionMessage::Cluster(cluster)),
+                    let message = if !is_another {
+                        Message::Session(SessionMessage::Cluster(cluster))
+                    } else if self.heirs.contains(&seed.0) {
+                        Message::Close(CloseReason::Succeeded(theirs))
+                    } else {
+                        Message::Close(CloseReason::OtherCluster(theirs))
                     };
                     Some(Input::Session { seed: *seed, message })
                 }
@@ -287,9 +285,7 @@ impl Player {
         }
     }
 
-    // ---- reading ----
-
-    /// What a seed does or says; of which cluster it is, is kept for when it is asked.
+    /// Parses a command for a seed. Returns `None` if the command only configures the mock seed.
     fn on_seed(&mut self, seed: SeedSlot, words: Words<'_>) -> Option<Input> {
         match words.at(0) {
             "of" => {
@@ -314,7 +310,7 @@ impl Player {
     }
 }
 
-/// What is to be broadcast: words, or one byte as `hex:ff`.
+/// Parses the content of a broadcast: text, or one byte written as `hex:ff`.
 fn content(words: Words<'_>) -> Bytes {
     match words.at(0).strip_prefix("hex:") {
         Some(hex) => Bytes::from(vec![u8::from_str_radix(hex, 16).unwrap_or_else(|e| panic!("{e}"))]),
@@ -384,17 +380,17 @@ impl script::Player for Player {
             }
             (juror, ..) if matches!(words.0.get(1), Some(&("votes" | "undecided"))) => {
                 let Message::Link(message) = self.link(words.from(1)) else {
-                    unreachable!("a vote is a link's message")
+                    unreachable!("a vote is a link message")
                 };
                 Input::Answered { juror: address(juror), message }
             }
-            (other, ..) => panic!("{other:?} is no command"),
+            (other, ..) => panic!("unknown command {other:?}"),
         };
         self.step(input)
     }
 }
 
-/// The harness is a part of what the scripts prove: a script that goes otherwise must fail.
+/// Checks the harness itself, because the scripts prove nothing if it drops effects.
 #[test]
 fn the_player_shows_what_the_core_does() {
     let mut player = Player::new();

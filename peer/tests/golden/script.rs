@@ -1,34 +1,33 @@
-//! A script: commands for a core, and under each the whole list of effects that it had.
+//! Runs golden scripts. A script lists commands for a core, each followed by all of its effects.
 //!
 //! ```text
-//! # A sentence that tells the story.
+//! # A comment that describes the scenario.
 //! > command words
 //! effect
 //! effect
 //! ```
-//! Lines that begin with `#` and empty lines are the author's and stay; what stands under a command is the core's,
-//! and `UPDATE_GOLDEN=1` writes it anew.
+//! `UPDATE_GOLDEN=1` rewrites the effects. It keeps the commands, the comments and the empty lines.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-/// What stands under a command without effects.
+/// The output of a command that has no effects.
 const NOTHING: &str = "(nothing)";
 
-/// Something that takes the commands of one script.
+/// A core under test that runs the commands of one script.
 pub(crate) trait Player {
-    /// Does what a command says, and tells what came of it, a line each.
+    /// Runs a command and returns one line per effect.
     fn play(&mut self, command: &str) -> Vec<String>;
 }
 
-/// Plays every script in `scripts`, and panics with a diff of each that does not go as written.
+/// Runs every script below `scripts` and returns their number. Panics with a diff of each script whose output differs.
 pub(crate) fn play_all<P: Player>(scripts: &str, package: &str, new_player: impl Fn() -> P) -> usize {
     let update = std::env::var_os("UPDATE_GOLDEN").is_some();
     let files = files(Path::new(scripts));
-    let mut trouble = String::new();
+    let mut failures = String::new();
     for file in &files {
         let written = std::fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        assert!(written.starts_with("# "), "{}: a script opens with its story", file.display());
+        assert!(written.starts_with("# "), "{}: a script must start with a comment", file.display());
         let played = play(&written, &mut new_player());
         if written == played {
             continue;
@@ -36,25 +35,33 @@ pub(crate) fn play_all<P: Player>(scripts: &str, package: &str, new_player: impl
         if update {
             std::fs::write(file, played).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         } else {
-            let _ = write!(trouble, "\n{} goes otherwise:\n{}", file.display(), diff(&written, &played));
+            let _ = write!(failures, "\n{} differs:\n{}", file.display(), diff(&written, &played));
         }
     }
     assert!(
-        trouble.is_empty(),
-        "{trouble}\nIf this is what the design demands: UPDATE_GOLDEN=1 cargo test -p {package} --test integration golden\n"
+        failures.is_empty(),
+        "{failures}\nIf the change is intended, run: UPDATE_GOLDEN=1 cargo test -p {package} --test integration golden\n"
     );
     files.len()
 }
 
+/// Returns the scripts in `directory` and its subdirectories, sorted by path.
 fn files(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).unwrap_or_else(|e| panic!("{}: {e}", directory.display()));
-    let paths = entries.map(|entry| entry.unwrap_or_else(|e| panic!("{e}")).path());
-    let mut files: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|e| e == "txt")).collect();
-    files.sort();
-    files
+    let mut scripts = Vec::new();
+    for entry in entries {
+        let path = entry.unwrap_or_else(|e| panic!("{e}")).path();
+        if path.is_dir() {
+            scripts.extend(files(&path));
+        } else if path.extension().is_some_and(|e| e == "txt") {
+            scripts.push(path);
+        }
+    }
+    scripts.sort();
+    scripts
 }
 
-/// The script as it goes: the author's lines as they are, the core's as they come.
+/// Runs a script and returns its text with the actual effects in place of the expected ones.
 fn play(written: &str, player: &mut impl Player) -> String {
     let mut played = String::new();
     for line in written.lines() {
@@ -71,15 +78,17 @@ fn play(written: &str, player: &mut impl Player) -> String {
     played
 }
 
-/// Line by line, `-` as written and `+` as played, with the command above each difference.
+/// Returns a line diff with `-` for expected and `+` for actual lines. Each difference follows its command.
 fn diff(written: &str, played: &str) -> String {
-    let (old, new): (Vec<&str>, Vec<&str>) = (written.lines().collect(), played.lines().collect());
+    let old: Vec<&str> = written.lines().collect();
+    let new: Vec<&str> = played.lines().collect();
     let mut longest = vec![vec![0_usize; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {
-            longest[i][j] = match old[i] == new[j] {
-                true => longest[i + 1][j + 1] + 1,
-                false => longest[i + 1][j].max(longest[i][j + 1]),
+            longest[i][j] = if old[i] == new[j] {
+                longest[i + 1][j + 1] + 1
+            } else {
+                longest[i + 1][j].max(longest[i][j + 1])
             };
         }
     }
@@ -92,8 +101,8 @@ fn diff(written: &str, played: &str) -> String {
             if old[i].starts_with("> ") {
                 command = Some(old[i]);
             }
-            i = i + 1;
-            j = j + 1;
+            i += 1;
+            j += 1;
             continue;
         }
         if let Some(command) = command.take() {

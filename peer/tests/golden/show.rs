@@ -1,11 +1,11 @@
-//! How a peer's effects are written in a script: one readable line each.
+//! Formats each effect of the peer as one line of a script.
 
 use coterie_common::message::{CloseReason, LinkMessage, RumorId, SessionMessage};
 use coterie_common::{Life, Message};
 use coterie_peer::core::{ConnectionId, Effect, SeedSlot};
 
 use super::Player;
-use super::words::{brief, show_change, show_report, show_time, show_wire, show_wish};
+use super::words::{show_change, show_own_request, show_report, show_time, show_wire, strip_host};
 
 impl Player {
     fn life(&self, life: Life) -> String {
@@ -19,7 +19,7 @@ impl Player {
     pub(super) fn show(&mut self, effect: &Effect) -> String {
         let connections =
             |all: &[ConnectionId]| all.iter().map(|c| format!("c{}", c.0)).collect::<Vec<_>>().join(",");
-        brief(&match effect {
+        strip_host(&match effect {
             Effect::Send { to, message } => format!("send c{} {}", to.0, self.show_message(message)),
             Effect::SendMany { to, message } => {
                 format!("send {} {}", connections(to), self.show_message(message))
@@ -76,7 +76,7 @@ impl Player {
 
     fn show_message(&mut self, message: &Message) -> String {
         match message {
-            // To a seed it is the time.
+            // The nonce of a ping to a seed is the current time.
             Message::Ping { nonce } if *nonce == self.now.as_nanos() => "ping".to_owned(),
             Message::Ping { nonce } => format!("ping {nonce}"),
             Message::Pong { nonce, life, incarnation, ready, .. } => {
@@ -92,7 +92,7 @@ impl Player {
                 format!("confirmed {}", if at.is_some() { "then" } else { "never" })
             }
             Message::Mesh(_) | Message::Log(_) | Message::ConfirmedRequest(_) => {
-                panic!("a peer says {message:?}")
+                panic!("a peer must not send {message:?}")
             }
         }
     }
@@ -105,7 +105,7 @@ impl Player {
             }
             LinkMessage::Gossip(rumor) => {
                 let name = format!("{}#{}.{}", rumor.origin, rumor.incarnation, rumor.sequence);
-                let name = self.rumors.entry(rumor.id).or_insert(brief(&name)).clone();
+                let name = self.rumors.entry(rumor.id).or_insert(strip_host(&name)).clone();
                 let via = rumor.via.as_ref().map_or(String::new(), |via| format!(" via={via}"));
                 format!("gossip {name}{via} {:?}", String::from_utf8_lossy(&rumor.content))
             }
@@ -115,7 +115,7 @@ impl Player {
                 format!("suspects {suspect} {cause} {requester}")
             }
             LinkMessage::RoundTrip(took) => format!("round-trip {took:?}"),
-            LinkMessage::RoundTripRequest(_) => panic!("a peer asks how far another is"),
+            LinkMessage::RoundTripRequest(_) => panic!("a peer must not send a round-trip request"),
             LinkMessage::SuspectUndecided { suspect, responder } => {
                 format!("undecided {suspect} by {responder}")
             }
@@ -151,14 +151,14 @@ impl Player {
             SessionMessage::ChangesSince(epoch) => format!("changes-since {epoch}"),
             SessionMessage::Hint { suspect, cause } => format!("hint {suspect} {cause}"),
             SessionMessage::Report(report) => show_report(report),
-            SessionMessage::Own(request) => show_wish(&request.wish),
+            SessionMessage::Own(request) => show_own_request(&request.wish),
             SessionMessage::Neighbours(links) => {
                 format!(
                     "neighbours [{}]",
                     links.to.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
                 )
             }
-            other => panic!("a peer says {other:?}"),
+            other => panic!("a peer must not send {other:?}"),
         }
     }
 }

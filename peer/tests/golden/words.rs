@@ -1,9 +1,14 @@
-//! The words of the scripts: how nodes, lives, changes and reasons are written and read.
+//! The script syntax for addresses, members, changes and reasons, shared by the peer and seed scripts.
 //!
-//! `6002` is 127.0.0.1:6002, `6002#3` its incarnation 3. A member's life is the number of its incarnation unless
-//! `/9` names another; `s` one whose life has a secret that the
-//! script knows; `j` marks a JSON program, whose life is 0. `died=6002#3@7` is a change of epoch 7.
-#![allow(dead_code, reason = "the scripts of peers and of seeds do not use quite the same words")]
+//! `6002` is 127.0.0.1:6002, and `6002#3` is its incarnation 3. A member's run ID equals its incarnation, unless it has
+//! one of these suffixes:
+//!
+//! - `/9` sets the run ID.
+//! - `s` derives the run ID from a secret key that the script knows.
+//! - `j` marks a JSON peer, whose run ID is 0.
+//!
+//! `died=6002#3@7` is a change at epoch 7.
+#![allow(dead_code, reason = "the peer and seed scripts use different parts of the syntax")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +23,7 @@ use coterie_common::{
 
 pub(crate) const HOST: &str = "127.0.0.1:";
 
-/// Commands are words; some are `key=value`.
+/// The words of a command. Some have the form `key=value`.
 #[derive(Clone, Copy)]
 pub(crate) struct Words<'a>(pub(crate) &'a [&'a str]);
 
@@ -57,7 +62,7 @@ pub(crate) fn list(text: &str) -> Vec<&str> {
 }
 
 pub(crate) fn number(text: &str) -> u64 {
-    text.parse().unwrap_or_else(|_| panic!("{text:?} is no number"))
+    text.parse().unwrap_or_else(|_| panic!("{text:?} is not a number"))
 }
 
 pub(crate) fn duration(text: &str) -> Duration {
@@ -67,7 +72,7 @@ pub(crate) fn duration(text: &str) -> Duration {
             let seconds: f64 = text
                 .strip_suffix('s')
                 .and_then(|s| s.parse().ok())
-                .unwrap_or_else(|| panic!("{text:?} is no time"));
+                .unwrap_or_else(|| panic!("{text:?} is not a duration"));
             Duration::from_secs_f64(seconds)
         }
     }
@@ -75,18 +80,18 @@ pub(crate) fn duration(text: &str) -> Duration {
 
 pub(crate) fn address(text: &str) -> Address {
     let whole = if text.contains(':') { text.to_owned() } else { format!("{HOST}{text}") };
-    whole.parse().unwrap_or_else(|_| panic!("{text:?} is no address"))
+    whole.parse().unwrap_or_else(|_| panic!("{text:?} is not an address"))
 }
 
 pub(crate) fn id(text: &str) -> MemberId {
-    let (at, incarnation) = text.split_once('#').unwrap_or_else(|| panic!("{text:?} is no member"));
+    let (at, incarnation) = text.split_once('#').unwrap_or_else(|| panic!("{text:?} is not a member"));
     MemberId { address: address(at), incarnation: Incarnation(number(incarnation)) }
 }
 
-/// The key that a script knows of a life: it is made of its incarnation.
+/// Returns a member's secret key, which scripts derive from its incarnation.
 pub(crate) fn key(text: &str) -> SecretKey {
     let incarnation = u8::try_from(id(text).incarnation.0);
-    SecretKey::drawn([incarnation.unwrap_or_else(|_| panic!("{text:?} is too late a life")); 16])
+    SecretKey::drawn([incarnation.unwrap_or_else(|_| panic!("the incarnation of {text:?} exceeds 255")); 16])
 }
 
 pub(crate) fn member(text: &str) -> Arc<Member> {
@@ -120,7 +125,7 @@ pub(crate) fn show_member(member: &Member) -> String {
     format!("{}{life}", member.id)
 }
 
-/// `6001 life=7 tag=k:v`, or `6001 json`.
+/// Parses a joiner: `6001 life=7 tag=k:v`, or `6001 json`.
 pub(crate) fn candidate(words: Words<'_>) -> Candidate {
     let wire = if words.has("json") { Wire::Json } else { Wire::Native };
     let tags = words.key("tag").and_then(|t| t.split_once(':')).map(|(k, v)| (k.to_owned(), v.to_owned()));
@@ -135,9 +140,9 @@ pub(crate) fn show_wire(wire: Wire) -> &'static str {
     }
 }
 
-/// `joined=6004#6`, `replaced=6002#3>6002#8`, `left=6002#3@7`, `died=6002#3@7`.
+/// Parses a change: `joined=6004#6`, `replaced=6002#3>6002#8`, `left=6002#3@7` or `died=6002#3@7`.
 pub(crate) fn change(text: &str) -> Change {
-    let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is no change"));
+    let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is not a change"));
     let ended = |rest: &str| {
         let (who, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
         (id(who), Epoch(number(epoch)))
@@ -145,7 +150,7 @@ pub(crate) fn change(text: &str) -> Change {
     let (epoch, event) = match kind {
         "joined" => (Epoch(member(rest).id.incarnation.0), Event::Joined(member(rest))),
         "replaced" => {
-            let (old, new) = rest.split_once('>').unwrap_or_else(|| panic!("{text:?} lacks a life"));
+            let (old, new) = rest.split_once('>').unwrap_or_else(|| panic!("{text:?} lacks the new member"));
             (Epoch(member(new).id.incarnation.0), Event::Replaced { old: id(old), new: member(new) })
         }
         "left" => (ended(rest).1, Event::Left(ended(rest).0)),
@@ -156,7 +161,7 @@ pub(crate) fn change(text: &str) -> Change {
             let member = Member::clone(&member(who));
             (epoch, Event::Updated(Arc::new(Member { updated: epoch, ..member })))
         }
-        other => panic!("{other:?} is no kind of change"),
+        other => panic!("{other:?} is not a kind of change"),
     };
     Change { epoch, event }
 }
@@ -171,19 +176,19 @@ pub(crate) fn show_change(change: &Change) -> String {
     }
 }
 
-/// `zone:b,rack:7`.
+/// Parses tags: `zone:b,rack:7`.
 pub(crate) fn tags(text: &str) -> Tags {
     let tags = list(text).into_iter().filter_map(|tag| tag.split_once(':'));
     tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// `6002#3 after=3 zone:b`.
+/// Parses a tag update: `6002#3 after=3 zone:b`.
 pub(crate) fn update(words: Words<'_>) -> TagUpdate {
     let after = Epoch(words.number("after").unwrap_or(0));
     TagUpdate { member: id(words.at(0)), after, tags: tags(words.at(2)) }
 }
 
-pub(crate) fn show_wish(wish: &OwnWish) -> String {
+pub(crate) fn show_own_request(wish: &OwnWish) -> String {
     match wish {
         OwnWish::Leave(member) => format!("leave {member}"),
         OwnWish::Update(update) => show_update(update),
@@ -195,15 +200,15 @@ pub(crate) fn show_update(update: &TagUpdate) -> String {
     format!("update {} after={} {}", update.member, update.after, tags.join(","))
 }
 
-/// As a change; what replaced it is of no concern: `replaced=6002#3@8`.
+/// Parses a tombstone. It is written like a change, but a replacement names no successor: `replaced=6002#3@8`.
 pub(crate) fn ended(text: &str) -> Ended {
-    let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is no ending"));
+    let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is not a tombstone"));
     let (who, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
     let how = match kind {
         "left" => Ending::Left,
         "died" => Ending::Died(Certainty::Silent),
         "replaced" => Ending::Replaced,
-        other => panic!("{other:?} is no ending"),
+        other => panic!("{other:?} is not a tombstone"),
     };
     Ended { id: id(who), epoch: Epoch(number(epoch)), how }
 }
@@ -226,7 +231,7 @@ pub(crate) fn show_roster(roster: &Roster) -> String {
     format!("epoch={} members={}", roster.epoch, members.join(","))
 }
 
-pub(crate) fn refusal(words: Words<'_>) -> Refusal {
+pub(crate) fn parse_rejection(words: Words<'_>) -> Refusal {
     let all = [
         Why::BadRequest,
         Why::AddressInUse,
@@ -245,7 +250,7 @@ pub(crate) fn refusal(words: Words<'_>) -> Refusal {
         Why::Promised,
     ];
     let why = all.into_iter().find(|why| why.as_str() == words.at(0));
-    Refusal::new(why.unwrap_or_else(|| panic!("{:?} is no reason", words.at(0))), words.from(1).text())
+    Refusal::new(why.unwrap_or_else(|| panic!("{:?} is not a reason", words.at(0))), words.from(1).text())
 }
 
 pub(crate) fn finding(text: &str) -> Finding {
@@ -256,7 +261,7 @@ pub(crate) fn finding(text: &str) -> Finding {
         "cannot_probe" => Finding::CannotProbe,
         "other_life" => Finding::OtherLife(Life(99)),
         "no_life" => Finding::OtherLife(Life::NONE),
-        other => panic!("{other:?} is no finding"),
+        other => panic!("{other:?} is not a finding"),
     }
 }
 
@@ -279,10 +284,12 @@ pub(crate) fn cause(text: &str) -> Cause {
         Cause::Complaint,
         Cause::Lapsing,
     ];
-    all.into_iter().find(|cause| cause.to_string() == text).unwrap_or_else(|| panic!("{text:?} is no cause"))
+    all.into_iter()
+        .find(|cause| cause.to_string() == text)
+        .unwrap_or_else(|| panic!("{text:?} is not a cause"))
 }
 
-/// `abab`, the cluster of the scripts; `cdcd`, another one; `none`.
+/// Parses a cluster ID. Scripts use `abab` for their own cluster, `cdcd` for another, and `none`.
 pub(crate) fn cluster(text: &str) -> Option<ClusterId> {
     match text {
         "none" => None,
@@ -307,15 +314,15 @@ pub(crate) fn close_reason(text: &str) -> CloseReason {
             "shutting_down" => CloseReason::ShuttingDown,
             "rejoining" => CloseReason::Rejoining,
             "silent" => CloseReason::Silent,
-            other => panic!("{other:?} is no reason to close"),
+            other => panic!("{other:?} is not a close reason"),
         },
     }
 }
 
-/// `6002#4 connection_lost votes=6001#3:dead,6003#5:alive undecided`
+/// Parses a report: `6002#4 connection_lost votes=6001#3:dead,6003#5:alive undecided`.
 pub(crate) fn report(words: Words<'_>) -> DeathReport {
     let vote = |text: &str| {
-        let (juror, vote) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is no vote"));
+        let (juror, vote) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not a vote"));
         JurorVote { juror: id(juror), dead: vote == "dead", at: STARTED }
     };
     let votes = words.list("votes").into_iter().map(vote).collect();
@@ -336,16 +343,16 @@ pub(crate) fn show_report(report: &DeathReport) -> String {
     format!("report {} {} votes={}{undecided}", report.dead, report.cause, votes.join(","))
 }
 
-/// The time of day at which every script begins: a round number of seconds.
+/// The wall-clock time at which every script starts, in whole seconds.
 pub(crate) const STARTED: coterie_common::Timestamp =
     coterie_common::Timestamp::from_micros(1_700_000_000_000_000);
 
-/// The host goes without saying; but the text of a report is a contract, and stays whole.
-pub(crate) fn brief(text: &str) -> String {
+/// Strips the host from addresses, except in the text of a dead report, whose format is a contract.
+pub(crate) fn strip_host(text: &str) -> String {
     text.replace("Dead Node:127.0.0.1:", "Dead Node:\u{0}:").replace(HOST, "").replace('\u{0}', "127.0.0.1")
 }
 
-/// A moment of a script.
+/// Formats a time as milliseconds since the start of the script.
 pub(crate) fn show_time(now: coterie_common::Instant) -> String {
     format!("{}ms", now.as_nanos() / 1_000_000)
 }

@@ -1,16 +1,16 @@
-//! What a script has others say: sessions, other seeds, the log.
+//! Parses script commands into input from sessions, other seeds and Raft.
 
 use super::*;
 use coterie_seed::core::formation::Founding;
 
 impl Player {
-    /// `seed 0 of 3 printed=4`: a seed without a log.
+    /// Runs `seed 0 of 3 printed=4`, which starts a seed with an empty log.
     pub(super) fn begin_anew(&mut self, words: Words<'_>) -> Vec<String> {
         self.core = core(words.number("printed").unwrap_or(0), number(words.at(3)), Duration::ZERO);
         Vec::new()
     }
 
-    /// `stopped until 22s`: nobody steps it, and what is said to it waits.
+    /// Runs `stopped until 22s`, which advances the clock without stepping the core.
     pub(super) fn stand_still(&mut self, words: Words<'_>) -> Vec<String> {
         self.now = Instant::START + duration(words.at(2));
         self.said = self.now;
@@ -64,7 +64,7 @@ impl Player {
             "progress" => SessionMessage::ProgressRequest,
             "unwell" => SessionMessage::Unwell(rest.at(0).parse().unwrap()),
             "seed-add" | "seed-remove" | "seed-replace" => SessionMessage::ChangeSeeds(seed_change(words)),
-            other => panic!("no session says {other:?}"),
+            other => panic!("unknown session command {other:?}"),
         };
         if wire == Wire::Native {
             self.talking.insert(id);
@@ -72,7 +72,7 @@ impl Player {
         Input::Session { session: id, wire, message: Message::Session(message) }
     }
 
-    /// What those say who are there.
+    /// Returns one keepalive from every native session and seed that is not silent.
     pub(super) fn signs_of_life(&self) -> Vec<Input> {
         let address = address("6999");
         let pong = Message::Pong { nonce: 0, address, life: None, incarnation: None, ready: true };
@@ -93,7 +93,7 @@ impl Player {
         let message = match words.at(0) {
             "up" => {
                 self.living.insert(from);
-                // At the address that the log has for it, or that it would have by its rank.
+                // Use the address in the registry, or else the default address for that ID.
                 let seat = self.core.registry().seeds().get(&from).map(|seat| seat.address.clone());
                 return Input::SeedUp {
                     seed: from,
@@ -111,7 +111,7 @@ impl Player {
                 ..DirectoryState::default()
             }),
             "decided" => {
-                let cluster = cluster(rest.at(0)).unwrap_or_else(|| panic!("in which cluster?"));
+                let cluster = cluster(rest.at(0)).unwrap_or_else(|| panic!("`decided` needs a cluster ID"));
                 return Input::DecidedBefore { cluster, index: number(rest.at(1)) };
             }
             "silent" => return Input::SeedSilent(from),
@@ -139,36 +139,37 @@ impl Player {
                 term: 0,
                 at: Timestamp::default(),
                 means: rest.number("probes").map(|probes| Means {
-                    probes: u32::try_from(probes).expect("a small number"),
+                    probes: u32::try_from(probes).expect("the probe count fits a u32"),
                     is_cut_off: rest.has("cut-off"),
                 }),
             }),
             "mend" => MeshMessage::Mend { member: id(rest.at(0)), dials: address(rest.at(1)) },
-            other => panic!("no seed says {other:?}"),
+            other => panic!("unknown seed command {other:?}"),
         };
         Input::Mesh { from, message }
     }
 
-    /// `6001:6002+6003`, of the member that is at 6001 now.
+    /// Parses the link report `6001:6002+6003` of the current member at 6001.
     pub(super) fn links(&mut self, text: &str) -> (MemberId, Links) {
-        let (from, to) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} are no links"));
-        let member = self.core.registry().at(address(from)).unwrap_or_else(|| panic!("{from} is no member"));
+        let (from, to) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not a link report"));
+        let member =
+            self.core.registry().at(address(from)).unwrap_or_else(|| panic!("{from} is not a member"));
         let to = to.split('+').filter(|t| !t.is_empty()).map(address).collect();
         (member.id, Links { number: self.next_number(), to })
     }
 
-    /// Later tales of links have higher numbers.
+    /// Returns the sequence number for the next link report.
     pub(super) fn next_number(&mut self) -> u64 {
         self.tales += 1;
         self.tales
     }
 
-    /// `1.1 refused age=300`, `1.1 no alive`. Whoever votes no found somebody alive.
+    /// Parses a vote: `1.1 refused age=300` or `1.1 no alive`. A no vote always has the finding `Alive`.
     pub(super) fn vote_of(&self, from: SeedId, words: Words<'_>) -> VoteReply {
         let id = ballot(words.at(0));
         let subject = self.ballots.get(&id).unwrap_or_else(|| panic!("ballot {id} was not seen"));
         let (finding, refusal) = match words.at(1) {
-            "no" => (Finding::Alive, Some(refusal(words.from(2)))),
+            "no" => (Finding::Alive, Some(parse_rejection(words.from(2)))),
             yes => (finding(yes), None),
         };
         VoteReply {
@@ -194,12 +195,12 @@ impl Player {
                 commit,
                 cause: words.key("cause").map_or(Cause::PingsMissed, cause),
             }),
-            other => panic!("no seed proposes {other:?}"),
+            other => panic!("unknown proposal {other:?}"),
         }
     }
 
-    /// `10 p1`, `11 join 6001 life=7 replaces=3`, `12 deaths 6001#11 silent`, `13 leave 6001#3`, `14 seeds 3`,
-    /// `15 voters s0+s1|s0+s1007`, `16 found`, `17 blank`.
+    /// Parses a commit: `10 p1`, `11 join 6001 life=7 replaces=3`, `12 deaths 6001#11 silent`, `13 leave 6001#3`,
+    /// `14 seeds 3`, `15 voters s0+s1|s0+s1007`, `16 found` or `17 blank`.
     pub(super) fn commit(&self, words: Words<'_>) -> Commit {
         let rest = words.from(2);
         let entry = match words.at(1) {
@@ -252,25 +253,25 @@ impl Player {
 }
 
 pub(super) fn seed_change(words: Words<'_>) -> SeedChange {
-    // A name, or a port of the host that all scripts are about.
+    // The address is either `host:port` or a port on `HOST`.
     let at = words.at(1);
     let at = if at.contains(':') { at.to_owned() } else { address(at).to_string() };
     match words.at(0) {
         "seed-add" => SeedChange::Add { address: at, key: None },
         "seed-remove" => SeedChange::Remove(at),
         "seed-replace" => SeedChange::Replace { address: at, force: words.has("force") },
-        other => panic!("{other:?} changes no seed"),
+        other => panic!("unknown seed change {other:?}"),
     }
 }
 
-/// `forms abab 0:100 1:101`: the name of the cluster, and the directories that begin it.
+/// Parses `forms abab 0:100 1:101`: the cluster ID, and the directory IDs that bootstrap the cluster.
 pub(crate) fn founding(words: Words<'_>) -> Founding {
     let directory = |text: &&str| {
         let (seed, directory) =
-            text.split_once(':').unwrap_or_else(|| panic!("{text:?} is no seed's directory"));
+            text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not SEED:DIRECTORY"));
         (SeedId(number(seed)), number(directory))
     };
-    let cluster = cluster(words.at(1)).unwrap_or_else(|| panic!("of which name?"));
+    let cluster = cluster(words.at(1)).unwrap_or_else(|| panic!("`forms` needs a cluster ID"));
     Founding { cluster, directories: words.from(2).0.iter().map(directory).collect() }
 }
 
@@ -288,7 +289,7 @@ fn death(dead: MemberId, finding: Finding) -> DeathRecord {
     }
 }
 
-/// `leave 6001#3`, `update 6001#3 ..`: as that member signs it.
+/// Parses `leave 6001#3` or `update 6001#3 ..`, and signs the request with that member's key.
 pub(super) fn own_request(words: Words<'_>) -> OwnRequest {
     let rest = words.from(1);
     let wish = match words.at(0) {
@@ -298,7 +299,7 @@ pub(super) fn own_request(words: Words<'_>) -> OwnRequest {
     OwnRequest::new(&key(rest.at(0)), wish)
 }
 
-/// `log=9`: it ends with entry 9.
+/// Returns the position of a log that ends at `index` in term 1, written as `log=9`.
 fn log_end(index: Option<u64>) -> LogPosition {
     LogPosition { term: 1, index: index.unwrap_or(0) }
 }

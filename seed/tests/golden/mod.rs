@@ -1,27 +1,31 @@
-//! The seed's core, played from scripts: commands in, the whole trace of effects out.
+//! Golden tests for the seed's core. A script gives it commands and lists every effect of each.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p coterie-seed --test integration golden` writes what is expected anew; read the diff.
+//! `UPDATE_GOLDEN=1 cargo test -p coterie-seed --test integration golden` rewrites the expected output. Review the diff
+//! afterwards.
 //!
 //! ```text
-//! seed 0 of 3 printed=9                 a seed with an empty log; this is always seed s0
-//! given leader members=6001#3,6005#5j sessions=1:6001#3 ...     s0 leads in term 1; s1 and s2 are connected, s1 holds
-//!                                       the sessions of all members (`unheld`: not), the overlay a ring (`unlinked`);
-//!                                       members have leases (`lease=500ms`)
-//! given follower members=...            likewise, but s1 leads
-//! at 3s | wait                          time passes; ... to the next deadline
-//! 1 cluster abab | 1 register 6001 life=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...    a session's
-//! s1 up | s1 has 12 | s1 decided abab 9 | s1 request 4 leave 6001#3 | s1 reply 1 recorded 9 | s1 soft held=6001#3 |
-//! ...                                   the mesh
-//! s1 votes 1.1 refused age=300 | s1 votes 1.1 no alive                       a vote in a ballot opened here
-//! s1 proposes register 2.1 6001 life=7 replaces=0 commit=5                   a ballot opened there
-//! commit 10 p1 & 11 leave 6001#3 & 12 blank      what the log decided; p1 is the first entry proposed here
-//! probed 6001/7 alive | fail p1 | lose p1 | leader s1 term=2 | leader none term=2 | read 1 ready 12 |
-//! restore ... | stop
-//! forms abab                           this seed begins a cluster of that name
-//! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seat=s2 |
-//! voters-unchanged                     the seeds themselves
+//! seed 0 of 3 printed=9                 a seed with an empty log; the seed under test is always s0
+//! given leader members=6001#3,6005#5j sessions=1:6001#3 ...
+//!                                       s0 leads in term 1, and s1 and s2 are connected; s1 holds all members'
+//!                                       sessions unless `unheld`; the overlay is a ring unless `unlinked`;
+//!                                       `lease=500ms` enables leases
+//! given follower members=...            the same, but s1 leads
+//! at 3s | wait                          advance to a time; to the next deadline
+//! 1 cluster abab | 1 register 6001 life=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...
+//!                                       input on a session
+//! s1 up | s1 has 12 | s1 decided abab 9 | s1 request 4 leave 6001#3 | s1 reply 1 recorded 9 | s1 soft held=6001#3
+//!                                       input from the mesh
+//! s1 votes 1.1 refused age=300 | s1 votes 1.1 no alive           a vote in a ballot that s0 opened
+//! s1 proposes register 2.1 6001 life=7 replaces=0 commit=5       a ballot that s1 opened
+//! commit 10 p1 & 11 leave 6001#3 & 12 blank                      committed entries; p1 is s0's first proposal
+//! fail p1 | lose p1 | leader s1 term=2 | leader none term=2 | read 1 ready 12 | restore ... | voters-unchanged
+//!                                       other input from Raft
+//! probed 6001/7 alive | stop            the result of a probe; a shutdown
+//! forms abab                            s0 bootstraps a cluster with that ID
+//! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seat=s2
+//!                                       changes of the seed set
 //! ```
-//! Native sessions and connected seeds say something every second, unseen, until `hush 1`, `hush s1`.
+//! Native sessions and connected seeds send a keepalive every second, until `hush 1` or `hush s1`. The trace omits it.
 
 mod heard;
 #[path = "../../../peer/tests/golden/script.rs"]
@@ -56,23 +60,23 @@ fn every_script_goes_as_written() {
     assert!(played >= 18, "only {played} scripts were found");
 }
 
-/// How often those at the other end of native sessions, and other seeds, say something.
+/// The interval at which native sessions and other seeds send a keepalive.
 const SAID_EVERY: Duration = Duration::from_secs(1);
 
-/// One core and the world around it.
+/// A seed core and its mock sessions and seeds.
 struct Player {
     core: Seed,
     now: Instant,
-    /// What every ballot seen here is about.
+    /// The subject of each ballot that the core has opened.
     ballots: BTreeMap<BallotId, Subject>,
     proposed: Vec<Entry>,
-    /// Native sessions whose other end is there.
+    /// Native sessions that send keepalives.
     talking: BTreeSet<SessionId>,
-    /// Seeds that are connected, and there.
+    /// Connected seeds that send keepalives.
     living: BTreeSet<SeedId>,
     tales: u64,
     said: Instant,
-    /// Sessions whose other end has said of which cluster it is.
+    /// Sessions that have sent their cluster ID.
     greeted: BTreeSet<SessionId>,
 }
 
@@ -94,7 +98,7 @@ fn core(printed: u64, seeds: u64, lease: Duration) -> Seed {
 }
 
 fn seed(text: &str) -> SeedId {
-    SeedId(text.strip_prefix('s').map_or_else(|| panic!("{text:?} is no seed"), number))
+    SeedId(text.strip_prefix('s').map_or_else(|| panic!("{text:?} is not a seed"), number))
 }
 
 fn session(text: &str) -> SessionId {
@@ -102,13 +106,13 @@ fn session(text: &str) -> SessionId {
 }
 
 fn ballot(text: &str) -> BallotId {
-    let (term, count) = text.split_once('.').unwrap_or_else(|| panic!("{text:?} is no ballot"));
+    let (term, count) = text.split_once('.').unwrap_or_else(|| panic!("{text:?} is not a ballot"));
     BallotId { term: number(term), number: number(count) }
 }
 
-/// `6001/7`: one life at one address.
+/// Parses a probe target such as `6001/7`: an address and a run ID.
 fn target(text: &str) -> ProbeTarget {
-    let (at, life) = text.split_once('/').unwrap_or_else(|| panic!("{text:?} is no life"));
+    let (at, life) = text.split_once('/').unwrap_or_else(|| panic!("{text:?} is not a probe target"));
     ProbeTarget { address: address(at), life: Life(number(life)) }
 }
 
@@ -116,7 +120,7 @@ fn vote(seed: u64, ballot: BallotId, subject: &Subject, finding: Finding) -> Vot
     Vote::new(SeedId(seed), ballot, subject.clone(), finding)
 }
 
-/// A ballot of another time, for entries that were not proposed here.
+/// The ballot ID for entries that this seed did not propose.
 const ELSEWHERE: BallotId = BallotId { term: 77, number: 1 };
 
 impl Player {
@@ -185,7 +189,7 @@ impl Player {
             self.core.step(self.now, Input::Mesh { from: SeedId(1), message: MeshMessage::Soft(soft) });
         }
         for held in words.list("sessions") {
-            let (number, who) = held.split_once(':').unwrap_or_else(|| panic!("{held:?} is no session"));
+            let (number, who) = held.split_once(':').unwrap_or_else(|| panic!("{held:?} is not a session"));
             self.given_session(session(number), &member(who), leader);
         }
         self.pass_until(Instant::START + Duration::from_millis(200));
@@ -230,7 +234,7 @@ impl Player {
         }
     }
 
-    /// The other end names the cluster that this one is, unseen.
+    /// Sends this cluster's ID on a session, and discards the effects.
     fn greet(&mut self, session: SessionId) {
         let greeting = Message::Session(SessionMessage::Cluster(Some(ClusterId([0xab; 16]))));
         self.core.step(self.now, Input::Session { session, wire: Wire::Native, message: greeting });
@@ -242,9 +246,7 @@ impl Player {
         Entry::new(Body::Join { ballot: ELSEWHERE, candidate, replaces, votes })
     }
 
-    // ---- time ----
-
-    /// Lets time pass, waking the core whenever it wished to be woken.
+    /// Advances the clock to `end`. Wakes the core at each of its deadlines and delivers the keepalives.
     fn pass_until(&mut self, end: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         let mut wakes = 0;
@@ -267,7 +269,7 @@ impl Player {
                 lines.extend(self.step(input).into_iter().map(|line| format!("{time}: {line}")));
             }
             wakes += 1;
-            assert!(wakes < 10_000, "the core wishes to be woken again and again at {time}");
+            assert!(wakes < 10_000, "the core keeps requesting a wake-up at {time}");
         }
         self.now = self.now.max(end);
         lines
@@ -276,10 +278,8 @@ impl Player {
     fn step(&mut self, input: Input) -> Vec<String> {
         let effects = self.core.step(self.now, input);
         self.core.verify();
-        effects.iter().map(|effect| brief(&self.show(effect))).collect()
+        effects.iter().map(|effect| strip_host(&self.show(effect))).collect()
     }
-
-    // ---- showing ----
 
     fn show(&mut self, effect: &Effect) -> String {
         match effect {
@@ -335,7 +335,7 @@ impl Player {
 }
 
 fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
-    // `by=6001` is whoever is there now.
+    // `by=6001` names the current member at that address.
     let by = words.key("by").map(address);
     let by = by.map_or(id("6999#0"), |address| {
         let nobody = MemberId { address, incarnation: Incarnation::NONE };
@@ -348,7 +348,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
         "seeds" => {
             ForwardedRequest::Seeds { change: seed_change(words.from(1)), seat: words.key("seat").map(seed) }
         }
-        other => panic!("{other:?} is no request"),
+        other => panic!("unknown request {other:?}"),
     }
 }
 
@@ -358,8 +358,8 @@ fn answer(words: Words<'_>) -> Answer {
             Answer::Admitted { incarnation: Incarnation(number(words.at(1))), index: number(words.at(1)) }
         }
         "recorded" => Answer::Recorded { index: number(words.at(1)) },
-        "refused" => Answer::Refused(refusal(words.from(1))),
-        other => panic!("{other:?} is no answer"),
+        "refused" => Answer::Refused(parse_rejection(words.from(1))),
+        other => panic!("unknown answer {other:?}"),
     }
 }
 
@@ -402,7 +402,7 @@ impl script::Player for Player {
                 let leader = (words.at(1) != "none").then(|| seed(words.at(1)));
                 Input::Leader {
                     leader,
-                    term: words.number("term").unwrap_or_else(|| panic!("in which term?")),
+                    term: words.number("term").unwrap_or_else(|| panic!("`leader` needs term=N")),
                 }
             }
             "commit" => Input::Committed(self.commits(words.from(1))),
@@ -432,13 +432,13 @@ impl script::Player for Player {
             },
             "local" => Input::Register { request: number(words.at(1)), candidate: candidate(words.from(3)) },
             "stop" => Input::Stop,
-            other => panic!("{other:?} is no command"),
+            other => panic!("unknown command {other:?}"),
         };
         self.step(input)
     }
 }
 
-/// The harness is a part of what the scripts prove: a script that goes otherwise must fail.
+/// Checks the harness itself, because the scripts prove nothing if it drops effects.
 #[test]
 fn the_player_shows_what_the_core_does() {
     let mut player = Player::new();

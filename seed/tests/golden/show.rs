@@ -1,4 +1,4 @@
-//! How a seed's effects are written in a script: one readable line each.
+//! Formats each effect of the seed as one line of a script.
 
 use coterie_common::message::{
     Answer, Candidate, ForwardedRequest, Lease, Means, MeshMessage, Registration, Seat, SeedChange,
@@ -9,13 +9,13 @@ use coterie_seed::core::Entry;
 use coterie_seed::core::entry::{Body, DeathRecord};
 
 use super::show_ids;
-use super::words::{show_change, show_cluster, show_ended, show_report, show_roster, show_wish};
+use super::words::{show_change, show_cluster, show_ended, show_own_request, show_report, show_roster};
 
 pub(super) fn show_message(message: &Message) -> String {
     match message {
         Message::Pong { nonce, ready, .. } => format!("pong {nonce} ready={ready}"),
         Message::Session(message) => show_session(message),
-        other => panic!("a seed says {other:?}"),
+        other => panic!("a seed must not send {other:?}"),
     }
 }
 
@@ -76,7 +76,7 @@ fn show_session(message: &SessionMessage) -> String {
         }
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(refusal)) => format!("seeds-not-changed {}", show_refusal(refusal)),
-        other => panic!("a seed says {other:?}"),
+        other => panic!("a seed must not send {other:?}"),
     }
 }
 
@@ -101,7 +101,7 @@ fn show_forwarded(forwarded: &ForwardedRequest) -> String {
     match forwarded {
         ForwardedRequest::Register(candidate) => format!("register {}", show_candidate(candidate)),
         ForwardedRequest::Revoke(revocation) => format!("revoke {:?}", revocation.revoked),
-        ForwardedRequest::Own(request) => show_wish(&request.wish),
+        ForwardedRequest::Own(request) => show_own_request(&request.wish),
         ForwardedRequest::Report { report, reporter } => format!("{} by={reporter}", show_report(report)),
         ForwardedRequest::Seeds { change: SeedChange::Add { address, .. }, .. } => {
             format!("seed-add {address}")
@@ -167,7 +167,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::LeaderGone { term, last } => {
             format!("leader of term {term} is gone, log ends with {last}")
         }
-        other => panic!("a seed says {other:?}"),
+        other => panic!("a seed must not send {other:?}"),
     }
 }
 
@@ -195,7 +195,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 show_votes(votes)
             )
         }
-        Body::Own(request) => show_wish(&request.wish),
+        Body::Own(request) => show_own_request(&request.wish),
         Body::SeedKey { .. } | Body::Close(_) | Body::Revoke(_) | Body::Lease(_) => entry.to_string(),
         Body::Deaths(verdicts) => {
             let one = |v: &DeathRecord| {

@@ -1,4 +1,4 @@
-//! The connections of very many members break in one moment, as when a rack fails, and most seeds cannot look.
+//! The connections of very many members break at once, as when a rack fails, and most seeds cannot probe.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{broken, leader, member, one_down};
 
 const BROKEN: usize = 1_500;
 
-/// The ballots that these effects ask another seed to vote in.
+/// Returns the death proposals that `effects` send to seed 1.
 fn asked(effects: Vec<Effect>) -> Vec<DeathProposal> {
     let proposal = |effect| match effect {
         Effect::ToSeed { to: SeedId(1), message: MeshMessage::DeathProposal(proposal) } => Some(proposal),
@@ -21,8 +21,7 @@ fn asked(effects: Vec<Effect>) -> Vec<DeathProposal> {
     effects.into_iter().filter_map(proposal).collect()
 }
 
-/// No ballot was decided, and all were held again in one step. Each began inside the call of the one before, and with
-/// thousands the stack overflowed.
+/// All ballots end undecided and are retried in one step. Retrying them recursively would overflow the stack.
 #[test]
 fn ballots_that_are_held_again_together_are_not_nested() {
     let mut seed = leader(one_down::registry(BROKEN + 1));

@@ -1,4 +1,4 @@
-//! What is too much for a seed is refused by the name of the limit, and nothing else suffers.
+//! Tests of the seed's limits. Input beyond a limit is rejected with that limit's value, and affects nothing else.
 
 mod breaks;
 mod one_down;
@@ -38,7 +38,7 @@ fn candidate(number: usize, tag_bytes: usize) -> Candidate {
     Candidate { tags, ..Candidate::new(address(number), Life(1)) }
 }
 
-/// The registry of a cluster of so many seeds, of which the first alone has a vote.
+/// Returns the registry of a cluster of `seeds` seeds, of which only the first votes.
 fn founded(seeds: u64) -> Registry {
     let mut registry = Registry::default();
     registry.set_seeds(0, vec![[SeedId(0)].into()]);
@@ -53,7 +53,7 @@ fn founded(seeds: u64) -> Registry {
     registry
 }
 
-/// The registry of a cluster of one seed with so many members, each with so many bytes of tags.
+/// Returns the registry of a one-seed cluster with `members` members, each with `tag_bytes` bytes of tags.
 fn registry(members: usize, tag_bytes: usize) -> Registry {
     let mut registry = founded(1);
     for number in 0..members {
@@ -63,7 +63,7 @@ fn registry(members: usize, tag_bytes: usize) -> Registry {
     registry
 }
 
-/// The entry that admits a member, by the vote of the only seed.
+/// Returns the entry that admits a member by the vote of the only seed.
 fn admission(number: usize, tag_bytes: usize) -> Body {
     let candidate = candidate(number, tag_bytes);
     let ballot = BallotId { term: 1, number: number as u64 };
@@ -75,7 +75,7 @@ fn admission(number: usize, tag_bytes: usize) -> Body {
     Body::Join { ballot, candidate, replaces, votes }
 }
 
-/// The only seed of a cluster, leading.
+/// Returns the only seed of a cluster, as its leader.
 fn leader(registry: Registry) -> Seed {
     leader_with(registry, Patience::default())
 }
@@ -108,7 +108,7 @@ fn register(seed: &mut Seed, request: u64, candidate: Candidate) -> Option<Answe
 }
 
 fn assert_limit(answer: Option<Answer>, named: usize) {
-    let Some(Answer::Refused(refusal)) = answer else { panic!("not refused: {answer:?}") };
+    let Some(Answer::Refused(refusal)) = answer else { panic!("not rejected: {answer:?}") };
     assert_eq!(refusal.why, Why::Limit);
     assert!(refusal.detail.contains(&named.to_string()), "{refusal}");
 }
@@ -137,7 +137,7 @@ fn a_full_cluster_takes_no_new_member_but_a_new_life_of_an_old_one() {
     let mut seed = leader(registry(MEMBERS_MAX, 0));
     assert_limit(register(&mut seed, 1, candidate(MEMBERS_MAX, 0)), MEMBERS_MAX);
     let again = Candidate { life: Life(2), ..candidate(0, 0) };
-    assert_eq!(register(&mut seed, 2, again), None, "it is being probed");
+    assert_eq!(register(&mut seed, 2, again), None, "the replacement is being probed");
 }
 
 #[test]
@@ -145,14 +145,14 @@ fn tags_are_limited_for_one_and_for_all() {
     let mut seed = leader(registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX - 2));
     assert_limit(register(&mut seed, 1, candidate(5_000, TAG_BYTES_MAX + 1)), TAG_BYTES_MAX);
     assert_limit(register(&mut seed, 2, candidate(5_001, 200)), ALL_TAGS_BYTES_MAX);
-    assert_eq!(register(&mut seed, 3, candidate(5_002, 0)), None, "without tags there is room");
+    assert_eq!(register(&mut seed, 3, candidate(5_002, 0)), None, "a joiner without tags is accepted");
 }
 
 fn member(number: usize) -> MemberId {
     MemberId { address: address(number), incarnation: Incarnation(number as u64 + 2) }
 }
 
-/// The connection to it broke, and no jury has found anything.
+/// Returns an undecided report, without votes, of a broken connection to member `number`.
 fn broken(number: usize) -> DeathReport {
     DeathReport {
         dead: member(number),
@@ -164,7 +164,7 @@ fn broken(number: usize) -> DeathReport {
     }
 }
 
-/// A member says that the connections to these broke.
+/// Opens a session for `reporter` and reports the members in `dead`. Returns the probes that the seed starts.
 fn report(seed: &mut Seed, session: u64, reporter: usize, dead: std::ops::Range<usize>) -> Vec<ProbeTarget> {
     let epoch = seed.registry().epoch();
     let mut said = vec![
@@ -192,7 +192,7 @@ fn many_deaths_are_shared_out_among_entries_that_fit_a_frame() {
     let mut seed = leader(registry(count + 2, 0));
     let mut targets = report(&mut seed, 1, count, 0..200);
     targets.extend(report(&mut seed, 2, count + 1, 200..count));
-    assert_eq!(targets.len(), count, "each is probed, for proof knows no budget");
+    assert_eq!(targets.len(), count, "the probe budget does not apply to broken connections");
     let mut sizes = Vec::new();
     let mut take = |effects: Vec<Effect>| {
         for effect in effects {
@@ -211,8 +211,8 @@ fn many_deaths_are_shared_out_among_entries_that_fit_a_frame() {
     assert!(sizes.iter().all(|size| *size <= DEATHS_PER_ENTRY_MAX), "{sizes:?}");
 }
 
-/// The first after a quiet time is told at once. With a low patience evidence is soon too old: deaths wait less than
-/// that for each other.
+/// The first death after an idle period is proposed at once. With a short failure timeout, evidence expires sooner, so
+/// later deaths wait less for each other.
 #[test]
 fn deaths_that_are_found_one_after_the_other_share_entries_in_a_large_cluster() {
     let usual = Patience::default();
@@ -235,7 +235,7 @@ fn deaths_that_are_found_one_after_the_other_share_entries_in_a_large_cluster() 
             }
         }
         while sizes.iter().sum::<usize>() < 10 {
-            assert!(seed.next_deadline() > now, "{members} members: due at once, again and again");
+            assert!(seed.next_deadline() > now, "{members} members: the deadline does not advance");
             now = seed.next_deadline();
             assert!(now < Instant::START + Duration::from_secs(2), "{members} members: {sizes:?}");
             sizes.extend(deaths(seed.step(now, Input::Wake)));
@@ -254,7 +254,7 @@ fn deaths(effects: Vec<Effect>) -> Vec<usize> {
 
 const NONE: [usize; 0] = [];
 
-/// How many changes each push has.
+/// Returns the number of changes in each push.
 fn pushes(effects: Vec<Effect>) -> Vec<usize> {
     let of = |effect| match effect {
         Effect::Push { message: Message::Session(SessionMessage::Changes { changes, .. }), .. } => {
@@ -275,14 +275,14 @@ fn apply(seed: &mut Seed, now: Instant, body: Body) -> Vec<usize> {
     )
 }
 
-/// The rest are found absent again when some of these are over. Of those that there may be the seeds are asked about
-/// some at a time: half of what each may probe, which is a twentieth of the members.
+/// The leader opens at most `BALLOTS_MAX` ballots on absent members, and the rest wait until some end. It proposes only
+/// as many at a time as half of a seed's probe capacity, which is a twentieth of the members.
 #[test]
 fn no_more_absences_are_voted_on_at_a_time_than_there_may_be_ballots_and_probes() {
     let mut seed = leader(registry(BALLOTS_MAX.get() + 2, 0));
     let mut probes = 0;
     let mut now = Instant::START;
-    // Of so many members it is looked after a fifth of a second.
+    // With this many members, the leader checks for absences every 200 ms.
     while now < Instant::START + ABSENCE_GRACE.get() + Duration::from_millis(300) {
         now = now + Duration::from_millis(100);
         let effects = seed.step(now, Input::Wake);
@@ -389,15 +389,15 @@ fn an_observers_name_is_as_long_as_a_name_can_be() {
     assert!(effects.iter().any(refused), "{effects:?}");
 }
 
-/// Each seed that votes counts the tags of those who have come; those who come together would pass it together.
+/// Each voter counts only the tags of admitted members, so concurrent joiners could exceed the limit together.
 #[test]
 fn joiners_that_come_together_have_no_more_tags_than_all_members_may() {
     let mut seed = leader(registry(0, 0));
     let most = ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX;
-    assert!(most < JOINERS_PROBED_MAX.get(), "they are all asked about at once");
+    assert!(most < JOINERS_PROBED_MAX.get(), "all joiners are proposed at once");
     for number in 0..most {
         assert_eq!(register(&mut seed, number as u64, candidate(number, TAG_BYTES_MAX)), None);
     }
     assert_limit(register(&mut seed, 9_999, candidate(most, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
-    assert_eq!(register(&mut seed, 10_000, candidate(most, 0)), None, "who has none may come");
+    assert_eq!(register(&mut seed, 10_000, candidate(most, 0)), None, "a joiner without tags is accepted");
 }

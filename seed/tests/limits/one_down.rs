@@ -1,4 +1,4 @@
-//! As many members as documented, with one of three seeds down: each of the others has a session of every member.
+//! A cluster of `MEMBERS_MAX` members with one of three seeds down. Both other seeds have a session with every member.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,10 +16,10 @@ use super::{candidate, member};
 
 const MEMBERS: usize = MEMBERS_MAX;
 
-/// Two seeds of three, the first of which leads, and what is under way between them.
+/// Two of three seeds, of which the first leads, and their pending inputs.
 struct Two {
     seeds: [Seed; 2],
-    /// Sessions that were told of a death, at each.
+    /// For each seed, the number of sessions to which it pushed a death.
     told: [usize; 2],
     to_do: VecDeque<(usize, Input)>,
 }
@@ -28,7 +28,7 @@ fn address(seed: u64) -> String {
     format!("10.255.0.{}:5011", seed + 1)
 }
 
-/// Three seeds have founded it, and two of them have admitted everybody.
+/// Returns the registry of a three-seed cluster whose members were all admitted by the first two seeds.
 pub(super) fn registry(members: usize) -> Registry {
     let mut registry = Registry::default();
     registry.set_seeds(0, vec![(0..3).map(SeedId).collect()]);
@@ -90,7 +90,7 @@ impl Two {
         two
     }
 
-    /// Gives an input to one of them, and does everything that follows.
+    /// Steps one seed with an input, and performs all resulting effects.
     fn give(&mut self, at: usize, input: Input) {
         self.to_do.push_back((at, input));
         while let Some((at, input)) = self.to_do.pop_front() {
@@ -155,7 +155,7 @@ fn two_of_three_seeds_serve_as_many_members_as_there_may_be_and_tell_each_of_a_d
     two.say(1, 7, SessionMessage::Report(report));
     for (seed, told) in two.seeds.iter().zip(two.told) {
         assert_eq!(seed.registry().members().len(), MEMBERS - 1);
-        assert_eq!(told, MEMBERS, "each session is told once");
+        assert_eq!(told, MEMBERS, "each session gets one push");
         seed.verify();
     }
 }

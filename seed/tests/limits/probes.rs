@@ -1,4 +1,4 @@
-//! How many lives a seed probes at a time.
+//! Tests of the limits on a seed's concurrent probes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use coterie_seed::core::{Effect, Input, Seed};
 
 use super::{address, candidate, founded, leader, member, registry};
 
-/// Three seeds, and this one leads: what it asks another about.
+/// This seed leads three seeds. The test records the joins that it proposes to seed 1.
 #[test]
 fn joiners_are_asked_about_in_turn_as_many_as_the_seeds_can_probe() {
     let mut registry = founded(3);
@@ -39,21 +39,21 @@ fn joiners_are_asked_about_in_turn_as_many_as_the_seeds_can_probe() {
     let addresses =
         |asked: &[(BallotId, Candidate)]| asked.iter().map(|(_, it)| it.address).collect::<Vec<_>>();
     assert_eq!(addresses(&first), (0..most).map(address).collect::<Vec<_>>());
-    // Two vote for the fourth: it is the log's, and the next is asked about.
+    // Two seeds vote for the fourth joiner. Its entry is proposed, which frees a slot for the next joiner.
     for voter in [1, 2] {
         let input = vote(voter, &first[3], None);
         step(&mut seed, Instant::START, input);
     }
     let (asked, _) = step(&mut seed, Instant::START, Input::Wake);
     assert_eq!(addresses(&asked)[most..], [address(most)]);
-    // Two vote against the fifth: it is lost, and another is asked about.
+    // Two seeds vote against the fifth joiner. Its ballot is rejected, which frees another slot.
     for voter in [1, 2] {
         let input = vote(voter, &first[4], Some(Why::NotAnswering.into()));
         step(&mut seed, Instant::START, input);
     }
     let (asked, _) = step(&mut seed, Instant::START, Input::Wake);
     assert_eq!(addresses(&asked)[most..], [address(most), address(most + 1)]);
-    // The time of all others is over, and not that of the one which waited.
+    // The open ballots time out, but the joiner that waited still gets its ballot.
     let later = Instant::START + Duration::from_millis(2_001);
     let (asked, _) = step(&mut seed, later, Input::Wake);
     assert_eq!(addresses(&asked)[most..], [address(most), address(most + 1), address(most + 2)]);
@@ -74,8 +74,8 @@ fn vote(voter: u64, (ballot, joiner): &(BallotId, Candidate), refusal: Option<Re
     Input::Mesh { from: SeedId(voter), message }
 }
 
-/// A leader asks about broken connections without a budget, for one of the first probes proves the death. One too many
-/// is answered at once: another seed may know, and the leader asks again. Who wants to join is probed nevertheless.
+/// The leader proposes deaths by broken connection without a budget, because a first probe usually proves them. A voter
+/// over its probe limit abstains at once: another seed may know, and the leader retries. It still probes a joiner.
 #[test]
 fn a_seed_that_probes_as_many_as_it_can_says_of_one_more_that_it_cannot_tell() {
     let most = PROBES_OF_A_SEED_MAX.get();

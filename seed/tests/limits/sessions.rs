@@ -1,4 +1,4 @@
-//! What many sessions are told, and how often.
+//! Tests of the pushes to many sessions, and of their rate.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use coterie_seed::core::{Effect, Input, Seed, SessionId};
 
 use super::{NONE, admission, apply, leader, leave, member, pushes, registry, report};
 
-/// Who ends is told at once, and who joined before with it.
+/// A removal is pushed at once, together with the joins that were waiting.
 #[test]
 fn joins_wait_for_each_other_where_there_are_many_sessions() {
     let members = 100;
@@ -22,29 +22,29 @@ fn joins_wait_for_each_other_where_there_are_many_sessions() {
     }
     let join = |seed: &mut Seed, now: Instant, number: usize| apply(seed, now, admission(number, 0));
     let at = |ms| start + Duration::from_millis(ms);
-    assert_eq!(join(&mut seed, at(0), members), [1], "the first after a quiet time");
+    assert_eq!(join(&mut seed, at(0), members), [1], "the first join after an idle period is pushed at once");
     for id in 1..=members {
         seed.step(at(0), Input::SessionDrained(SessionId(id as u64)));
     }
     assert_eq!(join(&mut seed, at(1), members + 1), NONE);
     assert_eq!(join(&mut seed, at(2), members + 2), NONE);
-    assert_eq!(seed.next_deadline(), at(25), "a quarter of what 100 sessions cost");
+    assert_eq!(seed.next_deadline(), at(25), "the delay is a quarter of the cost of 100 sessions");
     assert_eq!(pushes(seed.step(at(25), Input::Wake)), [2]);
-    // What joins while a push is being written waits, too.
+    // A join also waits while a push is being written.
     assert_eq!(join(&mut seed, at(26), members + 3), NONE);
     for id in 1..=members {
         let effects = seed.step(at(27), Input::SessionDrained(SessionId(id as u64)));
         assert_eq!(pushes(effects), NONE);
     }
-    assert_eq!(seed.next_deadline(), at(75), "twice as long");
+    assert_eq!(seed.next_deadline(), at(75), "the delay doubles");
     seed.step(at(28), Input::SessionClosed(SessionId(1)));
     let left = apply(&mut seed, at(29), Body::Own(leave(member(3))));
-    assert_eq!(left, [2], "who leaves is no join, and whoever joined before is told with it");
+    assert_eq!(left, [2], "a leave is pushed at once, with the waiting join");
     seed.verify();
     assert_eq!(pushes(seed.step(at(75), Input::Wake)), NONE);
 }
 
-/// Each would be a packet of its own for every session, on which a ping is answered within seconds anyway.
+/// A separate push would cost one packet per session, and each session gets a pong within seconds anyway.
 #[test]
 fn where_there_are_thousands_of_sessions_joins_go_with_the_answers_to_their_pings() {
     let members = 6_000;
@@ -74,7 +74,7 @@ fn where_there_are_thousands_of_sessions_joins_go_with_the_answers_to_their_ping
     assert_eq!(told(seed.step(start, ping())), ["leads", "ping every 3s", "1 changes", "pong"]);
     assert_eq!(told(seed.step(start, ping())), ["pong"]);
     let left = apply(&mut seed, start, Body::Own(leave(member(3))));
-    assert_eq!(left, [2, 1], "who ends is told at once, to the one that knows the newcomer apart");
+    assert_eq!(left, [2, 1], "a leave is pushed at once, separately to the session that has the join");
     seed.verify();
 }
 
@@ -99,8 +99,8 @@ fn who_missed_more_than_is_kept_is_sent_the_whole_view() {
     assert_eq!(changes.len(), CHANGES_KEPT.get());
 }
 
-/// A question may have a session of its own, and then no limit of a session holds it. To ask for all changes since the
-/// beginning is to ask for everybody.
+/// A client can open a new session for each request, so a limit per session is not enough. A request for all changes
+/// since epoch 0 costs as much as a full list.
 #[test]
 fn strangers_are_told_of_so_many_members_in_a_second_and_members_of_all() {
     let mut seed = leader(registry(1_000, 0));
@@ -114,7 +114,8 @@ fn strangers_are_told_of_so_many_members_in_a_second_and_members_of_all() {
             }),
         };
         let effects = seed.step(Instant::START + Duration::from_millis(ms), input);
-        // One that was removed asks like a stranger, and to be registered on the same session.
+        // A removed member requests changes as a non-member and then registers on the same session, so it must stay
+        // open.
         assert!(
             session.is_multiple_of(2) || !effects.iter().any(|effect| matches!(effect, Effect::Close { .. }))
         );
@@ -124,15 +125,15 @@ fn strangers_are_told_of_so_many_members_in_a_second_and_members_of_all() {
     assert!((0..most).all(|session| asks(&mut seed, session, 0)));
     report(&mut seed, 900, 0, 0..0);
     let mut ask = |session, ms| asks(&mut seed, session, ms);
-    assert!(!ask(most, 0) && !ask(most + 1, 0), "another one has to wait");
-    assert!(ask(900, 0), "a member has not");
-    assert!(ask(most + 2, 1_000) && ask(most + 3, 1_000), "for a second");
+    assert!(!ask(most, 0) && !ask(most + 1, 0), "further non-members must wait");
+    assert!(ask(900, 0), "a member is not limited");
+    assert!(ask(most + 2, 1_000) && ask(most + 3, 1_000), "the limit resets after 1 s");
 }
 
-/// `MEMBERS_TOLD_PER_SECOND` of the sessions' room.
+/// A copy of the private limit, in the sessions module, on the members listed to non-members per second.
 const MEMBERS_TOLD: u32 = 1_000_000;
 
-/// A leader went through all of its ballots for each ping of each of its sessions.
+/// Regression test: the leader scanned all its ballots on every ping.
 #[cfg(feature = "benchmarks")]
 #[test]
 fn a_ping_costs_no_more_where_thousands_of_ballots_are_open() {
@@ -154,5 +155,5 @@ fn a_ping_costs_no_more_where_thousands_of_ballots_are_open() {
     };
     let few = took(2);
     let many = took(BALLOTS_MAX.get());
-    assert!(many < few * 10, "{many:?} where many are open, {few:?} where few are");
+    assert!(many < few * 10, "{many:?} with many open ballots, {few:?} with few");
 }

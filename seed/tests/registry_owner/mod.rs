@@ -1,10 +1,10 @@
-//! Owns the registry of a log as the seed's task does, and checks nothing of what it applies.
+//! A stand-in for the seed's task. It owns the registry for Raft, and skips every entry instead of applying it.
 
 use coterie_seed::core::Registry;
 use coterie_seed::raft::{StateRequest, Store};
 use tokio::sync::{mpsc, watch};
 
-/// Where the log hands over what is committed, and how far that is applied.
+/// Spawns the stand-in. Returns the channel for Raft's requests and a watch on the applied index.
 pub(crate) fn own_registry(store: &Store) -> (mpsc::Sender<StateRequest>, watch::Receiver<u64>) {
     let mut registry: Registry = store.snapshot().unwrap().unwrap_or_default();
     let (sender, mut requests) = mpsc::channel(16);

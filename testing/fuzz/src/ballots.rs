@@ -1,5 +1,4 @@
-//! Ballots: whatever is voted in whatever order, only the first vote of each who may vote counts, and what is decided
-//! stays decided.
+//! Fuzzes `Ballot` with votes in any order. Only the first vote of each voter counts, and a passed ballot stays passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,7 +40,7 @@ pub(crate) fn target(bytes: &[u8]) {
         let refusal = (!yes).then(|| Refusal::from(Why::Alive));
         let took = ballot.vote(now, VoteReply { vote, refusal, age_ms: stream.below(256) });
         let may = sets.iter().any(|set| set.contains(&seed)) && !counted.contains_key(&seed);
-        assert_eq!(took, may, "{seed} voted");
+        assert_eq!(took, may, "vote of seed {seed}");
         if took {
             counted.insert(seed, yes);
         }
@@ -51,9 +50,12 @@ pub(crate) fn target(bytes: &[u8]) {
         let standing = ballot.verdict(now);
         assert_eq!(standing == Verdict::Carried, carried, "{counted:?} of {sets:?}");
         if decided == Verdict::Carried {
-            assert_eq!(standing, Verdict::Carried, "what was carried was lost again");
+            assert_eq!(standing, Verdict::Carried, "a passed ballot changed its verdict");
         }
         decided = standing;
     }
-    assert!(decided != Verdict::Pending || now < ends || counted.is_empty(), "open after its time");
+    assert!(
+        decided != Verdict::Pending || now < ends || counted.is_empty(),
+        "the ballot is open after its deadline"
+    );
 }

@@ -1,4 +1,4 @@
-//! Payloads: what is understood can be said again, and means the same.
+//! Fuzzes the codecs. Any payload that decodes must survive a round trip unchanged.
 
 use coterie_common::codec::{decode, encode, from_bytes, to_bytes};
 use coterie_common::frame::Frames;
@@ -16,7 +16,7 @@ pub(crate) fn target(input: &[u8]) {
         let Ok(Some(payload)) = frames.next_frame() else { panic!("{message:?} does not fit a frame") };
         let again = decode(&payload).ok().and_then(|decoded| decoded.message);
         assert_eq!(again.as_ref(), Some(&message));
-        // JSON has not a word for everything, but what it says it can say.
+        // JSON cannot represent every message, so check only that encoding does not panic.
         drop(encode(&message, Wire::Json, me));
     }
     if let Ok(entry) = from_bytes::<Entry>(input) {

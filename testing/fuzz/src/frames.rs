@@ -1,9 +1,9 @@
-//! A byte stream cut into frames: however it arrives, the same frames come out, and they are what was sent.
+//! Fuzzes the framing. A byte stream must yield the frames that were sent, however it is split into chunks.
 
 use coterie_common::frame::Frames;
 use coterie_common::limits::FRAME_BYTES_MAX;
 
-/// The payloads of a stream that arrives in pieces of `size`, and whether it ended in an error.
+/// Feeds `stream` in chunks of `size` bytes. Returns the payloads, and whether the stream ended in an error.
 fn cut(stream: &[u8], size: usize) -> (Vec<Vec<u8>>, bool) {
     let mut frames = Frames::default();
     let mut payloads = Vec::new();
@@ -33,5 +33,5 @@ pub(crate) fn target(input: &[u8]) {
         sent.extend((payload.len() as u32).to_be_bytes());
         sent.extend(payload);
     }
-    assert!(stream.starts_with(&sent), "what came out is not what went in");
+    assert!(stream.starts_with(&sent), "the frames differ from the input");
 }

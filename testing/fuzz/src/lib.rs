@@ -1,8 +1,7 @@
-//! Targets for fuzzing: each takes any bytes, does with them what a node does with what others say, and panics when
-//! something is wrong beyond a panic of its own.
+//! Fuzz targets. Each treats arbitrary bytes as a node treats remote input, and panics if an invariant is violated.
 //!
-//! Ordinary tests play each target over its corpus and some thousand inputs (`tests/corpus.rs`); `testing/fuzz/run` lets
-//! libFuzzer look for what they miss. What it finds is kept in `testing/fuzz/crashes`, and is a test from then on.
+//! `tests/corpus.rs` runs each target on its corpus and on a few thousand generated inputs. `testing/fuzz/run` runs
+//! libFuzzer for longer searches. Its findings are kept in `testing/fuzz/crashes`, where the tests replay them.
 
 mod ballots;
 mod codecs;
@@ -12,7 +11,7 @@ mod registry;
 mod seed_lists;
 mod stream;
 
-/// A target: its name, and what it does with an input.
+/// A fuzz target: its name and its entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
@@ -25,7 +24,7 @@ pub const TARGETS: [Target; 6] = [
     ("ballots", ballots::target),
 ];
 
-/// The target of that name.
+/// Returns the target with the given name.
 pub fn find(name: &str) -> Option<Target> {
     TARGETS.into_iter().find(|(own, _)| *own == name)
 }

@@ -1,4 +1,4 @@
-//! A peer's core, told anything by anybody: it never panics, never spins, and keeps to its limits.
+//! Fuzzes the peer's core with arbitrary input. It must not panic, busy-loop or exceed its limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, Peer,
 
 use crate::stream::Stream;
 
-/// Wakes in a row without time passing that make a spin.
+/// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const SPIN: usize = 100;
 
 fn address(number: u64) -> Address {
@@ -25,7 +25,7 @@ fn id(number: u64) -> MemberId {
     MemberId { address: address(number), incarnation: Incarnation(number + 1) }
 }
 
-/// Number 0, a member among seven.
+/// Returns peer number 0, admitted to a cluster of seven members.
 fn member() -> Peer {
     let seeds = vec!["10.1.0.1:1".to_owned(), "10.1.0.2:1".to_owned(), "10.1.0.3:1".to_owned()];
     let mut peer = Peer::new(address(0), Config { seeds, ..Config::default() }, [7; 32]);
@@ -54,13 +54,13 @@ fn member() -> Peer {
     peer
 }
 
-/// Anything that a node could say, and much that none would.
+/// Decodes an arbitrary message, which need not be one that a node would send.
 fn message(stream: &mut Stream<'_>) -> Option<Message> {
     let piece = stream.piece();
     from_bytes::<Message>(piece).ok().or_else(|| decode(piece).ok().and_then(|decoded| decoded.message))
 }
 
-/// Connections are numbered as a shell numbers them: each once, and what was dialled has a number of its own.
+/// Allocates connection IDs as a shell does: no ID is reused, and each dial gets a new one.
 #[derive(Default)]
 struct Connections {
     last: u64,
@@ -72,7 +72,7 @@ impl Connections {
         ConnectionId(self.last)
     }
 
-    /// One that was seen before, or one that was not.
+    /// Returns a recent connection or a new one.
     fn any(&mut self, stream: &mut Stream<'_>) -> ConnectionId {
         match stream.below(12) {
             0 => self.new_one(),
@@ -123,7 +123,7 @@ pub(crate) fn target(bytes: &[u8]) {
         while peer.next_deadline() <= now {
             peer.step(now, Input::Wake);
             wakes += 1;
-            assert!(wakes < SPIN, "a deadline that is over, again and again");
+            assert!(wakes < SPIN, "the deadline does not advance");
         }
         assert!(peer.neighbours().len() <= LINKS_MAX && peer.suspicions().len() <= SUSPICIONS_MAX.get());
     }

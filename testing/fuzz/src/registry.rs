@@ -1,4 +1,5 @@
-//! The registry, given any log: it is pure and total, a refusal changes nothing, and no life comes back.
+//! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, and a
+//! removed member must never return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ fn key_of(seed: u64) -> SecretKey {
     SecretKey::from_bytes([seed as u8 + 1; 32])
 }
 
-/// An entry that might be one, or whatever the bytes say.
+/// Generates a plausible entry, or decodes one from the raw bytes.
 fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
     let ballot = BallotId { term: 1, number: stream.below(4) };
     let incarnation = Incarnation(index.saturating_sub(stream.below(8)));
@@ -101,7 +102,11 @@ pub(crate) fn target(bytes: &[u8]) {
         let before = registry.clone();
         let mut twin = registry.clone();
         let outcome = registry.apply(index, &entry);
-        assert_eq!((twin.apply(index, &entry), &twin), (outcome.clone(), &registry), "apply is no function");
+        assert_eq!(
+            (twin.apply(index, &entry), &twin),
+            (outcome.clone(), &registry),
+            "apply is not deterministic"
+        );
         if let Applied::Refused(_) = outcome.applied {
             assert!(outcome.changes.is_empty() && registry.epoch() == before.epoch());
             assert!(registry.members().eq(before.members()) && registry.seeds() == before.seeds());
@@ -109,6 +114,6 @@ pub(crate) fn target(bytes: &[u8]) {
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
         let after: BTreeSet<MemberId> = registry.members().map(|member| member.id).collect();
         gone.extend(before.members().map(|member| member.id).filter(|id| !after.contains(id)));
-        assert!(after.is_disjoint(&gone), "a life came back");
+        assert!(after.is_disjoint(&gone), "a removed member returned");
     }
 }

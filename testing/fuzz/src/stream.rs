@@ -1,6 +1,6 @@
-//! Bytes as a stream of choices. Every string of bytes means something: what is missing reads as zero.
+//! Reads fuzz input as a stream of choices. Every byte string is valid, because missing bytes read as zero.
 
-/// What is left of an input.
+/// The unread rest of an input.
 pub(crate) struct Stream<'a>(&'a [u8]);
 
 impl<'a> Stream<'a> {
@@ -12,19 +12,19 @@ impl<'a> Stream<'a> {
         self.0.is_empty()
     }
 
-    /// The next byte.
+    /// Returns the next byte.
     pub(crate) fn byte(&mut self) -> u8 {
         let Some((first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         *first
     }
 
-    /// A number below `most`.
+    /// Returns a number below `bound`.
     pub(crate) fn below(&mut self, most: u64) -> u64 {
         u64::from(self.byte()) % most
     }
 
-    /// So many of the next bytes as the next one says.
+    /// Reads a length byte, and returns up to that many of the following bytes.
     pub(crate) fn piece(&mut self) -> &'a [u8] {
         let length = usize::from(self.byte()).min(self.0.len());
         let (piece, rest) = self.0.split_at(length);

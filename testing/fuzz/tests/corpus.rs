@@ -1,8 +1,9 @@
-//! Every target over its corpus, over what has crashed it before, and over some thousand inputs that are drawn.
+//! Runs every target on its corpus, on past crashes, and on a few thousand generated inputs.
 //!
-//! The inputs are the same every time; `COTERIE_FUZZ_SEED` draws others, `COTERIE_FUZZ_INPUTS` more.
+//! The generated inputs are deterministic. `COTERIE_FUZZ_SEED` changes their RNG seed, and `COTERIE_FUZZ_INPUTS` their
+//! number.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 use std::path::Path;
 
@@ -10,10 +11,10 @@ use coterie_fuzz::find;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
 
-/// Inputs drawn for each target.
+/// The default number of generated inputs per target.
 const INPUTS: u64 = 4_000;
 
-/// The longest input that is drawn.
+/// The length limit for a fully random input.
 const LONGEST: usize = 600;
 
 fn files(kind: &str, target: &str) -> Vec<Vec<u8>> {
@@ -28,7 +29,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
-/// Something of the corpus, changed in a few places; or anything at all.
+/// Returns a mutated corpus entry, or random bytes.
 fn draw(rng: &mut ChaCha8Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
     if corpus.is_empty() || rng.random_bool(0.4) {
         let mut input = vec![0; rng.random_range(0..LONGEST)];

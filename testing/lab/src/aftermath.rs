@@ -1,4 +1,4 @@
-//! What the logs and a canary tell after a fault.
+//! Measures the effects of one fault from the nodes' event logs and the canary's tag updates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,29 +9,29 @@ use coterie_local_cluster::LogEvent;
 
 use crate::canary::CanaryWish;
 
-/// What the canary wishes is known to all within some milliseconds; what takes longer was held up.
+/// The latency above which a tag update counts as delayed. It normally reaches every node within a few milliseconds.
 const HELD_UP: Duration = Duration::from_millis(100);
 
-/// What a node logs when something is wrong with it, or seems to be with the others.
+/// The events by which a node shows that it has noticed a problem.
 const TROUBLES: [&str; 7] =
     ["SUSPICION", "LINK_DOWN", "INACTIVE", "DECLARED_DEAD", "SEED_LOST", "QUORUM_LOST", "SHUTTING_DOWN"];
 
-/// All times are counted from the fault.
+/// The observations after one fault. All durations are measured from the fault.
 pub(super) struct Aftermath {
     began: Timestamp,
     victim: usize,
     address: Address,
-    /// Each epoch that each other node has told of.
+    /// For each node but the victim, the epochs that it logged and when.
     epochs: BTreeMap<usize, Vec<(u64, Duration)>>,
     wishes: Vec<CanaryWish>,
-    /// When each other node knew that the victim is no member any more.
+    /// For each node but the victim, when it logged the victim's removal.
     removals: BTreeMap<usize, Duration>,
-    /// Each trouble that the victim told of, when it did first.
+    /// The first occurrence of each problem event in the victim's log.
     knew: Vec<(String, Duration)>,
 }
 
 impl Aftermath {
-    /// Of what happens to `victim` from `began` on, one of so many hosts.
+    /// Starts observing a fault that hit `victim`, one of `hosts` hosts, at `began`.
     pub(super) fn new(began: Timestamp, (victim, address): (usize, Address), hosts: usize) -> Self {
         let epochs = (0..hosts).filter(|index| *index != victim).map(|index| (index, Vec::new())).collect();
         let wishes = Vec::new();
@@ -40,7 +40,7 @@ impl Aftermath {
         Aftermath { began, victim, address, epochs, wishes, removals, knew }
     }
 
-    /// How long after the fault that was.
+    /// Returns the time from the fault to `moment`.
     pub(super) fn time(&self, moment: Timestamp) -> Duration {
         moment.since(self.began)
     }
@@ -49,7 +49,7 @@ impl Aftermath {
         self.wishes.extend(wishes);
     }
 
-    /// An event that a node has logged.
+    /// Records an event that node `index` logged.
     pub(super) fn take(&mut self, index: usize, event: &LogEvent) {
         let when = event.after(self.began);
         if index == self.victim {
@@ -67,7 +67,7 @@ impl Aftermath {
         }
     }
 
-    /// When all others knew of it.
+    /// Returns when the last node but the victim applied the update, or `None` if one has not yet.
     fn known_after(&self, wish: &CanaryWish) -> Option<Duration> {
         let known = |epochs: &Vec<(u64, Duration)>| {
             epochs.iter().find(|(epoch, _)| *epoch >= wish.epoch.0).map(|(_, when)| *when)
@@ -75,14 +75,15 @@ impl Aftermath {
         self.epochs.values().map(known).try_fold(Duration::ZERO, |last, when| Some(last.max(when?)))
     }
 
-    /// Whether what was wished so long after the fault is known to all, and so all that was wished before.
+    /// Returns whether an update requested at least `time` after the fault has reached every node but the victim. All
+    /// earlier updates then have too.
     pub(super) fn covers(&self, time: Duration) -> bool {
         self.wishes
             .iter()
             .any(|wish| wish.asked.since(self.began) >= time && self.known_after(wish).is_some())
     }
 
-    /// Since when nothing was held up any more that was wished. Where nothing was, how long the slowest took.
+    /// Returns when the fault stopped delaying updates. If it delayed none, returns the latency of the slowest.
     pub(super) fn works_after(&self) -> Duration {
         let mut held_until = Duration::ZERO;
         let mut slowest = Duration::ZERO;
@@ -90,7 +91,7 @@ impl Aftermath {
             let asked = wish.asked.since(self.began);
             let Some(known) = self.known_after(wish) else { continue };
             let time = known.saturating_sub(asked);
-            // What is held up much later is another matter.
+            // A delay that starts much later is not caused by the fault.
             if time > HELD_UP && asked <= held_until + HELD_UP {
                 held_until = known;
             }
@@ -99,12 +100,12 @@ impl Aftermath {
         held_until.max(slowest)
     }
 
-    /// When the last of the others knew that the victim is no member any more; none, if it still is one.
+    /// Returns when the last node logged the victim's removal, or `None` if none did.
     pub(super) fn removed_after(&self) -> Option<Duration> {
         self.removals.values().max().copied()
     }
 
-    /// What the victim knew, and when.
+    /// Returns the problem events that the victim logged, with their times.
     pub(super) fn knew(&self) -> &[(String, Duration)] {
         &self.knew
     }

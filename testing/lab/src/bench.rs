@@ -1,4 +1,4 @@
-//! How long the death of a host takes to be known by all: killed, standing still, or cut off.
+//! `lab hosts`: measures how long all nodes take to confirm the death of a killed, paused or disconnected host.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +16,7 @@ use coterie_local_cluster::{LogEvent, TimesArgs};
 
 use crate::{HostFault, HostLayout, Lab, Material, Victim, engine_answers};
 
-/// Hosts of one lab: their addresses differ in one byte.
+/// The maximum number of hosts in a lab. Their addresses differ only in the last byte.
 const HOSTS_MAX: usize = 100;
 
 /// Command-line options for the cluster under test.
@@ -36,7 +36,7 @@ pub(super) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Makes its hosts, and waits until all peers are linked.
+    /// Creates the hosts, starts the nodes, and waits until all peers are linked.
     pub(super) fn form(&self) -> Result<HostBench, Failure> {
         let ClusterArgs { seeds, peers, .. } = *self;
         if seeds < 1 || peers < 2 || seeds + peers > HOSTS_MAX {
@@ -91,7 +91,7 @@ pub struct HostsArgs {
     results: ResultsArgs,
 }
 
-/// Measures.
+/// Runs `lab hosts` and prints the results.
 pub fn run(args: &HostsArgs) -> Result<(), Failure> {
     let mut bench = args.cluster.form()?;
     let title =
@@ -114,18 +114,18 @@ pub fn run(args: &HostsArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A lab in which something happens to one host after the other.
+/// A lab in which faults hit one host at a time.
 pub(super) struct HostBench {
     pub(super) lab: Lab,
-    /// Who was said to lead last, as the logs call it.
+    /// The address in the latest `LEADER` event.
     leader: String,
 }
 
-/// Moments of one death, after the command was issued.
+/// The timings of one death, measured from the command that caused it.
 pub(super) struct TimedDeath {
-    /// The first LINK_DOWN or SUSPICION on any node.
+    /// The first `LINK_DOWN` or `SUSPICION` on any other node.
     first_doubt: Duration,
-    /// The last DEAD_CONFIRMED.
+    /// The last `DEAD_CONFIRMED`.
     pub(super) last: Duration,
 }
 
@@ -145,9 +145,9 @@ impl HostBench {
         })
     }
 
-    /// One death of one peer, and its return.
+    /// Injects a fault into a random peer, times its death, and restarts the peer.
     pub(super) fn die(&mut self, way: HostFault) -> Result<TimedDeath, Failure> {
-        // The clocks of quiet links drift apart meanwhile, so that no death is timed by the last one.
+        // The random pause lets the ping schedules drift, so that a death's timing does not depend on the previous one.
         logs::settle(Duration::from_millis(rand::random_range(1_500..2_500)), || self.lab.events());
         let victim = self.draw(Victim::Peer)?;
         let dead = self.lab.hosts[victim].address;
@@ -175,7 +175,7 @@ impl HostBench {
         Ok(TimedDeath { first_doubt: first_doubt.unwrap_or_default(), last })
     }
 
-    /// One of them; never the last peer.
+    /// Picks a random host of the given kind. It never picks the last peer, whose host runs the canary.
     pub(super) fn draw(&self, victim: Victim) -> Result<usize, Failure> {
         let leads = |index: usize| self.lab.hosts[index].address.to_string() == self.leader;
         let last = self.lab.hosts.len() - 1;
@@ -195,7 +195,7 @@ impl HostBench {
         })
     }
 
-    /// Starts a node anew: a life that is removed again and again comes back more and more slowly.
+    /// Restarts a node. A restart resets the rejoin backoff, which grows with each removal.
     pub(super) fn renew(&mut self, victim: usize) -> Result<(), Failure> {
         self.lab.stop(victim)?;
         self.events();
@@ -214,7 +214,7 @@ impl HostBench {
         events
     }
 
-    /// Reads events until `done` says so. Where that is in vain, the files stay.
+    /// Reads events until `done` returns true. On a timeout, keeps the lab's files and returns an error.
     pub(super) fn wait(
         &mut self,
         what: &str,

@@ -1,4 +1,4 @@
-//! A member that always wants something decided, so that it is seen when nothing can be.
+//! A member that keeps updating its tags, which reveals when the seeds cannot commit.
 
 use std::fs::File;
 use std::io;
@@ -10,26 +10,26 @@ use coterie_common::{Epoch, Timestamp};
 
 use crate::enter;
 
-/// Between two wishes: so many that none is missed, and so few that they cost nothing that counts.
+/// The pause between two updates: short enough to catch any outage, long enough to add no noticeable load.
 const BETWEEN: Duration = Duration::from_millis(10);
 
-/// Other tags for the canary: the seeds decide that, and every member is told.
+/// One committed tag update of the canary. The seeds push it to every member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CanaryWish {
-    /// When it was wished.
+    /// When the canary requested the update.
     pub(super) asked: Timestamp,
-    /// The epoch in which it came true.
+    /// The epoch at which the update was committed.
     pub(super) epoch: Epoch,
 }
 
-/// Sings until this is dropped.
+/// A handle to the canary's thread, which runs until the handle is dropped.
 #[derive(Debug)]
 pub(super) struct Canary {
     wishes: Receiver<Result<CanaryWish, coterie::Error>>,
 }
 
 impl Canary {
-    /// Joins at `address` in that network, which must be its own.
+    /// Joins the cluster at `address`, which must belong to the network namespace `network`.
     pub(super) fn start(network: File, address: String, seeds: Vec<String>) -> io::Result<Self> {
         let (heard, wishes) = mpsc::channel();
         let sing = move || {
@@ -37,7 +37,7 @@ impl Canary {
             let sung =
                 enter(&network).and(runtime).map(|runtime| runtime.block_on(sing(address, seeds, &heard)));
             if let Err(error) = sung.map_err(|e| coterie::Error::System(e.to_string())).flatten() {
-                // Who does not listen any more need not know.
+                // If the receiver is gone, the error no longer matters.
                 let _ = heard.send(Err(error));
             }
         };
@@ -45,7 +45,7 @@ impl Canary {
         Ok(Canary { wishes })
     }
 
-    /// The wishes that came true since this was asked last.
+    /// Returns the updates committed since the last call.
     pub(super) fn wishes(&self) -> Result<Vec<CanaryWish>, coterie::Error> {
         self.wishes.try_iter().collect()
     }

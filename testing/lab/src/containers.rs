@@ -1,4 +1,4 @@
-//! Hosts that are containers on a network of their own.
+//! Hosts that are containers on a dedicated Docker network.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,16 +11,16 @@ use super::layout::HostLayout;
 use super::reaper::Reaper;
 use super::tool::run;
 
-/// Networks that are tried before it is said that none is free.
+/// The number of subnets to try before giving up.
 const SUBNETS: u8 = 40;
 
-/// The first two numbers of the addresses: private, and seldom used by anybody else.
+/// The first two octets of the addresses, from a private range that is rarely used.
 const NETWORK: [u8; 2] = [10, 213];
 
 /// The containers of one lab.
 #[derive(Debug)]
 pub(super) struct Containers {
-    /// The lab's name, which everything that it makes begins with and is labelled by.
+    /// The lab's name. It is the prefix and the label of every Docker object that the lab creates.
     lab: String,
     image: String,
     plan: HostLayout,
@@ -30,7 +30,7 @@ pub(super) struct Containers {
     _reaper: Reaper,
 }
 
-/// Whether a Docker engine answers.
+/// Returns whether a Docker engine is reachable.
 pub fn engine_answers() -> bool {
     run("docker", &["version", "--format", "{{.Server.Version}}"]).is_ok()
 }
@@ -44,7 +44,7 @@ impl Containers {
     ) -> io::Result<(Self, Vec<Address>)> {
         static LABS: AtomicU32 = AtomicU32::new(1);
         let lab = format!("coterie-lab-{}-{:02}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
-        // A paused container takes no kill before it goes on.
+        // A paused container cannot be killed until it is unpaused.
         let script = format!(
             "for c in $(docker ps -aq --filter label={lab}); do docker unpause $c; docker rm -fv $c; done\n\
              docker network rm {lab}\n\
@@ -61,7 +61,7 @@ impl Containers {
             .enumerate()
             .map(|(index, (name, role, port))| (name.clone(), *role, address(index, *port)))
             .collect();
-        // Seeds are named in the list, as in the compose file.
+        // The seed list uses host names, as the compose file does.
         let seeds = nodes.iter().filter(|(_, role, _)| *role == Role::Seed);
         let list: String = seeds.map(|(name, _, address)| format!("{name},{}\n", address.port())).collect();
         std::fs::write(files.join("seeds.csv"), list)?;
@@ -115,7 +115,7 @@ impl Containers {
         Ok(())
     }
 
-    /// `docker kill`, `stop`, `pause`, `unpause` or `start` of one container.
+    /// Runs `docker kill`, `stop`, `pause`, `unpause` or `start` on one container.
     pub(super) fn docker(&self, index: usize, verb: &str) -> io::Result<()> {
         run("docker", &[verb, &self.container(index)]).map(drop)
     }
@@ -144,7 +144,7 @@ impl Containers {
         run("docker", &args).map(drop)
     }
 
-    /// The process in whose network namespace the node is; 0 while it does not run.
+    /// Returns the ID of a process in the node's network namespace, or 0 if the container is not running.
     pub(super) fn pid(&self, index: usize) -> io::Result<u32> {
         let pid = run("docker", &["inspect", "--format", "{{.State.Pid}}", &self.container(index)])?;
         pid.parse().map_err(|_| {
@@ -156,7 +156,7 @@ impl Containers {
     }
 }
 
-/// Makes the lab's network and returns the first three numbers of its addresses. Others may have taken some.
+/// Creates the lab's network on a free subnet, and returns the subnet's first three octets.
 fn make_network(lab: &str) -> io::Result<[u8; 3]> {
     let first = (std::process::id() % 200) as u8;
     let mut problem = io::Error::other("no subnet is available for the Docker network");

@@ -1,7 +1,7 @@
-//! Packets that take their time.
+//! Delays packets.
 //!
-//! Not every kernel has `netem`. So a rule hands each packet that arrives at a host to this process (NFQUEUE), which
-//! lets it go on later. Each has a time of its own, so they may overtake each other.
+//! Not every kernel has `netem`, so an iptables rule passes each incoming packet to this process (NFQUEUE), which
+//! releases it later. Each packet gets its own delay, so packets may be reordered.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,10 +16,10 @@ use nfq::Queue;
 
 use crate::{Lab, enter};
 
-/// How often the queues are looked at: a packet is later than it should be by about as much.
+/// The interval at which the queues are polled. It adds up to that much to each delay.
 const LOOKS_EVERY: Duration = Duration::from_millis(1);
 
-/// Holds back the packets of a lab, for as long as it lives.
+/// Delays the packets of a lab until it is dropped.
 #[derive(Debug)]
 pub(super) struct Delay {
     end: Sender<()>,
@@ -27,12 +27,12 @@ pub(super) struct Delay {
 }
 
 impl Delay {
-    /// Each packet between the hosts takes a time within these from now on.
+    /// Starts delaying each packet between the hosts by a random duration in `time`.
     pub(super) fn begin(lab: &mut Lab, time: RangeInclusive<Duration>) -> io::Result<Self> {
         let mut queues = Vec::new();
         for index in 0..lab.hosts.len() {
             let network = lab.network(index)?;
-            // A thread stays in the network that it has entered, and a socket in that in which it was made.
+            // A thread stays in the namespace that it entered, so use a new one. The socket keeps that namespace.
             queues.push(joined(std::thread::spawn(move || queue_in(&network)))?);
         }
         let (end, ended) = mpsc::channel();
@@ -43,7 +43,7 @@ impl Delay {
         Ok(Delay { end, holding })
     }
 
-    /// Returns how many packets were held back.
+    /// Stops delaying, and returns the number of packets delayed.
     pub(super) fn end(self) -> io::Result<u64> {
         drop(self.end);
         joined(self.holding)

@@ -1,4 +1,4 @@
-//! What can happen to a host.
+//! The faults that the lab can inject into a host.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use coterie_common::Role;
 
 use crate::Lab;
 
-/// A way for a host to be gone, or of no use.
+/// A fault that makes a host unreachable or unable to work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum HostFault {
     /// Send SIGKILL; with containers, the host disappears too
@@ -31,7 +31,7 @@ pub enum HostFault {
 }
 
 impl HostFault {
-    /// Lets it happen.
+    /// Injects the fault into host `index`.
     pub fn happen(self, lab: &mut Lab, index: usize) -> io::Result<()> {
         match self {
             HostFault::Kill => lab.kill(index),
@@ -46,7 +46,7 @@ impl HostFault {
         }
     }
 
-    /// Undoes it. Who was killed, or may open nothing, is as before only when it is started again.
+    /// Undoes the fault. After `Kill` or `Descriptors` the caller must also restart the node.
     pub fn undo(self, lab: &mut Lab, index: usize) -> io::Result<()> {
         match self {
             HostFault::Kill | HostFault::Descriptors => Ok(()),
@@ -62,7 +62,7 @@ impl HostFault {
     }
 }
 
-/// Of whom it can be said that something happened to it.
+/// The kind of node that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Victim {
     /// Any peer
@@ -74,7 +74,7 @@ pub enum Victim {
 }
 
 impl Victim {
-    /// What it runs.
+    /// Returns the victim's role.
     pub fn role(self) -> Role {
         match self {
             Victim::Peer => Role::Peer,

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use coterie_common::{Address, Role};
 use coterie_local_cluster::Tail;
 
-/// A host with one node on it.
+/// A host that runs one node.
 #[derive(Debug)]
 pub struct LabHost {
-    /// `seed1`, `peer3`.
+    /// The host's name, such as `seed1` or `peer3`.
     pub name: String,
-    /// What it runs.
+    /// The role of its node.
     pub role: Role,
-    /// Where it is reached.
+    /// The address at which its node listens.
     pub address: Address,
-    /// Its log file, on this machine.
+    /// The path of the node's event log on this machine.
     pub log: PathBuf,
     pub(crate) tail: Tail,
 }

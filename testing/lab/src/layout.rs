@@ -1,14 +1,14 @@
-//! How many nodes, and how they are started.
+//! The size of a lab and the arguments of its nodes.
 
-/// What a lab is made of.
+/// The nodes of a lab.
 #[derive(Clone, Debug)]
 pub struct HostLayout {
-    /// How many seeds.
+    /// The number of seeds.
     pub seeds: usize,
-    /// How many peers.
+    /// The number of peers.
     pub peers: usize,
-    /// Further arguments for every seed.
+    /// Extra arguments for every seed.
     pub seed_args: Vec<String>,
-    /// Further arguments for every peer.
+    /// Extra arguments for every peer.
     pub peer_args: Vec<String>,
 }

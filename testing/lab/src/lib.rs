@@ -1,9 +1,8 @@
-//! A cluster whose nodes are hosts of their own, for breaking what one host cannot break: cables, routes, machines.
+//! A cluster in which each node has its own host, to inject network and machine faults that one host cannot show.
 //!
-//! Two ways to make hosts: containers, where a Docker engine answers, and network namespaces, where this process is
-//! root. What breaks the network is the same for both: rules in the node's own network namespace, so nothing is left
-//! on the host, and nothing but the lab's own hosts is ever touched. Whatever becomes of this process, a process of
-//! another session, the [`Reaper`], removes what it made.
+//! Hosts are either containers, which need a Docker engine, or network namespaces, which need root. In both cases a
+//! network fault is an iptables rule in the node's own network namespace, so it affects only the lab's hosts and leaves
+//! nothing on the machine. However this process ends, a separate process, the [`Reaper`], removes what the lab created.
 
 mod aftermath;
 pub mod bench;
@@ -40,33 +39,33 @@ pub use layout::HostLayout;
 pub use namespaces::{may_make_disks, may_make_namespaces};
 pub use reaper::Reaper;
 
-/// Moves the calling thread into a network: its sockets, and the processes it starts, are there from now on.
+/// Moves the calling thread into a network namespace. Its later sockets and child processes use that namespace.
 pub fn enter(network: &std::fs::File) -> io::Result<()> {
     let kind = Some(rustix::thread::LinkNameSpaceType::Network);
     Ok(rustix::thread::move_into_link_name_space(network.as_fd(), kind)?)
 }
 
-/// Of what the hosts are made.
+/// The technology that provides a lab's hosts.
 #[derive(Clone, Debug)]
 pub enum Material {
-    /// Containers of this image.
+    /// Docker containers.
     Containers {
-        /// Its name.
+        /// The image to run.
         image: String,
     },
-    /// Network namespaces in which this program runs.
+    /// Network namespaces.
     Namespaces {
-        /// The executable that has `seed` and `peer` as commands.
+        /// The executable to run in them. It must have the `seed` and `peer` commands.
         program: PathBuf,
     },
 }
 
-/// The hosts, and what they are made of.
+/// A set of hosts with one node each. Methods identify a host by its index in `hosts`.
 #[derive(Debug)]
 pub struct Lab {
     /// The hosts, seeds first.
     pub hosts: Vec<LabHost>,
-    /// What some processes suffer, by their hosts' places. It ends before the hosts go.
+    /// The active strains, by host index. This field precedes the hosts' backend so that it is dropped first.
     strains: BTreeMap<usize, Strain>,
     made_of: MadeOf,
     files: tempfile::TempDir,
@@ -78,12 +77,12 @@ enum MadeOf {
     Namespaces(Namespaces),
 }
 
-/// The ports of a lab's nodes, as in the compose file.
+/// The first seed port and the first peer port, as in the compose file.
 const SEED_PORTS: u16 = 5001;
 const PEER_PORTS: u16 = 6001;
 
 impl Lab {
-    /// Makes the hosts; starts no node yet.
+    /// Creates the hosts without starting their nodes.
     pub fn new(material: Material, plan: &HostLayout) -> io::Result<Self> {
         let files = tempfile::Builder::new().prefix("coterie-lab-").tempdir()?;
         let logs = files.path().join("logs");
@@ -110,20 +109,20 @@ impl Lab {
         Ok(Lab { hosts: hosts.collect(), strains: BTreeMap::new(), made_of, files })
     }
 
-    /// Where its files are.
+    /// Returns the directory with the lab's files.
     pub fn path(&self) -> &Path {
         self.files.path()
     }
 
-    /// Its files are to be looked at: they stay when it goes.
+    /// Keeps the lab's files for inspection after the lab is dropped, and returns their directory.
     pub fn keep_files(&mut self) -> &Path {
-        // Where not even that can be written, there is little to look at.
+        // If even the marker cannot be written, there is little to inspect.
         let _ = reaper::keep_files(self.files.path());
         self.files.disable_cleanup(true);
         self.files.path()
     }
 
-    /// Its name, with which everything that it makes on this machine begins.
+    /// Returns the lab's name, which prefixes everything that it creates on this machine.
     pub fn name(&self) -> &str {
         match &self.made_of {
             MadeOf::Containers(containers) => containers.lab(),
@@ -131,12 +130,12 @@ impl Lab {
         }
     }
 
-    /// The places of the hosts of a role.
+    /// Returns the indices of the hosts with the given role.
     pub fn of(&self, role: Role) -> Vec<usize> {
         (0..self.hosts.len()).filter(|&index| self.hosts[index].role == role).collect()
     }
 
-    /// The new events of all nodes, each with its node's place, in the order of their times.
+    /// Returns the new events of all nodes with their host indices, sorted by time.
     pub fn events(&mut self) -> Vec<(usize, LogEvent)> {
         let mut events: Vec<(usize, LogEvent)> = Vec::new();
         for (index, host) in self.hosts.iter_mut().enumerate() {
@@ -146,9 +145,7 @@ impl Lab {
         events
     }
 
-    // ---- nodes ----
-
-    /// Starts a node, the first time or again.
+    /// Starts or restarts a node.
     pub fn start(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.start(index),
@@ -156,7 +153,7 @@ impl Lab {
         }
     }
 
-    /// Kills a node without a word. A container's host is gone with it.
+    /// Kills a node with SIGKILL. With containers, its host disappears too.
     pub fn kill(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.docker(index, "kill"),
@@ -164,7 +161,7 @@ impl Lab {
         }
     }
 
-    /// Has a node stop in order.
+    /// Stops a node gracefully.
     pub fn stop(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.docker(index, "stop"),
@@ -172,7 +169,7 @@ impl Lab {
         }
     }
 
-    /// Has a node stand still; its kernel goes on answering.
+    /// Pauses a node. Its kernel keeps answering.
     pub fn pause(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.docker(index, "pause"),
@@ -180,7 +177,7 @@ impl Lab {
         }
     }
 
-    /// Has it go on.
+    /// Resumes a paused node.
     pub fn resume(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.docker(index, "unpause"),
@@ -195,31 +192,31 @@ impl Lab {
         }
     }
 
-    /// The thread in which a node decides hangs, and its others go on, until it is relieved. That takes `strace`.
+    /// Blocks a node's protocol thread until it is relieved. Its other threads keep running. Requires `strace`.
     pub fn deadlock(&mut self, index: usize) -> io::Result<()> {
         let strain = Strain::deadlock(self.pid(index)?)?;
         self.strains.insert(index, strain);
         Ok(())
     }
 
-    /// A node has 5 ms of each 100 to run, until it is relieved.
+    /// Lets a node run for only 5 ms in every 100 ms, until it is relieved.
     pub fn starve(&mut self, index: usize) -> io::Result<()> {
         let strain = Strain::hunger(self.pid(index)?)?;
         self.strains.insert(index, strain);
         Ok(())
     }
 
-    /// Ends what [`Lab::deadlock`] or [`Lab::starve`] began.
+    /// Ends the effect of [`Lab::deadlock`] or [`Lab::starve`].
     pub fn relieve(&mut self, index: usize) {
         self.strains.remove(&index);
     }
 
-    /// A node can open no file and no connection any more, until it is started again.
+    /// Prevents a node from opening files and connections until it is restarted.
     pub fn take_descriptors(&mut self, index: usize) -> io::Result<()> {
         strain::take_descriptors(self.pid(index)?)
     }
 
-    /// Throws away what a seed has on its disk. It must not run.
+    /// Erases a seed's data directory. The seed must not be running.
     pub fn lose_disk(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.lose_disk(index),
@@ -227,7 +224,7 @@ impl Lab {
         }
     }
 
-    /// Whether a node runs.
+    /// Returns whether a node is running.
     pub fn runs(&mut self, index: usize) -> bool {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.pid(index).is_ok_and(|pid| pid != 0),
@@ -235,7 +232,7 @@ impl Lab {
         }
     }
 
-    // ---- what only namespaces can ----
+    // The disk operations below require network namespaces.
 
     fn namespaces(&mut self) -> io::Result<&mut Namespaces> {
         match &mut self.made_of {
@@ -246,12 +243,12 @@ impl Lab {
         }
     }
 
-    /// Puts the data of a seed on a disk of its own, of so many MiB, before it is started for the first time.
+    /// Puts a seed's data directory on its own tmpfs of `mib` MiB. Call it before the seed's first start.
     pub fn give_disk(&mut self, index: usize, mib: u32) -> io::Result<()> {
         self.namespaces()?.give_disk(index, mib)
     }
 
-    /// The same, on one that can be made to hang. That takes a kernel with loop devices. A peer has its log there.
+    /// Gives a host a loop-device disk of `mib` MiB, which can be frozen. It holds a seed's data or a peer's event log.
     pub fn give_real_disk(&mut self, index: usize, mib: u32) -> io::Result<()> {
         let place = self.namespaces()?.give_real_disk(index, mib)?;
         match self.hosts[index].role {
@@ -260,29 +257,27 @@ impl Lab {
         }
     }
 
-    /// Nothing that is written to a host's real disk is answered.
+    /// Blocks all writes to a host's loop-device disk.
     pub fn freeze_disk(&mut self, index: usize) -> io::Result<()> {
         self.namespaces()?.freeze_disk(index)
     }
 
-    /// All that waited is written.
+    /// Unblocks a frozen disk, so that the waiting writes complete.
     pub fn thaw_disk(&mut self, index: usize) -> io::Result<()> {
         self.namespaces()?.thaw_disk(index)
     }
 
-    /// Leaves no room on a seed's own disk.
+    /// Fills a seed's own disk.
     pub fn fill_disk(&mut self, index: usize) -> io::Result<()> {
         self.namespaces()?.fill_disk(index)
     }
 
-    /// Gives back what [`Lab::fill_disk`] took.
+    /// Frees the space that [`Lab::fill_disk`] took.
     pub fn free_disk(&mut self, index: usize) -> io::Result<()> {
         self.namespaces()?.free_disk(index)
     }
 
-    // ---- what nodes say ----
-
-    /// What a node has said on stderr so far.
+    /// Returns what a node has written to stderr so far.
     pub fn stderr(&self, index: usize) -> String {
         match &self.made_of {
             MadeOf::Containers(containers) => containers.stderr(index),

@@ -1,7 +1,6 @@
-//! The program `lab`: the operator's program, and what measures clusters whose nodes are hosts of their own.
+//! The `lab` program: benchmarks of clusters whose nodes run on separate hosts, plus all commands of `coterie`.
 //!
-//! It is the operator's program too because a network namespace is entered by running one program in it: seeds, peers,
-//! and questions to them.
+//! It includes those commands because it runs itself in each network namespace, as a seed, a peer or a client.
 
 use std::process::ExitCode;
 
@@ -23,7 +22,7 @@ struct LabCli {
 }
 
 #[derive(Subcommand, Debug)]
-#[allow(clippy::large_enum_variant, reason = "there is one in a process")]
+#[allow(clippy::large_enum_variant, reason = "a process has only one value of this type")]
 enum Command {
     /// Measure the time from a host failure to the last DEAD_CONFIRMED [example: lab hosts --deaths 5]
     Hosts(HostsArgs),

@@ -1,4 +1,4 @@
-//! The fail-over matrix: each fault happens to a peer, to a follower and to the leader, and all others are watched.
+//! `lab matrix`: injects each fault into a peer, a follower and the leader, and measures the effect on the other nodes.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::bench::HostBench;
 use crate::canary::Canary;
 use crate::{HostFault, HostLayout, Lab, Material, Victim};
 
-/// How long a fault lasts: longer than what it begins.
+/// How long a fault lasts. It exceeds the time that the cluster needs to react.
 const LASTS: Duration = Duration::from_secs(4);
 
-/// How long all is well before the next, and how long one that could say nothing has for it afterwards.
+/// The pause before a fault, and the time after it in which a stalled victim can log events.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Enough for the smallest journal that the file system has.
+/// The disk size, which fits the smallest ext4 journal.
 const DISK_MIB: u32 = 32;
 
-/// Where the canary lives, on the host of the last peer, to which nothing happens.
+/// The canary's port. It runs on the last peer's host, which is never a victim.
 const CANARY_PORT: u16 = 6999;
 
-/// Of what a node says on stderr, so much is shown.
+/// The number of characters shown from the victim's stderr.
 const SAID_CHARS: usize = 60;
 
 /// Command-line options for `lab matrix`.
@@ -56,7 +56,7 @@ pub struct MatrixArgs {
     results: ResultsArgs,
 }
 
-/// Measures, and prints the table.
+/// Runs `lab matrix` and prints the table.
 pub fn run(args: &MatrixArgs) -> Result<(), Failure> {
     if args.seeds < 2 || args.peers < 2 || args.rounds < 1 {
         let problem = format!("--seeds {} --peers {} --rounds {}", args.seeds, args.peers, args.rounds);
@@ -85,19 +85,19 @@ pub fn run(args: &MatrixArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The beginning of a line, without its time, its level and where it stands in the program.
+/// Returns the start of a stderr line in quotes, without its time, level and target.
 fn in_short(line: &str) -> String {
     let text = line.split_once(": ").map_or(line, |(_, text)| text);
     let short: String = text.chars().take(SAID_CHARS).collect();
     format!("\"{short}..\"")
 }
 
-/// What one kind of fault did, in milliseconds.
+/// The effects of one kind of fault over all its trials, in milliseconds.
 struct Costs<'a> {
     works_median: f64,
     works_most: f64,
     removed_most: Option<f64>,
-    /// The last time.
+    /// The events that the victim logged in the last trial.
     knew: &'a str,
 }
 
@@ -131,7 +131,7 @@ impl fmt::Display for Costs<'_> {
     }
 }
 
-/// What one fault did.
+/// The effects of one injected fault.
 struct Trial {
     works_after: Duration,
     removed_after: Option<Duration>,
@@ -182,7 +182,7 @@ impl Matrix {
         sung.map_err(Failure::running)?;
         let ended = aftermath.time(wall());
         fault.undo(&mut self.bench.lab, victim)?;
-        // Who stood still may have something to say now.
+        // A victim that was stalled may log events now.
         logs::settle(QUIET, || {
             let events = self.bench.events();
             events.iter().for_each(|(index, event)| aftermath.take(*index, event));
@@ -193,7 +193,7 @@ impl Matrix {
             Some(later) => format!("{event} {} ms after the fault ended", later.as_millis()),
             None => format!("{event} {} ms", when.as_millis()),
         });
-        // What is said there has no time.
+        // Lines on stderr are shown without a time.
         let said =
             self.bench.lab.stderr(victim).get(said..).and_then(|text| text.lines().next()).map(in_short);
         let knew: Vec<String> = knew.chain(said).collect();

@@ -1,4 +1,4 @@
-//! Hosts that are network namespaces on a bridge of their own. A node there is a process of this machine.
+//! Hosts that are network namespaces on a dedicated bridge. Each node is a process on this machine.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -14,22 +14,22 @@ use coterie_local_cluster::directory::{seeds_of, stderr_of};
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{Command, NodeProcess, NodeRecord};
 
-/// The first two numbers of the addresses. They are reached from nowhere else.
+/// The first two octets of the addresses. They are not reachable from outside the lab.
 const NETWORK: [u8; 2] = [10, 214];
 
-/// What takes the room on a disk that is full.
+/// The name of the file that fills a disk.
 const FILLER: &str = "filler";
 
 /// The namespaces of one lab.
 #[derive(Debug)]
 pub(super) struct Namespaces {
-    /// Short, for the names of interfaces have fifteen letters at most.
+    /// The lab's name. It is short, because an interface name has at most 15 characters.
     lab: String,
     program: PathBuf,
     plan: HostLayout,
     names: Vec<String>,
     files: PathBuf,
-    /// Those whose disks take nothing: their processes do not even end.
+    /// The hosts whose disks are frozen. Their processes cannot exit until the disk is thawed.
     frozen: Vec<usize>,
     processes: Vec<Option<NodeProcess>>,
     _reaper: Reaper,
@@ -43,12 +43,12 @@ impl Drop for Namespaces {
     }
 }
 
-/// Whether this process may make network namespaces: that takes root, and the tool.
+/// Returns whether this process can create network namespaces, which requires root and `ip`.
 pub fn may_make_namespaces() -> bool {
     rustix::process::geteuid().is_root() && run("ip", &["netns", "list"]).is_ok()
 }
 
-/// Whether a file can serve as a disk here, as [`super::Lab::give_real_disk`] wants it.
+/// Returns whether this machine has loop devices and `mkfs.ext4`, which [`super::Lab::give_real_disk`] needs.
 pub fn may_make_disks() -> bool {
     run("losetup", &["--find"]).is_ok() && run("mkfs.ext4", &["-V"]).is_ok()
 }
@@ -64,7 +64,7 @@ impl Namespaces {
         let lab = format!("cl{}x{:02}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
         let namespaces: Vec<String> = names.iter().map(|(name, ..)| format!("{lab}-{name}")).collect();
         let cables: Vec<String> = (0..names.len()).map(|index| outside(&lab, index)).collect();
-        // A namespace may outlive its name for a while, in connections that are still ending: its cable must not.
+        // Closing connections can keep a deleted namespace alive, so the script deletes the veth pairs explicitly.
         let script = format!(
             "for d in \"$1\"/data/*; do mountpoint -q \"$d\" && fsfreeze --unfreeze \"$d\"; done\n\
              for n in {}; do ip netns pids $n | xargs -r kill -9; ip netns del $n; done\n\
@@ -77,7 +77,7 @@ impl Namespaces {
         let reaper = Reaper::new(&script, files)?;
         run("ip", &["link", "add", &lab, "type", "bridge"])?;
         run("ip", &["link", "set", &lab, "up"])?;
-        // A Docker engine lets nothing pass that it was not told of; where there is none, nothing is in the way.
+        // Docker's firewall drops traffic on unknown bridges. Without Docker this command fails and is not needed.
         let _ = run("iptables", &["-w", "-I", "DOCKER-USER", "-i", &lab, "-o", &lab, "-j", "ACCEPT"]);
         let [a, b] = NETWORK;
         let mut addresses = Vec::new();
@@ -137,7 +137,7 @@ impl Namespaces {
             .ok_or_else(|| io::Error::other(format!("no node is running in {name}")))
     }
 
-    /// The process in which the node runs.
+    /// Returns the ID of the node's process.
     pub(super) fn pid(&mut self, index: usize) -> io::Result<u32> {
         self.process(index).map(|process| process.id())
     }
@@ -146,7 +146,7 @@ impl Namespaces {
         let is_frozen = self.frozen.contains(&index);
         let process = self.process(index)?;
         process.kill();
-        // Else it ends when its disk answers.
+        // A process on a frozen disk exits only after the thaw.
         if !is_frozen {
             process.wait_or_kill(STOP_TIME_MAX);
         }
@@ -178,7 +178,7 @@ impl Namespaces {
         self.files.join("data").join(&self.names[index])
     }
 
-    /// What is on it goes; a disk of its own stays.
+    /// Erases the contents of the data directory. A disk that is mounted there stays mounted.
     pub(super) fn lose_disk(&mut self, index: usize) -> io::Result<()> {
         for entry in std::fs::read_dir(self.data(index))? {
             let path = entry?.path();
@@ -195,7 +195,7 @@ impl Namespaces {
         run("mount", &["-t", "tmpfs", "-o", &size, &self.names[index], &place]).map(drop)
     }
 
-    /// One that can be made to hang.
+    /// Mounts an ext4 loop device, which can be frozen, on the data directory. Returns that directory.
     pub(super) fn give_real_disk(&mut self, index: usize, mib: u32) -> io::Result<PathBuf> {
         let data = self.data(index);
         let image = self.files.join(format!("disk_{index}"));
@@ -210,7 +210,7 @@ impl Namespaces {
 
     pub(super) fn freeze_disk(&mut self, index: usize) -> io::Result<()> {
         let data = self.data(index).display().to_string();
-        // Else it would be the disk of this machine.
+        // Without a mount there, `fsfreeze` could freeze this machine's own disk.
         run("mountpoint", &["-q", &data])?;
         run("fsfreeze", &["--freeze", &data])?;
         self.frozen.push(index);
@@ -260,7 +260,7 @@ impl Namespaces {
     }
 }
 
-/// The end of a host's cable that is plugged into the bridge.
+/// Returns the name of the bridge's end of a host's veth pair.
 fn outside(lab: &str, index: usize) -> String {
     format!("{lab}h{index}")
 }

@@ -1,4 +1,4 @@
-//! What can be done to the network of a lab: by its cables, and by rules in each host's own namespace.
+//! Network faults. They take a host's interface down, or add iptables rules in its own namespace.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use crate::tool::run;
 use crate::{Lab, MadeOf};
 
 impl Lab {
-    /// The file that stands for a host's network.
+    /// Opens a host's network namespace.
     pub fn network(&mut self, index: usize) -> io::Result<std::fs::File> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => {
@@ -17,7 +17,7 @@ impl Lab {
         }
     }
 
-    /// Pulls a host's cable.
+    /// Disconnects a host from the network.
     pub fn disconnect(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.disconnect(index),
@@ -25,7 +25,7 @@ impl Lab {
         }
     }
 
-    /// Plugs it in again.
+    /// Reconnects a host.
     pub fn connect(&mut self, index: usize) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.connect(index, self.hosts[index].address.ip()),
@@ -33,7 +33,7 @@ impl Lab {
         }
     }
 
-    /// Plugs it in again where its address is another one. Only containers can, for only they have names.
+    /// Reconnects a host with another IP address. Only containers support this, because only they have host names.
     pub fn connect_at(&mut self, index: usize, ip: IpAddr) -> io::Result<()> {
         match &mut self.made_of {
             MadeOf::Containers(containers) => containers.connect(index, ip),
@@ -43,38 +43,37 @@ impl Lab {
         }
     }
 
-    /// From now on nothing that `from` sends arrives at `to`; the other direction is as it was.
+    /// Drops all packets from `from` to `to`. The other direction is unaffected.
     pub fn cut(&mut self, from: usize, to: usize) -> io::Result<()> {
         let source = self.hosts[from].address.ip().to_string();
         self.rules(to, &["-A", "INPUT", "-s", &source, "-j", "DROP"])
     }
 
-    /// From now on nothing passes between the two, in either direction.
+    /// Drops all packets between two hosts, in both directions.
     pub fn part(&mut self, a: usize, b: usize) -> io::Result<()> {
         self.cut(a, b)?;
         self.cut(b, a)
     }
 
-    /// From now on nothing arrives at a host.
+    /// Drops all packets that arrive at a host.
     pub fn deafen(&mut self, index: usize) -> io::Result<()> {
         self.rules(index, &["-A", "INPUT", "-i", "eth0", "-j", "DROP"])
     }
 
-    /// From now on nothing that a host sends arrives anywhere.
+    /// Drops all packets that a host sends.
     pub fn silence(&mut self, index: usize) -> io::Result<()> {
         self.rules(index, &["-A", "OUTPUT", "-o", "eth0", "-j", "DROP"])
     }
 
-    /// From now on `share` (0 to 1) of the packets that arrive at a host are lost.
+    /// Drops the fraction `share` (0 to 1) of the packets that arrive at a host.
     pub fn lose(&mut self, index: usize, share: f64) -> io::Result<()> {
         let share = share.to_string();
         let lossy = ["-m", "statistic", "--mode", "random", "--probability", &share, "-j", "DROP"];
         self.rules(index, &[&["-A", "INPUT"][..], &lossy].concat())
     }
 
-    /// From now on no packet of more than `most` bytes passes between this host and the others, in either direction,
-    /// and nobody is told: a tunnel behind a firewall. This is so of connections that are made afterwards, for those
-    /// that there are hand the kernel several packets as one.
+    /// Silently drops packets of more than `max_bytes` bytes to and from a host, as a tunnel behind a firewall does.
+    /// This works only for later connections, because existing ones still hand the kernel several packets as one.
     pub fn lose_large(&mut self, index: usize, most: u16) -> io::Result<()> {
         let source = self.hosts[index].address.ip().to_string();
         let large = format!("{}:65535", most + 1);
@@ -89,7 +88,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Takes back every cut and every loss. A container that does not run has taken its rules with it.
+    /// Removes all drop rules. A stopped container has already lost its rules.
     pub fn heal_all(&mut self) -> io::Result<()> {
         let has_rules = |index: &usize| match &self.made_of {
             MadeOf::Containers(containers) => containers.pid(*index).is_ok_and(|pid| pid != 0),
@@ -98,7 +97,7 @@ impl Lab {
         (0..self.hosts.len()).filter(has_rules).try_for_each(|index| self.rules(index, &["-F"]))
     }
 
-    /// Whether rules can be made: that takes root, and the tools.
+    /// Returns whether this process can add iptables rules, which requires root, `nsenter` and `iptables`.
     pub fn may_break_networks() -> bool {
         run("nsenter", &["--net=/proc/self/ns/net", "iptables", "-V"]).is_ok()
     }

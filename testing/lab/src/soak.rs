@@ -1,4 +1,4 @@
-//! A cluster in which nobody dies, on a network that loses packets or delays them: what it thinks, and what it sends.
+//! `lab soak`: counts the events and the traffic of a healthy cluster under packet loss and delay.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,13 +14,13 @@ use crate::bench::{ClusterArgs, HostBench};
 use crate::delay::Delay;
 use crate::{HostFault, Lab};
 
-/// After all are linked: more links are still being made.
+/// The wait after every peer has a link, because peers are still adding links then.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// What Ethernet puts before each packet. The kernel counts it, and other networks have something else.
+/// The size of an Ethernet header. The kernel counts it, but the results exclude it because other networks differ.
 const ETHERNET_BYTES: u64 = 14;
 
-/// The events that are counted, in the logs of all nodes together.
+/// The events to count, summed over all nodes.
 const COUNTED: [&str; 5] = ["DEAD_CONFIRMED", "SUSPICION", "LINK_DOWN", "LEADER", "QUORUM_LOST"];
 
 /// Command-line options for `lab soak`.
@@ -56,7 +56,7 @@ pub struct SoakArgs {
     results: ResultsArgs,
 }
 
-/// Measures. The network is good until the cluster has formed.
+/// Runs `lab soak` and prints the results. Loss and delay start after the cluster has formed.
 pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     let mut bench = args.cluster.form()?;
     logs::settle(SETTLE_TIME, || bench.events());
@@ -86,7 +86,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
         );
         results.add(name, line, &[("packets_per_second", packets), ("bytes_per_second", bytes)]);
     }
-    // Seeds that decide nothing remove nobody either.
+    // Seeds that cannot commit would also remove no member, so check that a real death is still confirmed.
     let ms = bench.die(HostFault::Kill)?.last.as_secs_f64() * 1e3;
     results.add(
         "death",
@@ -104,7 +104,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How often each event is logged in that time.
+/// Counts the events that are logged during `time`, by name.
 fn count_lines(bench: &mut HostBench, time: Duration) -> BTreeMap<String, u64> {
     let mut lines = BTreeMap::new();
     logs::settle(time, || {
@@ -115,14 +115,14 @@ fn count_lines(bench: &mut HostBench, time: Duration) -> BTreeMap<String, u64> {
     lines
 }
 
-/// The packets and bytes that all hosts of a role have sent so far.
+/// Returns the packets and bytes that all hosts of a role have sent so far.
 fn sent(lab: &mut Lab, role: Role) -> io::Result<(u64, u64)> {
     let mut all = (0, 0);
     for index in lab.of(role) {
         let path = format!("/proc/{}/net/dev", lab.pid(index)?);
         let text = std::fs::read_to_string(&path)?;
         let line = text.lines().find_map(|line| line.trim().strip_prefix("eth0:")).unwrap_or_default();
-        // Eight numbers tell what was received.
+        // The first eight fields are receive counters.
         let mut numbers = line.split_whitespace().skip(8).map(str::parse::<u64>);
         let (Some(Ok(bytes)), Some(Ok(packets))) = (numbers.next(), numbers.next()) else {
             return Err(io::Error::other(format!("{path} has no transmit counters for eth0")));

@@ -1,4 +1,4 @@
-//! What keeps a node from its work without ending it.
+//! Faults that impair a process without ending it.
 
 use std::io;
 use std::process::{Child, Command, Stdio};
@@ -10,29 +10,29 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::tool::run;
 
-/// Of so much time ..
+/// The period of the starvation cycle.
 const SHARED: Duration = Duration::from_millis(100);
 
-/// .. a starved process has this much, as under a quota of 5 % of a core.
+/// The time that a starved process runs in each period, as under a CPU quota of 5 %.
 const SHARE: Duration = Duration::from_millis(5);
 
-/// How often it is looked whether the tool has begun.
+/// The interval at which to check whether `strace` has attached.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// Longer than anybody looks at what becomes of it, in the unit of the tool: microseconds.
+/// The `strace` option that delays every system call by 10 minutes, which outlasts any test.
 const DELAY: &str = "inject=all:delay_enter=600000000";
 
-/// It ends when this is dropped.
+/// An impairment of a process. It ends when it is dropped.
 #[derive(Debug)]
 pub(super) enum Strain {
-    /// What holds its main thread, while the others go on.
+    /// The `strace` process that blocks the main thread. The other threads keep running.
     Deadlock(Child),
-    /// What lets it run only now and then.
+    /// The stop channel and the handle of the thread that keeps stopping and continuing the process.
     Hunger(Option<Sender<()>>, Option<JoinHandle<()>>),
 }
 
 impl Strain {
-    /// The thread in which a node decides makes no further step; its others do, and its kernel answers.
+    /// Blocks the node's protocol thread. Its other threads keep running, and its kernel answers.
     pub(super) fn deadlock(pid: u32) -> io::Result<Self> {
         let mut tracer = Command::new("strace");
         tracer.args(["-qq", "-o", "/dev/null", "-e", DELAY, "-p", &pid.to_string()]);
@@ -43,7 +43,7 @@ impl Strain {
         Ok(strain)
     }
 
-    /// An error where this machine lets nobody do that.
+    /// Waits until `strace` has attached. Returns an error if this machine forbids that.
     fn wait_for_tracer(&mut self, pid: u32) -> io::Result<()> {
         let Strain::Deadlock(tracer) = self else { return Ok(()) };
         while std::fs::read_to_string(format!("/proc/{pid}/status"))?.contains("TracerPid:\t0\n") {
@@ -91,7 +91,7 @@ impl Drop for Strain {
     }
 }
 
-/// From now on a process may open nothing: no connection, and no file.
+/// Prevents a process from opening files and connections.
 pub(super) fn take_descriptors(pid: u32) -> io::Result<()> {
     run("prlimit", &["--pid", &pid.to_string(), "--nofile=0:"]).map(drop)
 }

@@ -1,15 +1,16 @@
-//! Running the tools of this machine.
+//! Runs external commands.
 
 use std::io;
 use std::process::{Command, Stdio};
 
-/// Runs a tool to its end and returns what it printed; an error carries the command and what the tool said of it.
+/// Runs a command and returns its trimmed stdout. An error contains the command line and its stderr.
 pub(super) fn run(tool: &str, args: &[&str]) -> io::Result<String> {
     let output = Command::new(tool).args(args).stdin(Stdio::null()).output();
     let failed = |why: &str| io::Error::other(format!("{tool} {}: {}", args.join(" "), why.trim()));
     let output = output.map_err(|e| failed(&e.to_string()))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(failed(&String::from_utf8_lossy(&output.stderr))),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    } else {
+        Err(failed(&String::from_utf8_lossy(&output.stderr)))
     }
 }

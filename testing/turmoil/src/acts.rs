@@ -1,4 +1,4 @@
-//! What is done to hosts, and what may become of the nodes on them.
+//! Applies scheduled faults to hosts, and checks the nodes that exit.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -16,10 +16,10 @@ use coterie_simulator::check::observed::Observed;
 use coterie_simulator::check::report::Violation;
 use coterie_simulator::model::host::Host;
 
-/// So many operations a commit is on a disk, at least.
+/// A lower bound on the disk operations in one commit.
 const OPERATIONS_OF_A_COMMIT: u32 = 12;
 
-/// How long a seed that is to end waits for the operation of its disk on which it does.
+/// How long a pending crash waits for the disk operation at which it is to happen.
 const ENDS_WITHIN_TICKS: u64 = 3_000;
 
 impl NodeCluster {
@@ -43,51 +43,51 @@ impl NodeCluster {
             Act::Slow(host, latency) => self.slow_down(*host, *latency),
             Act::FillDisk(host, is_full) => {
                 self.common.disks[host].set_full(*is_full);
-                self.note_trouble(*host);
+                self.update_disk_fault(*host);
             }
             Act::BreakDisk(host, is_broken) => {
                 self.common.disks[host].set_broken(*is_broken);
-                self.note_trouble(*host);
+                self.update_disk_fault(*host);
             }
-            // Where a majority needs every seed, nobody could make good what one forgets.
+            // If the quorum needs every seed, the cluster cannot recover from a lost disk.
             Act::ReplaceDisk(_) if !self.can_spare_one() => {}
             Act::ReplaceDisk(host) => {
                 self.end(*host, End::Killed);
                 self.end_now(*host);
                 if !self.common.disks[host].is_empty() {
-                    let seat = self.common.seat_of(&host.address().to_string());
-                    self.forgetful.insert(*host, seat);
+                    let seed_id = self.common.seed_id_at(&host.address().to_string());
+                    self.wiped.insert(*host, seed_id);
                 }
                 self.common.disks[host].replace();
             }
-            // A peer that was away knows no others than those of its list.
+            // A peer that was away knows only the seeds in its seed list, so one of them must remain.
             Act::Change(SeedChange::Remove(name)) if !self.is_one_listed_without(name) => {}
-            Act::Change(change) => self.common.want(change.clone()),
+            Act::Change(change) => self.common.queue_change(change.clone()),
         }
         self.update_truth();
     }
 
-    /// Whether the disk of a host is not the one on which its seed took the seat that it has.
-    pub(super) fn is_forgetful(&self, host: Host) -> bool {
-        let seat = self.common.seat_of(&host.address().to_string());
-        self.forgetful.get(&host).is_some_and(|lost| *lost == seat)
+    /// Returns whether the host's disk was replaced after its current seed record was created.
+    pub(super) fn has_wiped_disk(&self, host: Host) -> bool {
+        let seed_id = self.common.seed_id_at(&host.address().to_string());
+        self.wiped.get(&host).is_some_and(|lost| *lost == seed_id)
     }
 
-    /// Whether a majority is left of those that vote, and of those that are to: a change on its way cannot be made
-    /// without one, nor taken back.
+    /// Returns whether both the current and the desired voters keep a quorum without one seed. A pending change can be
+    /// neither completed nor undone without a quorum.
     fn can_spare_one(&self) -> bool {
         let seen = self.common.seen.borrow();
         let registry = seen.checker.truth().registry();
-        // Before the founding none are wanted.
+        // Before bootstrap there are no desired voters.
         let wanted = Some(registry.voters_wanted().len()).filter(|seeds| *seeds > 0);
         let mut sets = registry.seed_sets().iter().map(BTreeSet::len).chain(wanted);
         sets.all(|seeds| majority(seeds) < seeds)
     }
 
-    /// Whether a seed of the list that all peers have is left, when this one goes and all those that are to go.
+    /// Returns whether a seed of the peers' seed list remains after `name` and all pending removals are gone.
     fn is_one_listed_without(&self, name: &str) -> bool {
         let changes = self.common.changes.borrow();
-        let goes = |address: &str| {
+        let is_removed = |address: &str| {
             address == name
                 || changes
                     .iter()
@@ -95,18 +95,19 @@ impl NodeCluster {
         };
         let seen = self.common.seen.borrow();
         let mut listed = (0..self.schedule.seeds).map(|index| Host::Seed(index).address().to_string());
-        listed.any(|address| seen.seat_at(&address).is_some() && !goes(&address))
+        listed.any(|address| seen.seed_record_at(&address).is_some() && !is_removed(&address))
     }
 
-    /// A disk may be full and broken at a time, and when the one is over it is still the other.
-    fn note_trouble(&mut self, host: Host) {
-        match self.common.disks[&host].is_well() {
-            true => self.troubled.remove(&host),
-            false => self.troubled.insert(host),
-        };
+    /// Updates `faulty_disks`. A disk can be both full and broken, so the end of one fault may leave the other.
+    fn update_disk_fault(&mut self, host: Host) {
+        if self.common.disks[&host].is_healthy() {
+            self.faulty_disks.remove(&host);
+        } else {
+            self.faulty_disks.insert(host);
+        }
     }
 
-    /// A node ends: a seed in the middle of its next commit, if there is one soon.
+    /// Crashes a node. A seed crashes in the middle of its next commit, if one comes soon.
     fn end(&mut self, host: Host, end: End) {
         if !self.is_running(host) || self.ending.contains_key(&host) {
             return;
@@ -130,14 +131,14 @@ impl NodeCluster {
             self.mark("ended_in_mid_operation");
         }
         if end == End::WithoutPower {
-            // Of what it still had under way nothing arrives.
-            self.dark.insert(host);
+            // The host's packets in flight must not arrive.
+            self.unpowered.insert(host);
             self.update_holding();
         }
         self.clear(host);
     }
 
-    /// No node runs there any more; the host is as new.
+    /// Removes a host's node and resets the host.
     fn clear(&mut self, host: Host) {
         self.common.up.borrow_mut().remove(&host);
         self.common.peers.borrow_mut().remove(&host);
@@ -145,24 +146,26 @@ impl NodeCluster {
         self.sim.bounce(host.address().ip());
     }
 
-    /// A node has ended by itself: for that it must have had a reason.
-    pub(super) fn fell(&mut self, host: Host, why: Option<String>) -> Result<(), Violation> {
+    /// Handles a node that exited by itself. Returns a violation unless an injected fault or a request explains the
+    /// exit.
+    pub(super) fn handle_exit(&mut self, host: Host, reason: Option<String>) -> Result<(), Violation> {
         if self.ending.contains_key(&host) {
-            // What it was doing on its disk failed as that ended.
+            // The node's disk operation failed because of the pending crash.
             self.end_now(host);
             return Ok(());
         }
-        // In order: a peer was told to leave, a seed has heard that it was removed.
-        let in_order = || if let Host::Seed(_) = host { "it was removed" } else { "it left" }.to_owned();
-        let what = why.unwrap_or_else(in_order);
+        // A graceful exit means that a peer left on request, or that a seed learned of its removal.
+        let graceful_reason =
+            || if let Host::Seed(_) = host { "it was removed" } else { "it left" }.to_owned();
+        let what = reason.unwrap_or_else(graceful_reason);
         let name = host.address().to_string();
-        let seat = self.common.seen.borrow().seat_at(&name);
+        let record = self.common.seen.borrow().seed_record_at(&name);
         let reasons = [
-            ("data directory is empty", "seeds_without_directory", self.is_forgetful(host)),
-            ("was removed", "seeds_removed", seat.is_none_or(|(_, is_taken)| !is_taken)),
-            ("the log has stopped", "seeds_without_disk", self.troubled.contains(&host)),
-            ("no storage space", "seeds_without_disk", self.troubled.contains(&host)),
-            ("the disk returned an error", "seeds_without_disk", self.troubled.contains(&host)),
+            ("data directory is empty", "seeds_without_directory", self.has_wiped_disk(host)),
+            ("was removed", "seeds_removed", record.is_none_or(|(_, is_taken)| !is_taken)),
+            ("the log has stopped", "seeds_without_disk", self.faulty_disks.contains(&host)),
+            ("no storage space", "seeds_without_disk", self.faulty_disks.contains(&host)),
+            ("the disk returned an error", "seeds_without_disk", self.faulty_disks.contains(&host)),
             ("it left", "departures", self.leaving.remove(&host)),
         ];
         let known = reasons.iter().find(|(text, _, may)| *may && what.contains(text));
@@ -189,32 +192,33 @@ impl NodeCluster {
 
     pub(super) fn start(&mut self, host: Host) {
         self.end_now(host);
-        if self.dark.remove(&host) {
+        if self.unpowered.remove(&host) {
             self.update_holding();
         }
-        if self.wanted.contains(&host) && self.common.up.borrow_mut().insert(host) {
+        if self.startable.contains(&host) && self.common.up.borrow_mut().insert(host) {
             self.leaving.remove(&host);
             self.sim.bounce(host.address().ip());
         }
     }
 
-    /// The operator's change is made: whoever has a seat that nobody has taken yet begins anew, once the one who had it
-    /// before has stopped by itself. Until then its vote may be needed. Returns whether there is nothing left to do.
+    /// Reacts to a completed seed change. If the address has a seed record without a directory ID, starts a seed there
+    /// on an empty disk. It first waits for the previous seed to exit, because its vote may still be needed. Returns
+    /// whether the reaction is complete.
     pub(super) fn follow(&mut self, change: &SeedChange) -> bool {
         let name = change.address();
         let Some(host) = name.parse().ok().and_then(Host::at) else { return true };
-        let seat = self.common.seen.borrow().seat_at(name);
-        if seat.is_some_and(|(_, is_taken)| !is_taken) {
-            if self.is_running(host) && !self.is_forgetful(host) {
+        let record = self.common.seen.borrow().seed_record_at(name);
+        if record.is_some_and(|(_, is_taken)| !is_taken) {
+            if self.is_running(host) && !self.has_wiped_disk(host) {
                 return false;
             }
-            // A directory from before the seat is of no use any more.
+            // A data directory that predates the seed record is useless.
             self.end(host, End::Killed);
             self.end_now(host);
             self.common.disks[&host].replace();
-            self.troubled.remove(&host);
-            self.forgetful.remove(&host);
-            self.wanted.insert(host);
+            self.faulty_disks.remove(&host);
+            self.wiped.remove(&host);
+            self.startable.insert(host);
             self.start(host);
         }
         true

@@ -1,4 +1,4 @@
-//! The loop of simulated time, and the wait until the cluster is one again.
+//! The simulation loop: it injects the scheduled faults, heals them, and waits for the cluster to converge.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,48 +17,49 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
 use super::disk::{Disk, End};
-use super::hosts::{Common, Fallen, add_to, hosts, seed_hosts};
+use super::hosts::{Common, ExitedNode, add_to, hosts, seed_hosts};
 use super::schedule::{Act, Schedule};
 use super::seen::{PeerTap, SeedTap, Seen};
 use coterie_simulator::check::report::{RunReport, Violation};
 use coterie_simulator::model::host::Host;
 use coterie_simulator::sink::Sink;
 
-/// Within how long everything must be well again.
+/// The time limit for convergence after the faults are healed.
 const CONVERGES_WITHIN: Duration = Duration::from_secs(150);
 
-/// How often it is looked at whether it is.
+/// The interval at which convergence is checked.
 const SETTLE_EVERY_TICKS: u64 = 250;
 
-/// The day on which everything happens.
+/// The simulated wall-clock time at the start, since the Unix epoch.
 const DAY: Duration = Duration::from_secs(1_800_000_000);
 
-/// A cluster under way.
+/// The state of one run.
 pub(super) struct NodeCluster {
     pub(super) schedule: Schedule,
     pub(super) sim: turmoil::Sim<'static>,
     pub(super) common: Common,
     pub(super) rng: ChaCha8Rng,
     pub(super) ticks: u64,
-    /// Where a node may be started: spare seeds only once they were added.
-    pub(super) wanted: BTreeSet<Host>,
-    /// Seeds that are about to end on a certain operation of their disk, and when they do at the latest.
+    /// The hosts on which a node may start. A spare seed is included only once it was added.
+    pub(super) startable: BTreeSet<Host>,
+    /// Seeds that will crash at a chosen disk operation, with the tick by which they crash at the latest.
     pub(super) ending: BTreeMap<Host, (End, u64)>,
-    /// Changes that the operator has made, and that hosts have to follow yet.
-    pub(super) followed: Vec<SeedChange>,
-    /// Peers that were told to leave.
+    /// Completed seed changes to which the hosts have yet to react.
+    pub(super) changes_to_follow: Vec<SeedChange>,
+    /// Peers that were asked to leave.
     pub(super) leaving: BTreeSet<Host>,
-    /// What is held back, by who is on one side of it, and until which tick.
+    /// The active partitions: the hosts on one side, and the tick at which the partition ends.
     pub(super) held: Vec<(Vec<Host>, u64)>,
-    /// Whose packets take how long at most.
+    /// The maximum latency of each slowed host.
     pub(super) slow: BTreeMap<Host, Duration>,
-    /// Hosts without power: nothing arrives there, and nobody is told.
-    pub(super) dark: BTreeSet<Host>,
-    /// Seeds whose disk is full, or returns errors.
-    pub(super) troubled: BTreeSet<Host>,
-    /// Seeds whose disk was replaced, with the seat that they then had: no longer theirs once that is another.
-    pub(super) forgetful: BTreeMap<Host, Option<SeedId>>,
-    /// Between whom turmoil holds messages back just now.
+    /// Hosts without power. No packet reaches them, and senders get no error.
+    pub(super) unpowered: BTreeSet<Host>,
+    /// Seeds whose disk is full or returns errors.
+    pub(super) faulty_disks: BTreeSet<Host>,
+    /// Seeds whose disk was replaced, with their seed ID at that time. An entry is obsolete once the address has
+    /// another ID.
+    pub(super) wiped: BTreeMap<Host, Option<SeedId>>,
+    /// The pairs of hosts between which turmoil currently holds messages.
     pub(super) holding: BTreeSet<(Host, Host)>,
 }
 
@@ -85,7 +86,7 @@ impl NodeCluster {
             disks: seed_hosts(&schedule).zip(1..).map(disk).collect(),
             up: Rc::new(RefCell::new(all.clone())),
             peers: Rc::default(),
-            fallen: Rc::default(),
+            exited: Rc::default(),
             changes: Rc::default(),
             changed: Rc::default(),
         };
@@ -97,15 +98,15 @@ impl NodeCluster {
             common,
             rng,
             ticks: 0,
-            wanted: all,
+            startable: all,
             ending: BTreeMap::new(),
-            followed: Vec::new(),
+            changes_to_follow: Vec::new(),
             leaving: BTreeSet::new(),
             held: Vec::new(),
             slow: BTreeMap::new(),
-            dark: BTreeSet::new(),
-            troubled: BTreeSet::new(),
-            forgetful: BTreeMap::new(),
+            unpowered: BTreeSet::new(),
+            faulty_disks: BTreeSet::new(),
+            wiped: BTreeMap::new(),
             holding: BTreeSet::new(),
         }
     }
@@ -120,7 +121,7 @@ impl NodeCluster {
         }
         self.heal();
         self.settle()?;
-        self.have_members_speak();
+        self.broadcast_final_messages();
         self.settle()?;
         Ok(self.report())
     }
@@ -134,19 +135,19 @@ impl NodeCluster {
         if let Err(error) = stepped {
             panic!("a host failed: {error}");
         }
-        let fallen: Vec<Fallen> = self.common.fallen.borrow_mut().drain(..).collect();
-        for (host, why) in fallen {
-            self.fell(host, why)?;
+        let exited: Vec<ExitedNode> = self.common.exited.borrow_mut().drain(..).collect();
+        for (host, reason) in exited {
+            self.handle_exit(host, reason)?;
         }
         let due = |(host, (_, latest)): (&Host, &(End, u64))| {
             (self.common.disks[host].has_ended() || self.ticks >= *latest).then_some(*host)
         };
         let due: Vec<Host> = self.ending.iter().filter_map(due).collect();
         due.into_iter().for_each(|host| self.end_now(host));
-        self.followed.extend(self.common.changed.borrow_mut().drain(..));
-        let mut followed = std::mem::take(&mut self.followed);
-        followed.retain(|change| !self.follow(change));
-        self.followed = followed;
+        self.changes_to_follow.extend(self.common.changed.borrow_mut().drain(..));
+        let mut changes_to_follow = std::mem::take(&mut self.changes_to_follow);
+        changes_to_follow.retain(|change| !self.follow(change));
+        self.changes_to_follow = changes_to_follow;
         if std::mem::take(&mut self.common.seen.borrow_mut().is_truth_stale) {
             self.update_truth();
         }
@@ -164,63 +165,65 @@ impl NodeCluster {
         self.common.seen.borrow_mut().marks.hit(mark);
     }
 
-    /// Whatever was wrong is wrong no longer; peers that are dead stay dead.
+    /// Heals all faults and restarts the seeds. Dead peers stay dead.
     fn heal(&mut self) {
         self.common.seen.borrow_mut().hash("all faults healed");
         self.ending.keys().copied().collect::<Vec<_>>().into_iter().for_each(|host| self.end_now(host));
         self.held.clear();
-        self.dark.clear();
-        self.troubled.clear();
+        self.unpowered.clear();
+        self.faulty_disks.clear();
         self.update_holding();
         for host in std::mem::take(&mut self.slow).into_keys() {
             self.slow_down(host, self.schedule.latency);
         }
         self.common.disks.values().for_each(|disk| disk.set_full(false));
         self.common.disks.values().for_each(|disk| disk.set_broken(false));
-        // What could not be changed until now may not be possible at all; but whoever lost his disk needs another seat.
+        // Drop the pending changes, which may be impossible by now. A seed that lost its disk still needs to be
+        // replaced.
         self.common.changes.borrow_mut().clear();
-        for host in self.forgetful.keys().filter(|host| self.is_forgetful(**host)) {
-            self.common.want(SeedChange::Replace { address: host.address().to_string(), force: false });
+        for host in self.wiped.keys().filter(|host| self.has_wiped_disk(**host)) {
+            self.common
+                .queue_change(SeedChange::Replace { address: host.address().to_string(), force: false });
         }
         seed_hosts(&self.schedule).for_each(|host| self.start(host));
         self.update_truth();
     }
 
-    fn have_members_speak(&mut self) {
+    fn broadcast_final_messages(&mut self) {
         let handles: Vec<_> = self.common.peers.borrow().iter().map(|(host, h)| (*host, h.clone())).collect();
         for (host, handle) in handles {
             let address = host.address();
             let is_member =
                 self.common.seen.borrow().peer(address).is_some_and(|core| core.incarnation().is_some());
             if is_member {
-                let words = Bytes::from(format!("the last words of {host}"));
-                // There is room in its inbox: nothing happens between two ticks.
-                let _ = pin!(handle.broadcast(words.clone())).poll(&mut Context::from_waker(Waker::noop()));
-                self.common.seen.borrow_mut().last_words.push((address, words));
+                let content = Bytes::from(format!("the last words of {host}"));
+                // One poll is enough, because the peer's inbox has room and nothing runs between two ticks.
+                let _ = pin!(handle.broadcast(content.clone())).poll(&mut Context::from_waker(Waker::noop()));
+                self.common.seen.borrow_mut().last_words.push((address, content));
             }
         }
     }
 
-    /// A seat whose seed does not take part.
-    fn empty_seat(&self, seen: &Seen) -> Option<(&'static str, String)> {
-        let mut seats = seed_hosts(&self.schedule).filter_map(|host| {
-            let (id, _) = seen.seat_at(&host.address().to_string())?;
+    /// Returns a violation for a seed record whose seed is not ready, if there is one.
+    fn unready_seed(&self, seen: &Seen) -> Option<(&'static str, String)> {
+        let mut records = seed_hosts(&self.schedule).filter_map(|host| {
+            let (id, _) = seen.seed_record_at(&host.address().to_string())?;
             Some((host, id))
         });
-        let (host, id) = seats.find(|(host, id)| !seen.takes_part(host.address(), *id))?;
+        let (host, id) = records.find(|(host, id)| !seen.is_ready(host.address(), *id))?;
         Some(("seats", format!("{host} is not ready as seed {id}")))
     }
 
-    /// A seat that was asked for, and not answered, may be made after all: the operator finds it, and starts its seed.
+    /// Starts the seeds whose addition committed although the request got no answer, as an operator would.
     fn start_late_seeds(&mut self) {
         let is_empty = |host: &Host| {
-            let seat = self.common.seen.borrow().seat_at(&host.address().to_string());
-            !self.is_running(*host) && seat.is_some_and(|(_, is_taken)| !is_taken)
+            let record = self.common.seen.borrow().seed_record_at(&host.address().to_string());
+            !self.is_running(*host) && record.is_some_and(|(_, is_taken)| !is_taken)
         };
         let late: Vec<Host> = seed_hosts(&self.schedule).filter(is_empty).collect();
         let added =
             late.iter().map(|host| SeedChange::Add { address: host.address().to_string(), key: None });
-        self.followed.extend(added);
+        self.changes_to_follow.extend(added);
     }
 
     fn settle(&mut self) -> Result<(), Violation> {
@@ -232,10 +235,10 @@ impl NodeCluster {
             self.start_late_seeds();
             let seen = self.common.seen.borrow();
             let changes = self.common.changes.borrow();
-            let waits = changes.front().map(|wanted| &wanted.change).or(self.followed.first());
-            let unsettled = match waits {
+            let pending = changes.front().map(|pending| &pending.change).or(self.changes_to_follow.first());
+            let unsettled = match pending {
                 Some(change) => Some(("seats", format!("the seed change {change:?} is still pending"))),
-                None => self.empty_seat(&seen).or_else(|| seen.unsettled()),
+                None => self.unready_seed(&seen).or_else(|| seen.unsettled()),
             };
             match unsettled {
                 None => return Ok(()),
@@ -254,7 +257,7 @@ impl NodeCluster {
             self.common.seen.borrow_mut().ended(host);
         }
         let simulated = self.sim.elapsed();
-        // The nodes end before what looks on.
+        // Drop the nodes before reading the observations.
         drop(self.sim);
         let seen = self.common.seen.borrow();
         RunReport {

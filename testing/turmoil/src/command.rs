@@ -1,4 +1,4 @@
-//! The program `simulate-nodes`: runs of real nodes, as many as one likes.
+//! The `simulate-nodes` command, which executes any number of simulation runs with real nodes.
 
 use clap::Parser;
 use coterie_common::net::Failure;
@@ -7,9 +7,9 @@ use coterie_simulator::check::report::{RunReport, Violation};
 use coterie_simulator::runner::{self, RunnerArgs, print};
 use coterie_simulator::sink::Sink;
 
-use super::{run, run_and_tell, run_apart};
+use super::{run, run_child, run_in_child};
 
-/// What repeats a run, in the directory of this crate.
+/// The command that reproduces a run, when it is typed in this crate's directory.
 const PROGRAM: &str = "cargo sim";
 
 /// Run real nodes and Raft with simulated time, network and disks, and check their invariants
@@ -26,10 +26,10 @@ pub struct SimulateNodesArgs {
     apart: bool,
 }
 
-/// Runs them, and fails at the first that fails.
+/// Executes the runs, and stops at the first violation.
 pub fn execute(args: &SimulateNodesArgs) -> Result<(), Failure> {
     if args.apart {
-        run_and_tell(args.runner.from.unwrap_or_default(), args.lying_disks);
+        run_child(args.runner.from.unwrap_or_default(), args.lying_disks);
         return Ok(());
     }
     let run_one = |number| run_one(args, number);
@@ -38,16 +38,17 @@ pub fn execute(args: &SimulateNodesArgs) -> Result<(), Failure> {
 }
 
 fn run_one(args: &SimulateNodesArgs, number: u64) -> Result<RunReport, Violation> {
-    match args.runner.tell {
-        true => run(number, args.lying_disks, Sink::to(|line| print(line))),
-        false => run_apart(number, args.lying_disks),
+    if args.runner.tell {
+        run(number, args.lying_disks, Sink::to(|line| print(line)))
+    } else {
+        run_in_child(number, args.lying_disks)
     }
 }
 
-/// Says how to see the run again.
+/// Prints the violation and the command that reproduces it.
 fn fail(args: &SimulateNodesArgs, number: u64, violation: &Violation) -> Failure {
     print(format_args!("run {number} violates {violation}"));
-    let planted = if args.lying_disks { " --lying-disks" } else { "" };
-    print(format_args!("to reproduce: {PROGRAM} --runs 1 --threads 1 --trace --from {number}{planted}"));
+    let injected = if args.lying_disks { " --lying-disks" } else { "" };
+    print(format_args!("to reproduce: {PROGRAM} --runs 1 --threads 1 --trace --from {number}{injected}"));
     Failure::running(format!("run {number} violates {}", violation.invariant))
 }

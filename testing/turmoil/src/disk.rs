@@ -1,6 +1,6 @@
-//! A disk that loses what was not synced, tears what it was writing, fills up, and returns errors.
+//! A simulated disk that loses unsynced data, tears writes, fills up and returns errors.
 //!
-//! Where its host ends, it does so between two operations of the disk, in the middle of a commit too.
+//! A crash happens between two disk operations, possibly in the middle of a commit.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use coterie_seed::raft::store::StorageBackend;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-/// What a disk writes at once or not at all.
+/// The unit of an atomic write.
 const SECTOR: usize = 512;
 
 /// The disk of one host.
@@ -18,40 +18,40 @@ pub(super) struct Disk {
     state: Arc<Mutex<DiskState>>,
 }
 
-/// The file on it, opened by one process.
+/// One process's handle to the disk's only file.
 #[derive(Debug)]
 struct File {
     disk: Disk,
-    /// The process that opened it; what an ended one still writes does not count.
+    /// The number of the process that opened the file. Operations fail after that process has crashed.
     opening: u64,
 }
 
 #[derive(Debug)]
 struct DiskState {
-    /// What a reader sees.
+    /// The content that reads return.
     content: Vec<u8>,
-    /// What survives whatever happens.
+    /// The content that survives a power loss.
     durable: Vec<u8>,
-    /// What was done since the last sync, in this order.
+    /// The changes since the last sync, in order.
     pending: Vec<DiskChange>,
     opening: u64,
-    /// How its host is going to end, and after how many more operations.
+    /// The pending crash, and the number of operations until it happens.
     ends: Option<(End, u32)>,
-    /// No room for more.
+    /// Whether writes fail for lack of space.
     is_full: bool,
-    /// Every sync fails.
+    /// Whether syncs fail.
     is_broken: bool,
-    /// It says that it has synced, and has not.
+    /// Whether syncs report success without persisting anything.
     lies: bool,
     rng: ChaCha8Rng,
 }
 
-/// How a process comes to its end.
+/// The way in which a process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// It is killed; what it wrote is safe with the operating system.
+    /// The process is killed. The operating system keeps what it wrote.
     Killed,
-    /// The power is gone: of what was not synced, each sector is there or not.
+    /// The host loses power. Each unsynced sector survives or is lost at random.
     WithoutPower,
 }
 
@@ -74,7 +74,7 @@ impl DiskChange {
 }
 
 impl Disk {
-    /// An empty one, on which everything that is left to chance follows from `number`.
+    /// Creates an empty disk whose RNG is seeded with `number`.
     pub(super) fn new(number: u64, lies: bool) -> Self {
         let state = DiskState {
             content: Vec::new(),
@@ -94,17 +94,17 @@ impl Disk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the file on it, in the name of a new process.
+    /// Opens the file for a new process.
     pub(super) fn open(&self) -> impl StorageBackend + use<> {
         File { opening: self.lock().opening, disk: self.clone() }
     }
 
-    /// Its host ends in the middle of what it does there: after so many more operations.
+    /// Schedules a crash after `operations` more operations.
     pub(super) fn end_after(&self, operations: u32, end: End) {
         self.lock().ends = Some((end, operations));
     }
 
-    /// Its host ends now, if it has not already; returns whether it had.
+    /// Crashes the host now, unless the scheduled crash has already happened. Returns whether it had.
     pub(super) fn end(&self, end: End) -> bool {
         let state = &mut *self.lock();
         let had_ended = state.ends.take().is_some_and(|(_, left)| left == 0);
@@ -114,12 +114,12 @@ impl Disk {
         had_ended
     }
 
-    /// Whether its host has ended as [`Disk::end_after`] wanted.
+    /// Returns whether the crash that [`Disk::end_after`] scheduled has happened.
     pub(super) fn has_ended(&self) -> bool {
         self.lock().ends.is_some_and(|(_, left)| left == 0)
     }
 
-    /// A new disk in its place.
+    /// Replaces the disk with an empty one.
     pub(super) fn replace(&self) {
         let state = &mut *self.lock();
         state.opening += 1;
@@ -131,8 +131,8 @@ impl Disk {
         state.pending.clear();
     }
 
-    /// Whether it takes what is written.
-    pub(super) fn is_well(&self) -> bool {
+    /// Returns whether the disk is neither full nor broken.
+    pub(super) fn is_healthy(&self) -> bool {
         let state = self.lock();
         !state.is_full && !state.is_broken
     }
@@ -141,7 +141,7 @@ impl Disk {
         self.lock().is_full = is_full;
     }
 
-    /// Whether its syncs fail.
+    /// Sets whether syncs fail.
     pub(super) fn set_broken(&self, is_broken: bool) {
         self.lock().is_broken = is_broken;
     }
@@ -152,7 +152,7 @@ impl Disk {
 }
 
 impl File {
-    /// The disk, for one operation of the process that has it open.
+    /// Counts one operation and locks the disk. Fails if the process has crashed.
     fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.disk.lock();
         if let Some((end, left)) = state.ends.filter(|(_, left)| *left > 0) {
@@ -161,9 +161,10 @@ impl File {
                 state.end(end);
             }
         }
-        match state.opening == self.opening {
-            true => Ok(state),
-            false => Err(io::Error::other("the process has exited")),
+        if state.opening == self.opening {
+            Ok(state)
+        } else {
+            Err(io::Error::other("the process has exited"))
         }
     }
 }
@@ -193,7 +194,7 @@ impl StorageBackend for File {
     fn sync_data(&self) -> io::Result<()> {
         let state = &mut *self.state()?;
         if state.is_broken {
-            // As PostgreSQL learned in 2018: what could not be written is forgotten, and the next sync succeeds.
+            // As in PostgreSQL's "fsyncgate" of 2018, a failed sync drops dirty data, and the next sync succeeds.
             let rng = &mut state.rng;
             state.pending.retain(|_| rng.random_ratio(1, 2));
             return Err(io::Error::other("the disk returned an error"));
@@ -209,7 +210,7 @@ impl StorageBackend for File {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut state = self.state()?;
         if state.is_full {
-            // A file system that copies on write has no room even for what is only overwritten.
+            // On a copy-on-write file system even an overwrite needs free space.
             return Err(io::ErrorKind::StorageFull.into());
         }
         state.change(DiskChange::Write(offset as usize, data.to_vec()));
@@ -250,14 +251,14 @@ mod tests {
 
     const LENGTH: usize = 64 * SECTOR;
 
-    /// The content of the sectors.
+    /// Returns the first byte of each sector.
     fn sectors(disk: &Disk) -> Vec<u8> {
         let mut read = vec![0; LENGTH];
         disk.open().read(0, &mut read).unwrap();
         read.chunks(SECTOR).map(|sector| sector[0]).collect()
     }
 
-    /// A disk whose first sector was synced, and then all others written.
+    /// Returns a disk whose first sector is synced and whose other sectors are written but not synced.
     fn written() -> Disk {
         let disk = Disk::new(1, false);
         let file = disk.open();
@@ -273,11 +274,11 @@ mod tests {
         let disk = written();
         let file = disk.open();
         disk.end(End::WithoutPower);
-        assert!(file.write(0, &[3]).is_err(), "the process has ended");
+        assert!(file.write(0, &[3]).is_err(), "the process has crashed");
         let sectors = sectors(&disk);
-        assert_eq!(sectors[0], 1, "it was synced");
+        assert_eq!(sectors[0], 1, "the synced sector survives");
         let survived = sectors.iter().filter(|sector| **sector == 2).count();
-        assert!(survived > 10 && survived < 50, "it was torn: {survived} of 63 sectors");
+        assert!(survived > 10 && survived < 50, "the write must be torn: {survived} of 63 sectors survived");
     }
 
     #[test]
@@ -297,8 +298,8 @@ mod tests {
         assert!(!disk.has_ended());
         assert!(file.write(0, &[5; SECTOR]).is_err());
         assert!(disk.has_ended());
-        assert_eq!(sectors(&disk)[0], 4, "it was synced before the end");
-        assert!(disk.end(End::WithoutPower), "it had ended");
+        assert_eq!(sectors(&disk)[0], 4, "the sector was synced before the crash");
+        assert!(disk.end(End::WithoutPower), "the scheduled crash had happened");
     }
 
     #[test]

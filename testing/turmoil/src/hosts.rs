@@ -1,4 +1,4 @@
-//! The hosts: on each a real node, or none; and an operator's, who changes the seeds.
+//! The simulated hosts. Each runs at most one real node, and one more runs the operator, which changes the seed set.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,62 +26,62 @@ use super::seen::Shared;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::SPARE_SEEDS;
 
-/// The operator's host.
+/// The address of the operator's host.
 const OPERATOR: IpAddr = IpAddr::V4(Ipv4Addr::new(12, 0, 0, 1));
 
-/// How long the operator waits before an attempt is repeated.
-const TRY_AGAIN: Duration = Duration::from_millis(200);
+/// The operator's pause between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Who has ended by itself, and what it had to say.
-pub(super) type Fallen = (Host, Option<String>);
+/// A host whose node exited by itself, and the node's error, if any.
+pub(super) type ExitedNode = (Host, Option<String>);
 
-/// What all hosts share with who makes things happen to them.
+/// The state that the hosts share with the simulation loop.
 #[derive(Clone)]
 pub(super) struct Common {
     pub(super) seen: Shared,
     pub(super) disks: BTreeMap<Host, Disk>,
-    /// Where a node runs.
+    /// The hosts on which a node runs.
     pub(super) up: Rc<RefCell<BTreeSet<Host>>>,
-    /// The peers that run.
+    /// The handles of the running peers.
     pub(super) peers: Rc<RefCell<BTreeMap<Host, peer::Handle>>>,
-    /// Since they were last looked at.
-    pub(super) fallen: Rc<RefCell<Vec<Fallen>>>,
-    /// What the operator is to change, and what is changed.
-    pub(super) changes: Rc<RefCell<VecDeque<Wanted>>>,
+    /// The nodes that have exited since the last tick.
+    pub(super) exited: Rc<RefCell<Vec<ExitedNode>>>,
+    /// The seed changes that the operator has yet to make. `changed` holds the completed ones.
+    pub(super) changes: Rc<RefCell<VecDeque<PendingChange>>>,
     pub(super) changed: Rc<RefCell<VecDeque<SeedChange>>>,
 }
 
-/// A change that the operator wants.
+/// A seed change that the operator has yet to make.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Wanted {
+pub(super) struct PendingChange {
     pub(super) change: SeedChange,
-    /// Who had the seat when it was first wanted.
-    seat: Option<SeedId>,
+    /// The seed ID at the change's address when the change was queued.
+    seed_id: Option<SeedId>,
 }
 
 impl Common {
-    pub(super) fn seat_of(&self, name: &str) -> Option<SeedId> {
-        self.seen.borrow().seat_at(name).map(|(id, _)| id)
+    pub(super) fn seed_id_at(&self, name: &str) -> Option<SeedId> {
+        self.seen.borrow().seed_record_at(name).map(|(id, _)| id)
     }
 
-    /// The operator is to make this change.
-    pub(super) fn want(&self, change: SeedChange) {
-        let seat = self.seat_of(change.address());
-        self.changes.borrow_mut().push_back(Wanted { change, seat });
+    /// Queues a seed change for the operator.
+    pub(super) fn queue_change(&self, change: SeedChange) {
+        let seed_id = self.seed_id_at(change.address());
+        self.changes.borrow_mut().push_back(PendingChange { change, seed_id });
     }
 
-    /// The operator has asked for a change; it is made, or pointless, or, as nobody could make it, to be asked for
-    /// again.
-    fn note_attempt(&self, wanted: &Wanted, made: Option<bool>) {
-        let change = &wanted.change;
-        let seat = self.seat_of(change.address());
-        // A seed that is behind, or new, does not know of seats that there are.
-        let is_pointless = made == Some(false) && seat.is_some() == matches!(change, SeedChange::Add { .. });
-        // An attempt that was not answered has made it, and the new seed may have come: a refusal says so by its name.
-        let is_replaced = matches!(change, SeedChange::Replace { .. }) && seat != wanted.seat;
+    /// Records the result of an attempt: the change is complete, is no longer needed, or is queued for a retry.
+    fn note_attempt(&self, pending: &PendingChange, made: Option<bool>) {
+        let change = &pending.change;
+        let seed_id = self.seed_id_at(change.address());
+        // A seed that lags or is new may not know every seed record, so check its rejection against the true registry.
+        let is_pointless =
+            made == Some(false) && seed_id.is_some() == matches!(change, SeedChange::Add { .. });
+        // An earlier, unanswered attempt has replaced the seed. The new seed may be running, which causes a rejection.
+        let is_replaced = matches!(change, SeedChange::Replace { .. }) && seed_id != pending.seed_id;
         let mut changes = self.changes.borrow_mut();
-        // It may not be wanted any more.
-        let is_wanted = changes.pop_front_if(|first| first == wanted).is_some();
+        // The change may have been dropped from the queue meanwhile.
+        let is_queued = changes.pop_front_if(|first| first == pending).is_some();
         let outcome = match made {
             Some(true) => {
                 self.changed.borrow_mut().push_back(change.clone());
@@ -92,8 +92,8 @@ impl Common {
                 "already applied"
             }
             Some(false) if is_pointless => "no longer needed",
-            Some(false) | None if is_wanted => {
-                changes.push_back(wanted.clone());
+            Some(false) | None if is_queued => {
+                changes.push_back(pending.clone());
                 "will be retried"
             }
             Some(false) | None => "not applied",
@@ -102,12 +102,12 @@ impl Common {
     }
 }
 
-/// The seeds' hosts, those of spare ones too.
+/// Returns the seeds' hosts, including the spare ones.
 pub(super) fn seed_hosts(schedule: &Schedule) -> impl Iterator<Item = Host> + use<> {
     (0..schedule.seeds + SPARE_SEEDS).map(Host::Seed)
 }
 
-/// The hosts of nodes.
+/// Returns the hosts of all seeds and peers.
 pub(super) fn hosts(schedule: &Schedule) -> Vec<Host> {
     seed_hosts(schedule).chain((0..schedule.peers).map(Host::Peer)).collect()
 }
@@ -127,12 +127,12 @@ pub(super) fn add_to(sim: &mut turmoil::Sim<'_>, schedule: &Schedule, common: &C
                         Host::Seed(_) => run_seed(host, &schedule, &common).await,
                         Host::Peer(_) => run_peer(host, &schedule, &common).await,
                     };
-                    let why = ended
+                    let reason = ended
                         .err()
                         .map(|(Failure::Running(error) | Failure::Usage(error))| format!("{error:#}"));
-                    common.fallen.borrow_mut().push((host, why));
+                    common.exited.borrow_mut().push((host, reason));
                 }
-                // A host without a node refuses whoever wants to connect, which it only does while it runs something.
+                // turmoil refuses connections to a host only while that host runs a task.
                 std::future::pending().await
             }
         });
@@ -146,13 +146,13 @@ fn entry(address: Address) -> SeedEntry {
     SeedEntry { host: address.ip().to_string(), port: address.port(), key: None }
 }
 
-/// The list that the first seeds and all peers are given.
+/// Returns the seed list of the initial seeds and of all peers.
 fn list(schedule: &Schedule) -> Vec<SeedEntry> {
     (0..schedule.seeds).map(|index| entry(Host::Seed(index).address())).collect()
 }
 
-/// Nothing is written: what nodes log is seen where they log it.
-fn journal() -> JournalOptions {
+/// Returns options that disable the event log. The taps see every event.
+fn event_log_options() -> JournalOptions {
     JournalOptions { files: Vec::new(), format: Format::Text, events: Events::None, stdout: false }
 }
 
@@ -170,7 +170,7 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         config: "simulated".to_owned(),
         http: None,
         data: "simulated".into(),
-        journal: journal(),
+        journal: event_log_options(),
         patience: Patience::default(),
         lease: schedule.lease,
         raft: raft::Options { snapshot_every: schedule.snapshot_every, ..raft::Options::default() },
@@ -193,7 +193,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         seeds: list(schedule),
         config: "simulated".to_owned(),
         http: None,
-        journal: journal(),
+        journal: event_log_options(),
         console: false,
         core: coterie_peer::core::Config {
             max_neighbours: schedule.max_neighbours,
@@ -208,40 +208,41 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
     running.await?
 }
 
-// ---- the operator ----
-
-/// Makes one change after the other, through whichever seed takes it. What cannot be made yet waits for the others.
+/// Runs the operator. It makes one change at a time, through any seed that accepts it. A failed change goes to the back
+/// of the queue.
 async fn operate(schedule: Schedule, common: Common) -> turmoil::Result {
     loop {
         let next = common.changes.borrow().front().cloned();
-        let Some(wanted) = next else {
-            sleep(TRY_AGAIN).await;
+        let Some(pending) = next else {
+            sleep(RETRY_INTERVAL).await;
             continue;
         };
         let mut made = None;
         for host in seed_hosts(&schedule) {
-            made = ask(&host.address().to_string(), &wanted.change).await;
+            made = request_change(&host.address().to_string(), &pending.change).await;
             if made.is_some() {
                 break;
             }
         }
-        common.note_attempt(&wanted, made);
-        sleep(TRY_AGAIN).await;
+        common.note_attempt(&pending, made);
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Whether a seed has made a change, or says that there is nothing to change; nothing, if it could not.
-async fn ask(seed: &str, change: &SeedChange) -> Option<bool> {
-    let mut session = timeout(TRY_AGAIN * 5, Observer::open(&Guard::default(), seed)).await.ok()?.ok()?;
+/// Sends a change to one seed. Returns `Some(true)` if it was made, `Some(false)` if the seed finds nothing to change,
+/// and `None` on any other failure.
+async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
+    let mut session =
+        timeout(RETRY_INTERVAL * 5, Observer::open(&Guard::default(), seed)).await.ok()?.ok()?;
     session.say(SessionMessage::ChangeSeeds(change.clone()));
-    let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + TRY_AGAIN, |message| match message {
+    let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + RETRY_INTERVAL, |message| match message {
         SessionMessage::SeedsChanged(answer) => Some(answer),
         _ => None,
     });
     match answered.await.ok()? {
         Ok(()) => Some(true),
-        // It was made before, by an attempt that was not answered; or what it is about has changed.
-        Err(refusal) if matches!(refusal.why, Why::Superseded | Why::Stranger | Why::BadRequest) => {
+        // An earlier, unanswered attempt made the change, or the seed set has changed since.
+        Err(rejection) if matches!(rejection.why, Why::Superseded | Why::Stranger | Why::BadRequest) => {
             Some(false)
         }
         Err(_) => None,

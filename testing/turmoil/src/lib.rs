@@ -1,14 +1,16 @@
-//! Real seeds and peers in one thread: real cores, shells, codecs and openraft, on simulated time, TCP and disks.
+//! Runs real seeds and peers, with their cores, shells, codecs and openraft, in one thread on simulated time, TCP and
+//! disks.
 //!
-//! Only under `--cfg coterie_simulated`, which makes the nodes' sockets those of turmoil, their clocks those of its
-//! runtimes, and the log's writer a task: see `coterie_common::net::tcp` and `coterie_seed`'s `raft::runtime`. The
-//! disks are ours. Every step of every core is seen by a tap and held against the same invariants as in the worlds of
-//! models.
+//! The crate is compiled only with `--cfg coterie_simulated`. That flag gives the nodes turmoil's sockets and clocks,
+//! and turns the log's writer into a task: see `coterie_common::net::tcp` and `coterie_seed`'s `raft::runtime`. This
+//! crate provides the disks. A tap observes every step of every core and checks the same invariants as
+//! `coterie_simulator`.
 //!
-//! What repeats: a number draws the schedule, and everything that nodes log is the same in every run of it, to the
-//! millisecond, which is turmoil's tick; if the run has a process to itself: see `run_apart`. What is left out:
-//! packets that are lost (turmoil's TCP does not repeat them; they are held back and delivered late, which is what
-//! TCP makes of loss), ICMP, processes that are paused.
+//! A run's number determines its schedule. If the run has its own process (see `run_in_child`), the nodes' logs are
+//! reproducible to the millisecond, which is turmoil's tick.
+//!
+//! ICMP, paused processes and packet loss are not simulated. turmoil's TCP does not retransmit, so packets are held and
+//! delivered late instead, which is how TCP presents loss.
 
 #![cfg(coterie_simulated)]
 
@@ -26,15 +28,15 @@ use coterie_simulator::check::report::{RunReport, Violation};
 use coterie_simulator::run::caught;
 use coterie_simulator::sink::Sink;
 
-pub use child::{run_and_tell, run_apart};
+pub use child::{run_child, run_in_child};
 
 use cluster::NodeCluster;
 use schedule::Schedule;
 
-/// Runs the schedule of that number, held against all invariants. With `disks_lie` a bug is planted: disks say that
-/// they have synced, and have not.
+/// Executes run `number` and checks all invariants. `disks_lie` injects a bug: syncs report success without persisting
+/// the data.
 pub fn run(number: u64, disks_lie: bool, mut sink: Sink) -> Result<RunReport, Violation> {
-    let schedule = Schedule::draw(number);
+    let schedule = Schedule::generate(number);
     sink.tell(schedule.to_string().trim_end());
     caught(|| NodeCluster::new(schedule, disks_lie, sink).run())
 }

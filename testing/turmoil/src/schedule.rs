@@ -1,4 +1,4 @@
-//! What is going to happen to a cluster, drawn from a number.
+//! Generates a run's cluster and fault schedule from its number.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,39 +11,39 @@ use rand::{RngExt, SeedableRng};
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::SPARE_SEEDS;
 
-/// The first faults come when the cluster may have formed.
+/// The earliest time of a fault. The cluster has usually bootstrapped by then.
 const FAULTS_FROM_MS: u64 = 3_000;
 
-/// Something that happens to hosts.
+/// One scheduled action on the hosts.
 #[derive(Clone, Debug)]
 pub(super) enum Act {
-    /// kill -9; of a seed, in the middle of what it does on its disk.
+    /// Kills a node as `kill -9` does. A seed is killed between two disk operations.
     Kill(Host),
-    /// The host of a seed is gone, in the middle of what it does on its disk, with all that was not synced; nobody is
-    /// told.
+    /// Cuts a seed's power between two disk operations. Unsynced data may be lost, and no connection is closed.
     CutPower(Host),
-    /// A peer is told to leave.
+    /// Makes a peer leave.
     Leave(Host),
-    /// A node that does not run is started.
+    /// Starts a node, unless it is running.
     Start(Host),
-    /// Between these and all others whatever is sent waits, until so many milliseconds have passed.
+    /// Holds all messages between these hosts and the others until the given time in milliseconds.
     Hold(Vec<Host>, u64),
-    /// The same between the seed that leads, with all peers, and the other seeds: it is asked, and can decide nothing.
+    /// Holds all messages between the leader with all peers and the other seeds. The leader gets requests but cannot
+    /// commit.
     HoldBehindLeader(u64),
-    /// Everything to and from a host takes so long.
+    /// Sets the maximum latency to and from a host.
     Slow(Host, Duration),
-    /// No room on a seed's disk; and room again.
+    /// Fills a seed's disk, or frees it.
     FillDisk(Host, bool),
-    /// A seed's disk returns errors; and works again.
+    /// Makes a seed's disk return errors, or repairs it.
     BreakDisk(Host, bool),
-    /// A seed is killed, and its disk is replaced by an empty one.
+    /// Kills a seed and replaces its disk with an empty one.
     ReplaceDisk(Host),
-    /// The operator changes the seeds.
+    /// Has the operator change the seed set.
     Change(SeedChange),
 }
 
 impl Act {
-    /// How many hosts have something done to them.
+    /// Returns the number of hosts that the action affects.
     pub(super) fn hosts(&self) -> usize {
         match self {
             Act::Hold(side, _) => side.len(),
@@ -52,7 +52,7 @@ impl Act {
     }
 }
 
-/// Kinds of faults. Each schedule has some of them.
+/// The kinds of fault. Each schedule uses one to five of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     KillSeed,
@@ -72,7 +72,7 @@ pub(super) enum Kind {
     ReplaceSeed,
 }
 
-/// All there are.
+/// All kinds of fault.
 const KINDS: [Kind; 15] = [
     Kind::KillSeed,
     Kind::KillAllSeeds,
@@ -91,7 +91,7 @@ const KINDS: [Kind; 15] = [
     Kind::ReplaceSeed,
 ];
 
-/// A cluster and what happens to it.
+/// The configuration and the faults of one run.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     pub(super) number: u64,
@@ -99,19 +99,19 @@ pub(super) struct Schedule {
     pub(super) peers: usize,
     pub(super) max_neighbours: usize,
     pub(super) snapshot_every: u64,
-    /// How long the leases of its members are; zero: none.
+    /// The lease duration, or zero for no leases.
     pub(super) lease: Duration,
-    /// The longest way of a packet.
+    /// The maximum latency of a packet.
     pub(super) latency: Duration,
-    /// How long there are faults.
+    /// The length of the period with faults.
     pub(super) chaos: Duration,
     pub(super) kinds: Vec<Kind>,
-    /// In milliseconds since the beginning, in order.
+    /// The actions with their times in milliseconds, sorted by time.
     pub(super) acts: Vec<(u64, Act)>,
 }
 
 impl Schedule {
-    pub(super) fn draw(number: u64) -> Self {
+    pub(super) fn generate(number: u64) -> Self {
         let rng = &mut ChaCha8Rng::seed_from_u64(number);
         let mut kinds: Vec<Kind> = KINDS.to_vec();
         kinds.shuffle(rng);
@@ -121,9 +121,9 @@ impl Schedule {
             seeds: *[3, 3, 5].choose(rng).unwrap_or(&3),
             peers: rng.random_range(3..=6),
             max_neighbours: rng.random_range(4..=16),
-            // Few entries to a snapshot, so that logs are compacted and seeds that are behind are sent one.
+            // Frequent snapshots make the seeds compact their logs and send snapshots to lagging seeds.
             snapshot_every: *[10, 10, 40, 5_000].choose(rng).unwrap_or(&40),
-            lease: draw_lease(number),
+            lease: generate_lease(number),
             latency: Duration::from_millis(rng.random_range(1..=20)),
             chaos: Duration::from_millis(rng.random_range(12_000..30_000)),
             kinds,
@@ -131,17 +131,17 @@ impl Schedule {
         };
         for _ in 0..rng.random_range(2..12) {
             let at = rng.random_range(FAULTS_FROM_MS..schedule.chaos.as_millis() as u64);
-            let lasts = rng.random_range(100..7_000);
+            let duration_ms = rng.random_range(100..7_000);
             if let Some(kind) = schedule.kinds.choose(rng).copied() {
-                schedule.add(kind, at, lasts, rng);
+                schedule.add(kind, at, duration_ms, rng);
             }
         }
         schedule.acts.sort_by_key(|(at, _)| *at);
         schedule
     }
 
-    fn add(&mut self, kind: Kind, at: u64, lasts: u64, rng: &mut ChaCha8Rng) {
-        let end = at + lasts;
+    fn add(&mut self, kind: Kind, at: u64, duration_ms: u64, rng: &mut ChaCha8Rng) {
+        let end = at + duration_ms;
         let seed = Host::Seed(rng.random_range(0..self.seeds));
         let any_seed = Host::Seed(rng.random_range(0..self.seeds + SPARE_SEEDS));
         let peer = Host::Peer(rng.random_range(0..self.peers));
@@ -182,7 +182,7 @@ impl Schedule {
                 (end, Act::BreakDisk(any_seed, false)),
                 (end, Act::Start(any_seed)),
             ],
-            // Of two that forget what they had acknowledged nobody could make good.
+            // The cluster cannot recover if two seeds lose entries that they acknowledged.
             Kind::ReplaceDisk if self.acts.iter().any(|(_, act)| matches!(act, Act::ReplaceDisk(_))) => {
                 vec![]
             }
@@ -202,7 +202,7 @@ impl Schedule {
         self.acts.append(&mut acts);
     }
 
-    /// The log grows while a seed is away.
+    /// Keeps restarting peers while a seed is down, so that the log grows.
     fn churn(&self, at: u64, end: u64, away: Host, rng: &mut ChaCha8Rng) -> Vec<(u64, Act)> {
         (at..end)
             .step_by(400)
@@ -213,7 +213,7 @@ impl Schedule {
     }
 }
 
-/// One dies and comes back, and another leaves, before anybody can decide on it.
+/// Restarts one peer and makes another leave while the leader cannot commit.
 fn hold_behind_leader(at: u64, end: u64, dies: Host, leaves: Host) -> Vec<(u64, Act)> {
     vec![
         (at, Act::HoldBehindLeader(end)),
@@ -224,8 +224,9 @@ fn hold_behind_leader(at: u64, end: u64, dies: Host, leaves: Host) -> Vec<(u64, 
     ]
 }
 
-/// Half of the clusters have some. Of a generator of its own: the others are as they were.
-fn draw_lease(number: u64) -> Duration {
+/// Returns a lease duration for half of the runs. It uses its own RNG, so that it does not affect the rest of the
+/// schedule.
+fn generate_lease(number: u64) -> Duration {
     let rng = &mut ChaCha8Rng::seed_from_u64(number.rotate_left(32) ^ 1);
     if rng.random_bool(0.5) { Duration::from_millis(rng.random_range(300..5_000)) } else { Duration::ZERO }
 }

@@ -1,4 +1,4 @@
-//! What the nodes' cores are told and want, as the invariants see it.
+//! Observes the inputs and effects of every core, and passes them to the invariant checker.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,23 +22,23 @@ use coterie_simulator::invariants;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::sink::Sink;
 
-/// The whole state is looked at after so many steps.
-const LOOK_EVERY: u64 = 100;
+/// The number of steps between two checks of the whole state.
+const CHECK_EVERY_STEPS: u64 = 100;
 
-/// All that was seen.
+/// The observations of one run.
 pub(super) struct Seen {
     pub(super) now: Instant,
     pub(super) checker: Checker,
     pub(super) marks: Marks,
     pub(super) digest: DefaultHasher,
     pub(super) steps: u64,
-    /// What each peer must have heard.
+    /// The final broadcasts, which every peer must deliver.
     pub(super) last_words: Vec<(Address, Bytes)>,
-    /// Whether a node is there that was not, or goes by another name: who reaches whom has to be found anew.
+    /// Whether reachability must be recomputed, because a node has started, exited or changed its identity.
     pub(super) is_truth_stale: bool,
     sink: Sink,
     max_neighbours: usize,
-    /// How many entries the log has.
+    /// The number of committed entries.
     committed: u64,
     seeds: BTreeMap<Address, SeenSeed>,
     peers: BTreeMap<Address, SeenPeer>,
@@ -48,8 +48,8 @@ pub(super) struct Seen {
 struct SeenSeed {
     start: u64,
     core: Option<seed::Seed>,
-    takes_part: bool,
-    /// Who asked to be registered, or is, on a session.
+    is_ready: bool,
+    /// The address of the joiner or member on each session.
     sessions: BTreeMap<seed::SessionId, Address>,
     ballots: BTreeSet<BallotId>,
 }
@@ -60,7 +60,7 @@ struct SeenPeer {
     core: Option<peer::Peer>,
 }
 
-/// Seen by all taps and by who makes things happen.
+/// The observations, shared by the taps and the simulation loop.
 pub(super) type Shared = Rc<RefCell<Seen>>;
 
 impl Seen {
@@ -80,8 +80,6 @@ impl Seen {
             peers: BTreeMap::new(),
         }
     }
-
-    // ---- starts and ends ----
 
     pub(super) fn started(&mut self, host: Host) {
         match host {
@@ -109,34 +107,32 @@ impl Seen {
         }
     }
 
-    // ---- what is ----
-
-    /// The life that runs at a peer's address.
+    /// Returns the core of the peer that runs at `address`.
     pub(super) fn peer(&self, address: Address) -> Option<&peer::Peer> {
         self.peers.get(&address)?.core.as_ref()
     }
 
-    /// The seat at a seed's address: its id, and whether somebody has taken it.
-    pub(super) fn seat_at(&self, name: &str) -> Option<(SeedId, bool)> {
-        let seats = self.checker.truth().registry().seeds();
-        let seat = seats.iter().find(|(_, seat)| seat.address == name);
-        seat.map(|(id, seat)| (*id, seat.directory_id.is_some()))
+    /// Returns the seed ID recorded for the address `name`, and whether the record has a directory ID.
+    pub(super) fn seed_record_at(&self, name: &str) -> Option<(SeedId, bool)> {
+        let records = self.checker.truth().registry().seeds();
+        let record = records.iter().find(|(_, record)| record.address == name);
+        record.map(|(id, record)| (*id, record.directory_id.is_some()))
     }
 
-    /// Whether the seed that runs there takes part in the log, with that id.
-    pub(super) fn takes_part(&self, address: Address, id: SeedId) -> bool {
-        let seed = self.seeds.get(&address).filter(|seed| seed.takes_part);
+    /// Returns whether the seed at `address` is running with ID `id` and has a bootstrapped log.
+    pub(super) fn is_ready(&self, address: Address, id: SeedId) -> bool {
+        let seed = self.seeds.get(&address).filter(|seed| seed.is_ready);
         seed.and_then(|seed| seed.core.as_ref()).is_some_and(|core| core.id() == id)
     }
 
-    /// Where the seed runs that leads, as it knows itself.
+    /// Returns the address of a seed that considers itself the leader.
     pub(super) fn leader(&self) -> Option<Address> {
         let leads = |core: &seed::Seed| core.leader() == Some(core.id());
         let leading = |seed: &SeenSeed| seed.core.as_ref().is_some_and(leads);
         self.seeds.iter().find(|(_, seed)| leading(seed)).map(|(address, _)| *address)
     }
 
-    /// The ids of the seeds that run, as they know themselves.
+    /// Returns the running seeds, each with the ID that it uses.
     pub(super) fn seeds(&self) -> impl Iterator<Item = (Address, SeedId)> + '_ {
         self.seeds.iter().filter_map(|(address, seed)| Some((*address, seed.core.as_ref()?.id())))
     }
@@ -151,15 +147,13 @@ impl Seen {
         self.sink.tell(format_args!("{:>12.3} {what}", self.now.as_nanos() as f64 / 1e6));
     }
 
-    // ---- steps ----
-
     pub(super) fn observe(&mut self, observed: &Observed<'_>) {
         self.checker.observe(self.now, observed);
     }
 
     fn stepped(&mut self) {
         self.steps += 1;
-        if !self.steps.is_multiple_of(LOOK_EVERY) {
+        if !self.steps.is_multiple_of(CHECK_EVERY_STEPS) {
             return;
         }
         let Seen { checker, seeds, peers, last_words, max_neighbours, now, .. } = self;
@@ -167,9 +161,9 @@ impl Seen {
         checker.look(*now, &processes);
     }
 
-    /// A seed's log begins, or goes on.
-    fn begins(&mut self, me: Address, core: &seed::Seed) {
-        if !std::mem::replace(&mut self.seeds.entry(me).or_default().takes_part, true) {
+    /// Notifies the checker the first time in each run of a seed that its log is bootstrapped.
+    fn observe_ready(&mut self, me: Address, core: &seed::Seed) {
+        if !std::mem::replace(&mut self.seeds.entry(me).or_default().is_ready, true) {
             self.observe(&Observed::TakesPart { seed: core.id(), directory_id: core.directory_id() });
         }
     }
@@ -181,7 +175,7 @@ impl Seen {
         }
     }
 
-    fn said(&mut self, by: Host, line: &Line) {
+    fn observe_log_line(&mut self, by: Host, line: &Line) {
         self.hash(&format!("{by} {}", line.body()));
         self.marks.note(line);
         self.observe(&Observed::Said { by, line });
@@ -201,7 +195,7 @@ fn processes<'a>(
     max_neighbours: usize,
 ) -> Processes<'a> {
     let listed = |seed: &&seed::Seed| truth.registry().seeds().contains_key(&seed.id());
-    let running = seeds.values().filter(|seed| seed.takes_part).filter_map(|seed| seed.core.as_ref());
+    let running = seeds.values().filter(|seed| seed.is_ready).filter_map(|seed| seed.core.as_ref());
     Processes {
         peers: peers.iter().map(|(address, peer)| (*address, peer.core.as_ref())).collect(),
         seeds: running.filter(listed).map(|core| (core.id(), core)).collect(),
@@ -210,7 +204,7 @@ fn processes<'a>(
     }
 }
 
-/// The tap of all seeds.
+/// The tap that observes all seeds.
 pub(super) struct SeedTap(pub(super) Shared);
 
 impl coterie_seed::shell::tap::Tap for SeedTap {
@@ -220,7 +214,7 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
         match input {
             seed::Input::Committed(commits) => {
                 for commit in commits {
-                    // Whoever is the first to be told of an entry tells everybody that it is committed.
+                    // The first seed to receive an entry proves that it is committed.
                     if commit.index == seen.committed {
                         seen.committed += 1;
                         seen.note_entry(&commit.payload);
@@ -237,13 +231,13 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
                 seen.observe(&Observed::Probed { seed: core.id(), target: *target, finding: *finding });
             }
             seed::Input::Session { session, message: Message::Session(message), .. } => {
-                let who = match message {
+                let address = match message {
                     SessionMessage::Register(candidate) => Some(candidate.address),
                     SessionMessage::Open { member, .. } => Some(member.address),
                     _ => None,
                 };
                 let sessions = &mut seen.seeds.entry(me).or_default().sessions;
-                who.map(|who| sessions.insert(*session, who));
+                address.map(|address| sessions.insert(*session, address));
             }
             _ => {}
         }
@@ -258,35 +252,36 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
         let before = known.core.replace(core.clone());
         seen.is_truth_stale |= before.is_none_or(|before| before.id() != core.id());
         if core.registry().cluster().is_some() {
-            seen.begins(me, core);
+            seen.observe_ready(me, core);
         }
         if core.registry().applied() != applied {
             seen.observe(&Observed::Applied { seed: core.id(), start, registry: core.registry() });
         }
         for effect in effects {
-            seen.seed_wants((host, me), effect);
+            seen.observe_seed_effect((host, me), effect);
         }
         seen.stepped();
     }
 }
 
 impl Seen {
-    /// So many frames are sent.
-    fn doubts(&mut self, are_of_doubts: bool, frames: usize) {
-        if are_of_doubts {
+    /// Counts `frames` sent frames, if they belong to a suspicion or a ballot.
+    fn observe_suspicion_frames(&mut self, is_suspicion_traffic: bool, frames: usize) {
+        if is_suspicion_traffic {
             (0..frames).for_each(|_| self.observe(&Observed::Doubting));
         }
     }
 
-    /// A node probes. How many connections that takes in the end is not seen here: all of them count.
-    fn probes(&mut self, by: Host, order: &ProbeOrder) {
+    /// Records a probe. It counts every connection that the probe may open, because the actual number is not visible
+    /// here.
+    fn observe_probe(&mut self, by: Host, order: &ProbeOrder) {
         self.observe(&Observed::Probing { by, connections: order.opens_at().len() });
     }
 
-    fn seed_wants(&mut self, (host, me): (Host, Address), effect: &seed::Effect) {
+    fn observe_seed_effect(&mut self, (host, me): (Host, Address), effect: &seed::Effect) {
         match effect {
             seed::Effect::Send { to, message } => {
-                self.doubts(is_of_doubts(message), 1);
+                self.observe_suspicion_frames(is_of_doubts(message), 1);
                 let address = self.seeds.get(&me).and_then(|seed| seed.sessions.get(to)).copied();
                 match (message, address) {
                     (
@@ -306,7 +301,7 @@ impl Seen {
                 }
             }
             seed::Effect::ToSeed { message, .. } => {
-                self.doubts(is_of_ballots(message), 1);
+                self.observe_suspicion_frames(is_of_ballots(message), 1);
                 if let MeshMessage::DeathProposal(proposal) = message
                     && self.seeds.entry(me).or_default().ballots.insert(proposal.ballot)
                 {
@@ -314,8 +309,8 @@ impl Seen {
                 }
             }
             seed::Effect::Propose(entry) => self.observe(&Observed::Proposed { entry }),
-            seed::Effect::Probe(order) => self.probes(host, order),
-            seed::Effect::Log(line) => self.said(host, line),
+            seed::Effect::Probe(order) => self.observe_probe(host, order),
+            seed::Effect::Log(line) => self.observe_log_line(host, line),
             seed::Effect::Warn(text) => self.observe(&Observed::Warned { by: host, text }),
             seed::Effect::Push { .. }
             | seed::Effect::Promise { .. }
@@ -330,7 +325,7 @@ impl Seen {
     }
 }
 
-/// The tap of all peers.
+/// The tap that observes all peers.
 pub(super) struct PeerTap(pub(super) Shared);
 
 impl coterie_peer::shell::tap::Tap for PeerTap {
@@ -351,27 +346,35 @@ impl coterie_peer::shell::tap::Tap for PeerTap {
             seen.observe(&Observed::Viewed { peer: me, start, from, view: core.view(), told_by: None });
         }
         for effect in effects {
-            seen.peer_wants(host, effect, core, was);
+            seen.observe_peer_effect(host, effect, core, was);
         }
         seen.stepped();
     }
 }
 
 impl Seen {
-    fn peer_wants(&mut self, host: Host, effect: &peer::Effect, core: &peer::Peer, was: Option<MemberId>) {
+    fn observe_peer_effect(
+        &mut self,
+        host: Host,
+        effect: &peer::Effect,
+        core: &peer::Peer,
+        was: Option<MemberId>,
+    ) {
         let me = host.address();
         match effect {
-            peer::Effect::Send { message, .. } => self.doubts(is_of_doubts(message), 1),
-            // Nothing else is asked.
-            peer::Effect::Ask { .. } => self.doubts(true, 1),
-            peer::Effect::SendMany { to, message } => self.doubts(is_of_doubts(message), to.len()),
+            peer::Effect::Send { message, .. } => self.observe_suspicion_frames(is_of_doubts(message), 1),
+            // Every such request is a vote request.
+            peer::Effect::Ask { .. } => self.observe_suspicion_frames(true, 1),
+            peer::Effect::SendMany { to, message } => {
+                self.observe_suspicion_frames(is_of_doubts(message), to.len())
+            }
             peer::Effect::Tell { message, .. } => {
-                self.doubts(is_of_doubts(message), 1);
+                self.observe_suspicion_frames(is_of_doubts(message), 1);
                 if let Message::Session(SessionMessage::Register(_)) = message {
                     self.observe(&Observed::Registering { peer: me });
                 }
             }
-            peer::Effect::Probe { order, .. } => self.probes(host, order),
+            peer::Effect::Probe { order, .. } => self.observe_probe(host, order),
             peer::Effect::Deliver(Rumor { origin, content, .. }) => {
                 self.observe(&Observed::Delivered { peer: me, life: core.life(), origin: *origin, content });
             }
@@ -385,7 +388,7 @@ impl Seen {
                 let left = activity.map_or(Duration::ZERO, |activity| activity.until.since(core.now()));
                 self.observe(&Observed::Active { member, until: self.now + left });
             }
-            peer::Effect::Log(line) => self.said(host, line),
+            peer::Effect::Log(line) => self.observe_log_line(host, line),
             peer::Effect::Warn(text) => self.observe(&Observed::Warned { by: host, text }),
             peer::Effect::Close(_)
             | peer::Effect::Dial { .. }

@@ -1,7 +1,7 @@
-//! What programs that use the library can test with: `coterie::testing::SimulatedCluster`.
+//! Tests of `coterie::testing::SimulatedCluster`, the test kit for applications that use the library.
 
 #![cfg(coterie_simulated)]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 #[rustfmt::skip]
 #[path = "../../../released/ca2e877/api_simulated.rs"]
@@ -17,10 +17,10 @@ use coterie::{Join, View};
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// What each member sees, by the name of its host.
+/// Each member's view, by host name.
 type Seen = Rc<RefCell<BTreeMap<&'static str, View>>>;
 
-/// Three seeds, and three members that tell what they see.
+/// Starts three seeds, and three members that publish their views.
 fn cluster(number: u64) -> (SimulatedCluster, Seen) {
     let mut cluster = SimulatedCluster::new(number, 3);
     let seen = Seen::default();
@@ -42,12 +42,12 @@ fn cluster(number: u64) -> (SimulatedCluster, Seen) {
     (cluster, seen)
 }
 
-fn all_see(seen: &Seen, who: &[&str], members: usize) -> bool {
-    who.iter().all(|name| seen.borrow().get(name).is_some_and(|view| view.len() == members))
+fn all_see(seen: &Seen, names: &[&str], members: usize) -> bool {
+    names.iter().all(|name| seen.borrow().get(name).is_some_and(|view| view.len() == members))
 }
 
-/// The life of a member, as another one sees it.
-fn life_of(seen: &Seen, name: &str, by: &str) -> Option<u64> {
+/// Returns the incarnation of member `name` in the view of member `by`.
+fn incarnation_of(seen: &Seen, name: &str, by: &str) -> Option<u64> {
     let seen = seen.borrow();
     let member = seen[by].members().find(|member| member.tags["name"] == name)?;
     Some(member.id.incarnation.0)
@@ -56,26 +56,26 @@ fn life_of(seen: &Seen, name: &str, by: &str) -> Option<u64> {
 #[test]
 fn who_is_killed_is_missed_at_once_and_back_when_started() {
     let (mut cluster, seen) = cluster(1);
-    let before = life_of(&seen, "three", "one");
+    let before = incarnation_of(&seen, "three", "one");
     cluster.kill("three");
     let took = cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
     assert!(took < Duration::from_secs(1), "{took:?}");
     cluster.start("three");
     cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
-    assert!(life_of(&seen, "three", "one") > before, "another life");
+    assert!(incarnation_of(&seen, "three", "one") > before, "the restarted member has a higher incarnation");
 }
 
 #[test]
 fn who_stood_still_learns_that_it_was_removed_and_comes_back() {
     let (mut cluster, seen) = cluster(2);
-    let before = life_of(&seen, "three", "one");
+    let before = incarnation_of(&seen, "three", "one");
     cluster.pause("three");
     cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
     cluster.run_for(SOON);
-    assert!(all_see(&seen, &["three"], 3), "it knows nothing of that");
+    assert!(all_see(&seen, &["three"], 3), "the paused member still has its old view");
     cluster.resume("three");
     cluster.run_until(SOON, || {
-        all_see(&seen, &["one", "two", "three"], 3) && life_of(&seen, "three", "one") > before
+        all_see(&seen, &["one", "two", "three"], 3) && incarnation_of(&seen, "three", "one") > before
     });
 }
 
@@ -125,7 +125,7 @@ fn the_same_number_is_the_same_run() {
     assert_eq!(run(), run());
 }
 
-/// As the README of the library has it.
+/// The example from the library's README.
 #[test]
 fn who_was_paused_comes_back() {
     let mut cluster = SimulatedCluster::new(1, 3); // the run's number, and how many seeds

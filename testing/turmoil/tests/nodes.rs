@@ -1,9 +1,9 @@
-//! Real nodes on simulated time, network and disks; see `coterie_simulator_nodes`.
+//! Tests of real nodes on simulated time, network and disks; see `coterie_simulator_nodes`.
 //!
-//! `(cd testing/turmoil && cargo test)`: only what is built in that directory is simulated.
+//! Run `(cd testing/turmoil && cargo test)`, because only builds in that directory are simulated.
 
 #![cfg(coterie_simulated)]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 #[path = "../../../released/manifest.rs"]
 mod manifest;
@@ -19,33 +19,33 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-fn keep_every_promise(from: u64, count: u64) {
-    let ran = simulate(&["--from", &from.to_string(), "--runs", &count.to_string()]);
-    assert!(ran.status.success(), "{}", text(&ran));
-    println!("{}", text(&ran));
+fn assert_invariants_hold(from: u64, count: u64) {
+    let output = simulate(&["--from", &from.to_string(), "--runs", &count.to_string()]);
+    assert!(output.status.success(), "{}", text(&output));
+    println!("{}", text(&output));
 }
 
 #[test]
 fn runs_0_to_39_keep_every_promise() {
-    keep_every_promise(0, 40);
+    assert_invariants_hold(0, 40);
 }
 
 #[test]
 fn runs_40_to_79_keep_every_promise() {
-    keep_every_promise(40, 40);
+    assert_invariants_hold(40, 40);
 }
 
-/// In this run the results of a batch end before its entries do.
+/// In this run, Raft's stream of results for a batch ends before every entry has a result.
 #[test]
 fn a_batch_that_gets_no_answer_is_lost_without_a_panic() {
-    keep_every_promise(99_776_933, 1);
+    assert_invariants_hold(99_776_933, 1);
 }
 
-/// All but the last line, which tells how long it took.
-fn story(number: u64) -> Vec<String> {
-    let ran = simulate(&["--runs", "1", "--trace", "--from", &number.to_string()]);
-    assert!(ran.status.success(), "{}", text(&ran));
-    let mut lines: Vec<String> = text(&ran).lines().map(str::to_owned).collect();
+/// Returns a run's trace without the last line, which contains the elapsed real time.
+fn trace(number: u64) -> Vec<String> {
+    let output = simulate(&["--runs", "1", "--trace", "--from", &number.to_string()]);
+    assert!(output.status.success(), "{}", text(&output));
+    let mut lines: Vec<String> = text(&output).lines().map(str::to_owned).collect();
     lines.pop();
     lines
 }
@@ -53,25 +53,24 @@ fn story(number: u64) -> Vec<String> {
 #[test]
 fn a_run_is_determined_by_its_number() {
     for number in 5..10 {
-        let one = story(number);
-        let other = story(number);
-        assert!(one.len() > 100, "something happens in run {number}");
+        let one = trace(number);
+        let other = trace(number);
+        assert!(one.len() > 100, "the trace of run {number} is too short");
         let differs = one.iter().zip(&other).find(|(a, b)| a != b);
         assert_eq!(differs, None, "run {number}");
         assert_eq!(one.len(), other.len(), "run {number}");
     }
 }
 
-/// A disk that forgets what it said it had written breaks what is promised of the log: that the invariants find it
-/// shows that they see what real logs do.
+/// A disk that loses synced data breaks Raft's guarantees. Detecting that shows that the invariants see the real logs.
 #[test]
 fn disks_that_lie_about_what_they_have_synced_are_found() {
-    let ran = simulate(&["--lying-disks", "--from", "0", "--runs", "200"]);
-    assert!(!ran.status.success(), "some power is cut in 200 runs");
-    let told = text(&ran);
-    let by_an_invariant = told.contains(" violates ") && !told.contains("violates child");
-    assert!(by_an_invariant && !told.contains("violates panic"), "{told}");
-    println!("{}", text(&ran));
+    let output = simulate(&["--lying-disks", "--from", "0", "--runs", "200"]);
+    assert!(!output.status.success(), "one of 200 runs must expose the lying disks");
+    let output_text = text(&output);
+    let by_an_invariant = output_text.contains(" violates ") && !output_text.contains("violates child");
+    assert!(by_an_invariant && !output_text.contains("violates panic"), "{output_text}");
+    println!("{}", text(&output));
 }
 
 #[test]

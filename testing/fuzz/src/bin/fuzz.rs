@@ -1,4 +1,4 @@
-//! Long runs: one target, chosen by `COTERIE_FUZZ_TARGET`, under libFuzzer. `testing/fuzz/run` builds and starts it.
+//! Runs the target that `COTERIE_FUZZ_TARGET` names under libFuzzer. `testing/fuzz/run` builds and starts this program.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! From where the seeds are changed.
+//! Tests of the hosts from which the seed set may be changed.
 
 use coterie_lab::Material;
 
@@ -17,10 +17,10 @@ pub(crate) fn seeds_are_changed_by_a_program_on_a_seeds_own_host(material: Mater
         said.contains("not_allowed: this seed's --changes-from setting does not allow this request"),
         "{said}"
     );
-    // By the host's address in the network, not by that of loopback.
+    // The request uses the host's network address, not loopback.
     let taken = hosts.run_on(seed, &add);
     assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
-    // Whoever has a list asks until it is allowed.
+    // With a seed list, the command tries each seed until one allows the change.
     let list = hosts.lab.path().join("list-of-all.csv");
     let others = [2, 1, 0].map(|seed| hosts.address(hosts.seeds()[seed]));
     std::fs::write(&list, others.map(|other| format!("{},{}\n", other.ip(), other.port())).concat()).unwrap();

@@ -1,5 +1,4 @@
-//! The compose file as it stands, started as its users start it, with each version of the tool that is there; and what
-//! the README has them do with it, in the README's words.
+//! Runs the unmodified compose file with each installed version of Compose, and then the documented fault examples.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +12,7 @@ use super::common::wait_until;
 /// An address range that no lab uses.
 const NET: &str = "10.213.251";
 
-/// A copy of the compose file and what it mounts, so that the logs of the test are its own.
+/// A Compose project on a copy of the compose file and its mounts, so that the test has its own logs.
 struct Composed {
     _reaper: Reaper,
     files: tempfile::TempDir,
@@ -31,7 +30,7 @@ fn output(program: &str, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// The versions of docker compose that this machine has: the first is a program, the second a word of the engine's.
+/// Returns the installed versions of Compose: the `docker-compose` program and the `docker compose` plugin.
 fn tools() -> Vec<Vec<&'static str>> {
     let all = [vec!["docker-compose"], vec!["docker", "compose"]];
     let is_there = |tool: &Vec<&str>| {
@@ -39,7 +38,7 @@ fn tools() -> Vec<Vec<&'static str>> {
         version.is_ok_and(|output| output.status.success())
     };
     let tools: Vec<_> = all.into_iter().filter(is_there).collect();
-    assert!(!tools.is_empty(), "there is no docker compose");
+    assert!(!tools.is_empty(), "Docker Compose is not installed");
     tools
 }
 
@@ -68,20 +67,20 @@ impl Composed {
             .args(args)
             .current_dir(self.files.path())
             .env("COTERIE_NET", NET)
-            // Any port that is free.
+            // Port 0 picks any free port.
             .env("COTERIE_HTTP_PORT", "0")
             .output()
             .unwrap();
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// What a node has logged so far.
+    /// Returns a node's event log so far.
     fn log(&self, node: &str) -> String {
         let name = format!("logs/outputfile_{node}.txt");
         std::fs::read_to_string(self.files.path().join(name)).unwrap_or_default()
     }
 
-    /// Waits until every one of these nodes has logged a line with these words after `mark` lines.
+    /// Waits until each node has logged, after its mark, a line that contains all the `|`-separated `words`.
     fn wait_for(&self, words: &str, marks: &[(String, usize)]) {
         wait_until(words, || {
             let has = |(node, mark): &(String, usize)| {
@@ -94,7 +93,7 @@ impl Composed {
         });
     }
 
-    /// How many lines each of these nodes has logged.
+    /// Returns the current number of log lines of each node.
     fn marks(&self, nodes: &[&str]) -> Vec<(String, usize)> {
         nodes.iter().map(|node| ((*node).to_owned(), self.log(node).lines().count())).collect()
     }
@@ -114,7 +113,7 @@ fn healthy(project: &str) -> usize {
 }
 
 pub(crate) fn the_compose_file_starts_nine_healthy_nodes_and_more_on_request(image: &str) {
-    // The file builds `coterie` where it is not there; here it is the image under test.
+    // The compose file builds the image `coterie` if it is missing, so give the image under test that name.
     if image != "coterie" {
         output("docker", &["tag", image, "coterie"]);
     }
@@ -138,8 +137,8 @@ fn the_same_as_a_closed_cluster(composed: &Composed) {
     composed.wait_for(&format!("DEAD_CONFIRMED|dead={NET}.23:6003"), &marks);
     let asked = Command::new("docker").args(["exec", "seed1", "/coterie", "members"]).output().unwrap();
     assert!(String::from_utf8_lossy(&asked.stdout).contains(", 5 members"), "{asked:?}");
-    // From another host a stranger is told nothing, and whoever has a token is.
-    // The stranger gets the list and the token only, because `coterie` uses a seed's key that lies beside the list.
+    // A client on another host gets the members only with a token. It gets just the list and the token, because
+    // `coterie` would use a seed's key that lies beside the list.
     let given = tempfile::tempdir().unwrap();
     for name in ["seeds.csv", "join.token"] {
         output("docker", &["cp", &format!("seed1:/keys/{name}"), given.path().to_str().unwrap()]);
@@ -167,16 +166,16 @@ fn starts_nine_healthy_nodes(composed: &Composed, image: &str) {
         .chain((1..=3).map(|n| format!("outputfile_seed_{}.txt", 5000 + n)))
         .collect();
     assert_eq!(composed.logs(), logs);
-    // What the image and its containers may do.
+    // Check the image's size and the containers' privileges.
     let bytes: u64 = output("docker", &["image", "inspect", "--format", "{{.Size}}", image]).parse().unwrap();
     assert!(bytes < 15_000_000, "{bytes} bytes");
     let facts = "{{.Config.User}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.RestartPolicy.Name}} {{.HostConfig.CapDrop}}";
     let facts = output("docker", &["inspect", "--format", facts, "peer1"]);
     assert!(facts == "65532:65532 true no [ALL]" || facts == "65532:65532 true  [ALL]", "{facts}");
-    // An observer beside it.
+    // An observer in another container gets the members.
     let watched = ["run", "--rm", "--network", "coterie", "coterie", "members", "--seed", "seed2:5002"];
-    assert!(output("docker", &watched).starts_with("epoch "), "members are told of");
-    // Over HTTP, where the first seed is published.
+    assert!(output("docker", &watched).starts_with("epoch "), "the observer gets the members");
+    // The first seed publishes its HTTP port.
     let published = output("docker", &["port", "seed1", "8080"]);
     let mut stream = TcpStream::connect(published).unwrap();
     stream.write_all(b"GET /v1/members HTTP/1.0\r\n\r\n").unwrap();
@@ -184,13 +183,13 @@ fn starts_nine_healthy_nodes(composed: &Composed, image: &str) {
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.0 200") && answer.contains(&format!("{NET}.26:6006")), "{answer}");
     composed.run(&["up", "-d", "--no-build", "--scale", "peers=2"]);
-    wait_until("two more", || healthy(&composed.project) == 11);
+    wait_until("two more healthy nodes", || healthy(&composed.project) == 11);
     let more: Vec<String> = composed.logs().into_iter().filter(|name| name.contains("_6100")).collect();
-    assert_eq!(more.len(), 2, "each with a log of its own: {more:?}");
+    assert_eq!(more.len(), 2, "each new peer has its own log: {more:?}");
     assert!(more.iter().all(|name| name.starts_with(&format!("outputfile_peer_{NET}."))), "{more:?}");
 }
 
-/// The first rows of the README's table, as they stand there.
+/// Runs the documented fault examples, with the same commands.
 fn what_the_readme_breaks(composed: &Composed) {
     let seeds = ["seed_5001", "seed_5002", "seed_5003"];
     let others = ["seed_5001", "seed_5002", "seed_5003", "peer_6001", "peer_6002", "peer_6005"];
@@ -223,16 +222,16 @@ fn what_the_readme_breaks(composed: &Composed) {
     let seed = composed.marks(&["seed_5003"]);
     let peer = composed.marks(&["peer_6006"]);
     output("docker", &["start", "seed3", "peer6"]);
-    // What is decided before a seed knows of a leader is no news to it.
+    // A seed does not log individual entries that were committed before it knew a leader.
     composed.wait_for(" LEADER ", &seed);
     composed.wait_for(" JOINED ", &peer);
-    // What stops in order says so last, and with each of them.
+    // Every peer that stops gracefully logs `SHUTTING_DOWN` last.
     for peer in 1..=6 {
         let marks = composed.marks(&seeds);
         output("docker", &["stop", &format!("peer{peer}")]);
         composed.wait_for(&format!("LEFT|peer={NET}.2{peer}:600{peer}"), &marks);
         let log = composed.log(&format!("peer_600{peer}"));
         let last = log.lines().last().unwrap_or_default();
-        assert!(last.contains(" SHUTTING_DOWN "), "peer{peer} said last: {last}");
+        assert!(last.contains(" SHUTTING_DOWN "), "last line of peer{peer}: {last}");
     }
 }

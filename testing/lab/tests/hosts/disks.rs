@@ -1,4 +1,4 @@
-//! Disks that take what is written and never answer: `fsfreeze` does that to a file system, on a real block device.
+//! Tests of disks whose writes hang. `fsfreeze` causes that on a file system with a real block device.
 
 use std::time::Duration;
 
@@ -9,17 +9,17 @@ use coterie_local_cluster::LogEvent;
 use super::Hosts;
 use super::common::{Watched, wait_until};
 
-/// Enough for the smallest journal that the file system has.
+/// The disk size, which fits the smallest ext4 journal.
 const DISK_MIB: u32 = 32;
 
-/// How long a disk hangs: longer than anything here waits for a disk.
+/// How long a disk hangs. It exceeds every disk timeout of a seed.
 const HANGS_FOR: Duration = Duration::from_secs(10);
 
-/// Within so long everybody knows of a death, and there is a leader.
+/// The time limit for confirming a death on every node, and for electing a leader.
 const WORKS_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// Within so long a peer is a member again. It may have asked the seed whose disk hangs, or have a session with one
-/// whose process cannot end: then it finds another.
+/// The time limit for a peer to rejoin. It may first ask the seed whose disk hangs, or have a session with a seed that
+/// cannot exit, and must then find another.
 const BACK_WITHIN: Duration = Duration::from_secs(3);
 
 fn on_real_disks(material: Material) -> Hosts {
@@ -31,7 +31,7 @@ fn on_real_disks(material: Material) -> Hosts {
     hosts
 }
 
-/// A peer dies and is started again: everybody but this seed knows of both in time.
+/// Kills and restarts a peer, and checks that every node except seed `but` learns of both in time.
 fn a_death_and_a_return_are_known(hosts: &mut Hosts, but: usize) {
     let mark = hosts.mark();
     let victim = hosts.peers()[0];
@@ -39,37 +39,41 @@ fn a_death_and_a_return_are_known(hosts: &mut Hosts, but: usize) {
     hosts.wait_for_death(mark, hosts.address(victim), &hosts.all_but(&[victim, but]));
     let deaths = hosts.seen()[mark..].iter().filter(|(at, e)| *at != but && e.event == "DEAD_CONFIRMED");
     let latest = deaths.map(|(_, e)| e.after(killed)).max();
-    assert!(latest.is_some_and(|took| took < WORKS_WITHIN), "a death was known after {latest:?}");
+    assert!(latest.is_some_and(|took| took < WORKS_WITHIN), "the death was confirmed after {latest:?}");
     let mark = hosts.mark();
     let started = wall();
     hosts.start(victim);
-    hosts.wait_for("its return", mark, &[victim], |_, e| e.event == "JOINED");
+    hosts.wait_for("the node to return", mark, &[victim], |_, e| e.event == "JOINED");
     let took = hosts.events_of(mark, victim).iter().find(|e| e.event == "JOINED").map(|e| e.after(started));
-    assert!(took.is_some_and(|took| took < BACK_WITHIN), "it was back after {took:?}");
+    assert!(took.is_some_and(|took| took < BACK_WITHIN), "the peer rejoined after {took:?}");
 }
 
-/// The disk of that seed hangs, and comes back: nobody waits for it. Returns how long after
-/// the first write that hung each of the seeds heard of another leader.
+/// Freezes and thaws a seed's disk, and checks that the cluster does not wait for it. Returns the time from the first
+/// hung write to each `LEADER` event.
 fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) -> Vec<Duration> {
     let mark = hosts.mark();
     let hung = wall();
     hosts.lab.freeze_disk(seed).unwrap();
     a_death_and_a_return_are_known(hosts, seed);
     let address = hosts.address(seed).to_string();
-    wait_until("it is not ready", || !hosts.run_on(seed, &["seed", "--check", &address]).status.success());
+    wait_until("it is not ready", || {
+        !hosts.run_on(seed, &["seed", "the seed to be not ready", &address]).status.success()
+    });
     hosts.live_through(HANGS_FOR.saturating_sub(wall().since(hung)));
     let said = hosts.lab.stderr(seed);
     let lines: Vec<&str> =
         said.lines().filter(|line| line.contains("a write has been stalled for ")).collect();
     assert!(
         lines.len() == 1 && lines[0].contains("disk: a write has been stalled for 1."),
-        "once, in its second second: {said}"
+        "expected one warning, after 1 to 2 s: {said}"
     );
     let thawed = wall();
     hosts.lab.thaw_disk(seed).unwrap();
     hosts.wait_for_one_view(&hosts.all_but(&[]), 4, thawed);
-    wait_until("it is ready", || hosts.run_on(seed, &["seed", "--check", &address]).status.success());
-    assert_eq!(hosts.count(mark, "DECLARED_DEAD"), 0, "nobody who lives was removed");
+    wait_until("it is ready", || {
+        hosts.run_on(seed, &["seed", "the seed to be ready", &address]).status.success()
+    });
+    assert_eq!(hosts.count(mark, "DECLARED_DEAD"), 0, "no running peer is removed");
     let times = |event| {
         hosts.seen()[mark..].iter().filter(move |(_, e)| e.event == event).map(|(_, e)| e.after(hung))
     };
@@ -82,11 +86,11 @@ pub(crate) fn a_follower_whose_disk_hangs_is_missed_by_nobody(material: Material
     let mut hosts = on_real_disks(material);
     let leader = hosts.leader();
     let follower = hosts.seeds().into_iter().find(|seed| *seed != leader).expect("three seeds");
-    assert_eq!(nobody_misses_the_disk_of(&mut hosts, follower), [], "nobody was elected");
+    assert_eq!(nobody_misses_the_disk_of(&mut hosts, follower), [], "no election takes place");
 }
 
-/// What it decides rests on the disks of the others, until it has handed over. It cannot write down who leads then,
-/// and knows it all the same.
+/// The leader commits on the other seeds' disks until it has transferred leadership. It must learn of the new leader
+/// although it cannot persist that.
 pub(crate) fn a_leader_whose_disk_hangs_is_missed_by_nobody(material: Material) {
     let mut hosts = on_real_disks(material);
     let leader = hosts.leader();
@@ -95,8 +99,8 @@ pub(crate) fn a_leader_whose_disk_hangs_is_missed_by_nobody(material: Material) 
     assert_ne!(hosts.leader(), leader);
 }
 
-/// Its process cannot even end, and its connections stay open: it is replaced because it is silent. What it had decided
-/// and not written is on the others' disks.
+/// The process cannot exit and its connections stay open, so it is replaced because it is silent. The entries that it
+/// committed but did not write are on the other seeds' disks.
 pub(crate) fn a_leader_that_is_killed_while_its_disk_hangs_comes_back(material: Material) {
     let mut hosts = on_real_disks(material);
     let leader = hosts.leader();
@@ -104,7 +108,7 @@ pub(crate) fn a_leader_that_is_killed_while_its_disk_hangs_comes_back(material: 
     let mark = hosts.mark();
     let victim = hosts.peers()[1];
     hosts.lab.freeze_disk(leader).unwrap();
-    // One entry and no more, for soon it would hand over. The time counts from before either can happen.
+    // Commit only one entry, because the leader would soon transfer leadership. The clock starts before either.
     let killed = hosts.kill(victim);
     hosts.wait_for_death(mark, hosts.address(victim), &rest);
     hosts.kill(leader);
@@ -112,14 +116,14 @@ pub(crate) fn a_leader_that_is_killed_while_its_disk_hangs_comes_back(material: 
     let is_new = |e: &LogEvent| e.event == "LEADER" && e.get("leader") != "none";
     hosts.wait_for("another leader", mark, &rest, |_, e| is_new(e));
     let elected = hosts.seen()[mark..].iter().find(|(_, e)| is_new(e)).map(|(_, e)| e.after(killed));
-    assert!(elected.is_some_and(|took| took < WORKS_WITHIN), "another led after {elected:?}");
-    hosts.wait_for("its return", mark, &[victim], |_, e| e.event == "JOINED");
+    assert!(elected.is_some_and(|took| took < WORKS_WITHIN), "a new leader was elected after {elected:?}");
+    hosts.wait_for("the node to return", mark, &[victim], |_, e| e.event == "JOINED");
     a_death_and_a_return_are_known(&mut hosts, leader);
     hosts.lab.thaw_disk(leader).unwrap();
     hosts.kill(leader);
     let mark = hosts.mark();
     hosts.start(leader);
-    hosts.wait_for("its return", mark, &[leader], |_, e| is_new(e));
+    hosts.wait_for("the node to return", mark, &[leader], |_, e| is_new(e));
     a_death_and_a_return_are_known(&mut hosts, leader);
     assert!(hosts.lab.runs(leader), "{}", hosts.lab.stderr(leader));
 }

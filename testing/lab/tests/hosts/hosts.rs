@@ -1,4 +1,4 @@
-//! A lab whose logs are watched.
+//! A test fixture: a lab together with the events that its nodes have logged.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use coterie_local_cluster::LogEvent;
 
 use super::common::{Watched, program};
 
-/// A cluster of hosts, and all that its logs have told so far.
+/// A cluster of hosts, and all events read from its logs so far.
 pub(crate) struct Hosts {
     pub(crate) lab: Lab,
     seen: Vec<(usize, LogEvent)>,
@@ -36,12 +36,12 @@ impl Watched for Hosts {
 }
 
 impl Hosts {
-    /// So many seeds and peers; all peers are members, and linked.
+    /// Starts a cluster, and waits until all peers are members and linked.
     pub(crate) fn form(material: Material, seeds: usize, peers: usize) -> Self {
         Self::form_with(material, seeds, peers, &["--messages", "0"])
     }
 
-    /// The same, and each peer says something twice a second.
+    /// Starts a cluster in which each peer broadcasts twice a second.
     pub(crate) fn form_talking(material: Material, seeds: usize, peers: usize) -> Self {
         Self::form_with(material, seeds, peers, &["--messages", "10000", "--message-interval", "500ms"])
     }
@@ -52,31 +52,31 @@ impl Hosts {
         hosts
     }
 
-    /// On a network of that kind, as all of them are told.
+    /// Starts a cluster whose nodes all run with `--network NETWORK`.
     pub(crate) fn form_on(network: &str, material: Material, seeds: usize, peers: usize) -> Self {
         let seed_args = ["--network", network].map(str::to_owned);
         let peer_args = [&seed_args[..], &["--messages", "0"].map(str::to_owned)].concat();
         let plan = HostLayout { seeds, peers, seed_args: seed_args.into(), peer_args };
         let mut hosts =
-            Hosts { lab: Lab::new(material, &plan).expect("hosts can be made"), seen: Vec::new() };
+            Hosts { lab: Lab::new(material, &plan).expect("the hosts are created"), seen: Vec::new() };
         hosts.start_all();
         hosts
     }
 
-    /// Before anything runs there.
+    /// Creates the hosts without starting their nodes.
     pub(crate) fn made(material: Material, seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
         let peer_args = peer_args.iter().map(|arg| (*arg).to_owned()).collect();
         let plan = HostLayout { seeds, peers, seed_args: Vec::new(), peer_args };
-        Hosts { lab: Lab::new(material, &plan).expect("hosts can be made"), seen: Vec::new() }
+        Hosts { lab: Lab::new(material, &plan).expect("the hosts are created"), seen: Vec::new() }
     }
 
-    /// All peers are members then, and linked.
+    /// Starts all nodes, and waits until all peers are members and linked.
     pub(crate) fn start_all(&mut self) {
         let hosts = self;
         (0..hosts.lab.hosts.len()).for_each(|index| hosts.start(index));
         hosts.wait_for("a leader", 0, &hosts.seeds(), |_, e| e.event == "LEADER");
         hosts.wait_for("all to join", 0, &hosts.peers(), |_, e| e.event == "JOINED");
-        hosts.wait_for("a link of each", 0, &hosts.peers(), |_, e| e.event == "LINK_UP");
+        hosts.wait_for("a link of each", 0, &hosts.peers(), |_, e| e.event == "a link at each peer");
     }
 
     pub(crate) fn seeds(&self) -> Vec<usize> {
@@ -87,7 +87,7 @@ impl Hosts {
         self.lab.of(Role::Peer)
     }
 
-    /// All nodes but these.
+    /// Returns the indices of all hosts except `left_out`.
     pub(crate) fn all_but(&self, left_out: &[usize]) -> Vec<usize> {
         (0..self.lab.hosts.len()).filter(|index| !left_out.contains(index)).collect()
     }
@@ -96,11 +96,11 @@ impl Hosts {
         self.lab.hosts[index].address
     }
 
-    /// What a program on that host is told. It must be a network namespace.
+    /// Runs the program in a host's network namespace and returns its output. Containers are not supported.
     pub(crate) fn run_on(&mut self, host: usize, args: &[&str]) -> Output {
         let network = self.lab.network(host).unwrap();
         let run = || {
-            enter(&network).expect("root may");
+            enter(&network).expect("entering a namespace requires root");
             Command::new(program()).args(args).output().expect("the program runs")
         };
         std::thread::scope(|scope| scope.spawn(run).join().unwrap())
@@ -110,26 +110,26 @@ impl Hosts {
         self.lab.start(index).expect("the node starts");
     }
 
-    /// Kills a node; the moment at which the command was given.
+    /// Kills a node, and returns the time just before the command.
     pub(crate) fn kill(&mut self, index: usize) -> Timestamp {
         let at = wall();
-        self.lab.kill(index).expect("it runs");
+        self.lab.kill(index).expect("the node is running");
         at
     }
 
-    /// The seed that leads, as the logs have it by now.
+    /// Returns the current leader according to the logs.
     pub(crate) fn leader(&mut self) -> usize {
         self.look();
-        let latest = self.seen.iter().rev().find(|(_, e)| e.event == "LEADER").expect("somebody leads");
+        let latest = self.seen.iter().rev().find(|(_, e)| e.event == "LEADER").expect("a leader was logged");
         let name = latest.1.get("leader").split(':').next().unwrap_or_default().to_owned();
         let is_it = |index: &usize| {
             let host = &self.lab.hosts[*index];
             host.name == name || host.address.ip().to_string() == name
         };
-        self.seeds().into_iter().find(is_it).expect("it is a seed of this lab")
+        self.seeds().into_iter().find(is_it).expect("the leader is a seed of this lab")
     }
 
-    /// The links of a peer, as its own log has them.
+    /// Returns a peer's neighbours according to its own log.
     pub(crate) fn neighbours(&mut self, index: usize) -> Vec<usize> {
         self.look();
         let mut links: Vec<String> = Vec::new();
@@ -144,12 +144,12 @@ impl Hosts {
         self.peers().into_iter().filter(|peer| links.contains(&self.address(*peer).to_string())).collect()
     }
 
-    /// How many events of that name were logged since `mark`, at the nodes that log them first.
+    /// Counts the events with that name since `mark`, on all nodes.
     pub(crate) fn count(&self, mark: usize, event: &str) -> usize {
         self.seen[mark..].iter().filter(|(_, e)| e.event == event).count()
     }
 
-    /// The ballots about deaths that were opened since `mark`: each is logged by its proposer and by every seed.
+    /// Counts the distinct death ballots since `mark`. Every seed logs each of them.
     pub(crate) fn death_ballots(&mut self, mark: usize) -> usize {
         self.look();
         let proposals = self.seen[mark..].iter().filter(|(_, e)| e.event == "DEAD_PROPOSAL");
@@ -157,7 +157,7 @@ impl Hosts {
         ballots.len()
     }
 
-    /// Reads the logs for so long, for what must not be in them.
+    /// Keeps reading the logs for `time`, so that a test can then assert that an event did not occur.
     pub(crate) fn live_through(&mut self, time: Duration) {
         let clock = Clock::start();
         while clock.now() < Instant::START + time {
@@ -166,7 +166,7 @@ impl Hosts {
         }
     }
 
-    /// Nobody was confirmed dead since `mark`.
+    /// Asserts that no death was confirmed since `mark`.
     pub(crate) fn assert_nobody_died(&mut self, mark: usize) {
         self.look();
         let deaths: Vec<&str> = self.seen[mark..]
@@ -174,20 +174,24 @@ impl Hosts {
             .filter(|(_, e)| e.event == "DEAD_CONFIRMED")
             .map(|(_, e)| e.line.as_str())
             .collect();
-        assert_eq!(deaths, Vec::<&str>::new(), "nobody is dead");
+        assert_eq!(deaths, Vec::<&str>::new(), "no death is confirmed");
     }
 
-    /// Waits until a peer that was declared dead is a member again; how long after `moment` that was.
+    /// Waits until a removed peer has rejoined. Returns the time from `moment` to the rejoin.
     pub(crate) fn wait_for_return(&mut self, mark: usize, index: usize, moment: Timestamp) -> Duration {
-        self.wait_for("its return", mark, &[index], |_, e| e.event == "JOINED");
+        self.wait_for("its return", mark, &[index], |_, e| e.event == "the peer to rejoin");
         let of_it = self.events_of(mark, index);
-        let joined = of_it.iter().rev().find(|e| e.event == "JOINED").expect("it was waited for");
-        let declared = of_it.iter().find(|e| e.event == "DECLARED_DEAD").expect("it saw that it was removed");
-        assert!(joined.number("incarnation") > declared.number("incarnation"), "as another incarnation");
+        let joined = of_it.iter().rev().find(|e| e.event == "JOINED").expect("the wait saw a JOINED event");
+        let declared =
+            of_it.iter().find(|e| e.event == "DECLARED_DEAD").expect("the peer logged its removal");
+        assert!(
+            joined.number("incarnation") > declared.number("incarnation"),
+            "the peer rejoins with a higher incarnation"
+        );
         joined.after(moment)
     }
 
-    /// Waits until every running node has the same view; how long after `moment` the last one had it.
+    /// Waits until all `nodes` have the same view of `members` members. Returns the time from `moment` to the last one.
     pub(crate) fn wait_for_one_view(
         &mut self,
         nodes: &[usize],
@@ -201,9 +205,10 @@ impl Hosts {
         self.wait("one view", 0, |events| {
             latest = vec![None; count];
             for (index, event) in events {
-                let is_view = match peers.contains(index) {
-                    true => event.event == "VIEW",
-                    false => ["REGISTERED", "DEAD_CONFIRMED", "LEFT", "VIEW"].contains(&event.event.as_str()),
+                let is_view = if peers.contains(index) {
+                    event.event == "VIEW"
+                } else {
+                    ["REGISTERED", "DEAD_CONFIRMED", "LEFT", "VIEW"].contains(&event.event.as_str())
                 };
                 if is_view {
                     latest[*index] = Some((event.get("epoch").to_owned(), event.after(moment)));

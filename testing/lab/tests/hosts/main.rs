@@ -1,10 +1,10 @@
-//! Every way in which a host dies or is cut off, told twice: of containers, and of network namespaces.
+//! Tests of host failures and network faults. Most run twice: in containers and in network namespaces.
 //!
-//! `cargo test --profile optimized -p coterie-lab --features hosts --test hosts`; containers want `COTERIE_IMAGE`, the name of an image
-//! that was built from the Dockerfile, and a Docker engine; namespaces want root. What is not there is said in one
-//! line.
+//! Run `cargo test --profile optimized -p coterie-lab --features hosts --test hosts`. Containers need a Docker engine
+//! and `COTERIE_IMAGE`, the name of an image built from the Dockerfile. Namespaces need root. A test whose requirement
+//! is missing prints one line and passes.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod changes;
 #[path = "../../../../cli/tests/common/mod.rs"]
@@ -15,15 +15,15 @@ mod hosts;
 mod large_packets;
 mod matrix;
 mod names;
+mod scenarios;
 mod soak;
-mod stories;
 
 use std::io::Write;
 
 use coterie_lab::{Lab, Material, engine_answers, may_make_disks, may_make_namespaces};
 use hosts::Hosts;
 
-/// Says that a kind of hosts is not to be had here; past the test harness, which keeps quiet about what passes.
+/// Reports a skipped test. It writes to stderr directly, because the harness captures the output of passing tests.
 fn say_missing(what: &str) {
     let _ = writeln!(std::io::stderr(), "not run: {what}");
 }
@@ -32,7 +32,7 @@ fn containers() -> Option<Material> {
     match std::env::var("COTERIE_IMAGE") {
         Ok(image) => {
             assert!(engine_answers(), "COTERIE_IMAGE is {image}, but no Docker engine answers");
-            assert!(Lab::may_break_networks(), "breaking networks takes root, nsenter and iptables");
+            assert!(Lab::may_break_networks(), "network faults require root, nsenter and iptables");
             Some(Material::Containers { image })
         }
         Err(_) => {
@@ -46,7 +46,7 @@ fn namespaces() -> Option<Material> {
     if may_make_namespaces() {
         return Some(Material::Namespaces { program: common::program() });
     }
-    say_missing("network namespaces: this is not root");
+    say_missing("network namespaces: they require root");
     None
 }
 
@@ -60,7 +60,7 @@ fn namespaces_with_disks() -> Option<Material> {
 
 #[test]
 fn the_compose_file_starts_nine_healthy_nodes_and_more_on_request() {
-    // This takes neither root nor a broken network.
+    // This test needs neither root nor network faults.
     if let Ok(image) = std::env::var("COTERIE_IMAGE") {
         compose::the_compose_file_starts_nine_healthy_nodes_and_more_on_request(&image);
     }
@@ -68,7 +68,7 @@ fn the_compose_file_starts_nine_healthy_nodes_and_more_on_request() {
 
 #[test]
 fn a_path_on_which_large_packets_are_lost_is_good_enough() {
-    // A container that is started again would have a network without the rules.
+    // A restarted container would get a new network namespace without the rules.
     if let Some(material) = namespaces() {
         large_packets::a_path_on_which_large_packets_are_lost_is_good_enough(material);
     }
@@ -91,7 +91,7 @@ fn of_a_name_with_several_addresses_all_are_tried() {
 #[test]
 fn a_seed_that_returns_under_another_address_is_found_again() {
     if let Some(material) = containers() {
-        stories::a_seed_that_returns_under_another_address_is_found_again(material);
+        scenarios::a_seed_that_returns_under_another_address_is_found_again(material);
     }
 }
 
@@ -126,7 +126,7 @@ fn seeds_are_changed_by_a_program_on_a_seeds_own_host() {
 #[test]
 fn on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody() {
     if let Some(material) = namespaces() {
-        stories::on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody(material);
+        scenarios::on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody(material);
     }
 }
 
@@ -144,22 +144,22 @@ fn nobody_dies_of_the_way_between_two_continents() {
     }
 }
 
-/// Each story as a test of containers and as a test of namespaces.
+/// Generates two tests for each scenario: one in containers and one in network namespaces.
 macro_rules! tell {
-    ($($story:ident)*) => {
+    ($($scenario:ident)*) => {
         mod in_containers {
             $(#[test]
-            fn $story() {
+            fn $scenario() {
                 if let Some(material) = super::containers() {
-                    super::stories::$story(material);
+                    super::scenarios::$scenario(material);
                 }
             })*
         }
         mod in_namespaces {
             $(#[test]
-            fn $story() {
+            fn $scenario() {
                 if let Some(material) = super::namespaces() {
-                    super::stories::$story(material);
+                    super::scenarios::$scenario(material);
                 }
             })*
         }

@@ -1,10 +1,10 @@
-//! The program's own table of faults, with those that take no disk.
+//! Runs `lab matrix` with faults that need no disk.
 
 use serde_json::Value;
 
 use super::common::run;
 
-/// Longer than anything that was measured, and less than what somebody would wait for.
+/// The time limit for recovery. It exceeds every measured value, and is still acceptable to a user.
 const WORKS_WITHIN_MS: f64 = 3_000.0;
 
 pub(crate) fn all_others_go_on_whatever_happens_to_a_leader_or_a_peer() {

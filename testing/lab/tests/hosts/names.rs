@@ -1,4 +1,4 @@
-//! Names, and a name service made for the test: its files stand in the place of the system's, for one process alone.
+//! Tests of name resolution. Each mounts its own resolver files over the system's, for one process only.
 
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;
@@ -12,11 +12,11 @@ use coterie_local_cluster::process::DIES_WITH;
 
 use super::common::{TestCluster, own_ip, program};
 
-/// A look-up that nobody answers takes the system twenty seconds; nothing of ours may wait for it.
+/// Resolver options under which an unanswered lookup takes 20 s. The program must not wait for it.
 const LOOK_UP: &str = "options timeout:10 attempts:2";
 const SOON: Duration = Duration::from_secs(4);
 
-/// The program, to which `file` is what the system has at `path`.
+/// Returns a command that runs the program with `file` mounted over `path`.
 fn with_file(file: &Path, path: &str, args: &[&str]) -> Command {
     let mut command = Command::new("unshare");
     let script = "mount --bind \"$1\" \"$2\" && shift 2 && exec \"$@\"";
@@ -40,7 +40,7 @@ pub(crate) fn a_name_server_that_is_silent_holds_up_no_end() {
     server.set_read_timeout(Some(SOON)).unwrap();
     server.recv(&mut [0; 512]).expect("the name server was asked");
 
-    // A member whose list has such a name is gone when it has said so.
+    // A peer with such a name in its seed list exits promptly after it logs its shutdown.
     let mut cluster = TestCluster::form(1, 0, &[]);
     let seed = cluster.address(0);
     let list = files.path().join("config.csv");
@@ -55,12 +55,12 @@ pub(crate) fn a_name_server_that_is_silent_holds_up_no_end() {
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     assert!(lines.any(|line| line.contains(" SHUTTING_DOWN")));
     assert_eq!(peer.wait().unwrap().code(), Some(0));
-    assert!(clock.now() < Instant::START + SOON, "gone {:?} after it was told to stop", clock.now());
+    assert!(clock.now() < Instant::START + SOON, "the peer exited {:?} after SIGTERM", clock.now());
     assert!(cluster.cluster.is_alive(0));
 }
 
 pub(crate) fn of_a_name_with_several_addresses_all_are_tried() {
-    // The lower one first: nobody listens there.
+    // The lower address is tried first, and no process listens there.
     let nobody = own_ip();
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let seed = cluster.address(0);

@@ -1,4 +1,4 @@
-//! Packets that are really late.
+//! Runs `lab soak` with the delay and loss of an intercontinental link.
 
 use serde_json::Value;
 
@@ -14,6 +14,6 @@ pub(crate) fn nobody_dies_of_the_way_between_two_continents() {
     assert_eq!(line("DEAD_CONFIRMED")["lines"], 0, "{told}");
     assert!(
         line("death")["known_after_ms"].as_f64() > Some(3.0 * 130.0),
-        "it takes three round trips: {told}"
+        "confirming a death takes three round trips: {told}"
     );
 }

@@ -1,5 +1,5 @@
-//! What the checker finds, and what it lets pass: histories that were made to be found, and drawn ones whose verdict is
-//! known from trying every order.
+//! Tests of the checker: constructed histories with known violations, and random histories whose verdict comes from
+//! trying every order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn sees(life: Life, incarnation: u64) -> Op {
 
 const SEES_NOBODY: Op = Op::Read(None);
 
-/// Operations one after the other, each answered before the next begins; a removal is never answered.
+/// Returns a history in which each operation is answered before the next begins. A removal is never answered.
 fn in_sequence(ops: &[Op]) -> Vec<Step> {
     let steps = ops.iter().enumerate().flat_map(|(number, op)| {
         let is_answered = !matches!(op, Op::Bury(..));
@@ -44,7 +44,7 @@ fn in_sequence(ops: &[Op]) -> Vec<Step> {
     steps.collect()
 }
 
-/// The number of the operation that the checker finds impossible.
+/// Returns the number of the operation that the checker finds impossible, if any.
 fn found(history: &[Step]) -> Option<usize> {
     match check(history) {
         Ok(()) => None,
@@ -81,7 +81,7 @@ fn a_stale_read_is_found() {
 
 #[test]
 fn the_removal_of_the_living_is_found() {
-    // It is back later, so nothing was lost: but for a while somebody who lived was not there.
+    // The member is back later, so nothing was lost. But one read missed a running member.
     assert_eq!(found(&in_sequence(&[join(A, 5), sees(A, 5), SEES_NOBODY, sees(A, 5)])), Some(2));
 }
 
@@ -136,9 +136,7 @@ fn more_open_operations_than_can_be_kept_are_no_verdict() {
     assert!(matches!(check(&open.collect::<Vec<_>>()), Err(Problem::Undecided { .. })));
 }
 
-// ---- whole histories ----
-
-/// The view of `epoch`, in which `lives` are the incarnations of one address each.
+/// Returns the view at `epoch` with the given members, each as port, run ID and incarnation.
 fn roster(epoch: u64, lives: &[(u16, Life, u64)]) -> Roster {
     let member = |(port, life, incarnation): &(u16, Life, u64)| {
         let id = MemberId { address: address(*port), incarnation: Incarnation(*incarnation) };
@@ -170,9 +168,9 @@ fn a_latest_view_older_than_what_was_known_is_found() {
     let history = History::new();
     read(&history, true, roster(7, &[(1, A, 7)]));
     read(&history, false, roster(5, &[]));
-    assert_eq!(history.check_epochs(), Ok(()), "who did not ask for the latest may get an older one");
+    assert_eq!(history.check_epochs(), Ok(()), "a local read may return an older view");
     read(&history, true, roster(5, &[]));
-    assert!(history.check_epochs().unwrap_err().contains("epoch 5, and 7 was known"));
+    assert!(history.check_epochs().unwrap_err().contains("epoch 5, but 7 was known"));
 }
 
 #[test]
@@ -193,12 +191,12 @@ fn who_is_told_that_it_has_ended_while_it_lives_is_found() {
     let registering = history.call("seed", Call::Register { address, life });
     history.call("", Call::End { address, life });
     history.answer(registering, Answer::Ended);
-    assert_eq!(history.check_endings(), Ok(()), "it had ended by then");
+    assert_eq!(history.check_endings(), Ok(()), "the process had ended by then");
     let history = History::new();
     let leave = Call::Leave { id: MemberId { address, incarnation: Incarnation(5) }, life };
     let leaving = history.call("seed", leave);
     history.answer(leaving, Answer::Ended);
-    assert!(history.check_endings().unwrap_err().contains("life 1 at 127.0.0.1:1 was alive"));
+    assert!(history.check_endings().unwrap_err().contains("run ID 1 at 127.0.0.1:1 was alive"));
 }
 
 #[test]
@@ -206,7 +204,7 @@ fn a_life_with_two_incarnations_is_found() {
     let history = History::new();
     read(&history, false, roster(7, &[(1, A, 7)]));
     read(&history, false, roster(9, &[(1, A, 9)]));
-    assert!(history.keys().unwrap_err().contains("was 7 and 9"));
+    assert!(history.keys().unwrap_err().contains("had incarnations 7 and 9"));
 }
 
 #[test]
@@ -225,9 +223,7 @@ fn calls_without_an_answer_are_open_and_refused_ones_are_not_there() {
     assert_eq!(check(steps), Ok(()));
 }
 
-// ---- beside trying every order ----
-
-/// Whether some order of the operations explains the history: all of them are tried.
+/// Returns whether some order of the operations explains the history, by trying all orders.
 fn every_order(history: &[Step]) -> bool {
     struct Call<'a> {
         at: usize,
@@ -262,10 +258,10 @@ fn every_order(history: &[Step]) -> bool {
     go_on(&calls, 0, &Key::default(), &mut BTreeSet::new())
 }
 
-/// A history of one key as a registry might make it, in which perhaps something was changed afterwards.
+/// Generates a valid history of one key, and in half of the cases changes one operation afterwards.
 fn drawn(rng: &mut StdRng) -> Vec<Step> {
     let count = rng.random_range(2..9);
-    // Each operation's call, moment and answer, as places on a line.
+    // The times of each operation's call, linearization point and answer.
     let spans: Vec<[u32; 3]> = (0..count)
         .map(|_| {
             let mut span = [0; 3].map(|_: u32| rng.random_range(0..1_000_000));
@@ -337,5 +333,5 @@ fn the_search_agrees_with_trying_every_order() {
         assert_eq!(is_linearizable, expected, "history {number}: {history:#?}");
         verdicts[usize::from(expected)] += 1;
     }
-    assert!(verdicts.iter().all(|count| *count > 2_000), "both verdicts come often: {verdicts:?}");
+    assert!(verdicts.iter().all(|count| *count > 2_000), "both verdicts must be common: {verdicts:?}");
 }

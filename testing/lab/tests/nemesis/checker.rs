@@ -1,51 +1,53 @@
-//! Whether a history is linearizable: whether each operation can be given one moment between its call and its answer
-//! such that the operations, in that order, are what one key may go through.
+//! A linearizability checker for one key. A history is linearizable if each operation can take effect at one point
+//! between its call and its answer, such that the resulting sequence is valid for the key.
 //!
-//! The search is Wing and Gong's with what Lowe ("Testing for linearizability", 2016) adds: it goes through the history
-//! once and gives an operation its moment only when an answer demands it, keeping every way to have come so far: the
-//! key's state, and which of the open operations have had their moment. Three things keep those few: an operation that
-//! changes nothing is given its moment as soon as it can have it; one whose answer never came takes part until it can
-//! change nothing any more; and of two ways that differ only in what was spent of those, the thriftier one stays.
+//! The search is Wing and Gong's, with Lowe's additions ("Testing for linearizability", 2016). It passes through the
+//! history once, and linearizes an operation only when an answer requires it. It keeps every possible configuration:
+//! the key's state, and the set of open operations that are already linearized. Three rules keep their number small:
+//!
+//! - An operation that changes nothing is linearized as early as possible.
+//! - An unanswered operation is dropped once it can no longer change the key.
+//! - If one configuration differs from another only by having used more unanswered operations, it is dropped.
 
 use std::collections::BTreeSet;
 
 use super::key::{Key, Op};
 
-/// How many operations may be open at once.
+/// The maximum number of open operations.
 const OPEN_MAX: usize = 128;
 
-/// How many ways may be kept.
+/// The maximum number of configurations.
 const WAYS_MAX: usize = 200_000;
 
-/// One step of a history, in the order in which it was recorded.
+/// One step of a history, in recording order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Operation `number` begins. Whether it ever had its moment is not known if it is not answered.
+    /// Operation `number` begins. If it is never answered, it may or may not take effect.
     Call { number: usize, op: Op, is_answered: bool },
     /// Operation `number` has been answered.
     Return { number: usize },
 }
 
-/// What is wrong with a history.
+/// The reason why a history did not pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
-    /// The answer of this operation agrees with none of the states that were possible before it.
+    /// The operation's answer is inconsistent with every state that was possible before it.
     Impossible { number: usize, op: Op, before: Vec<Key> },
-    /// The search grew beyond its limits.
+    /// The search exceeded its limits.
     Undecided { at: usize, why: &'static str },
 }
 
-/// One way to have come so far.
+/// One possible linearization of the history so far.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Way {
     key: Key,
-    /// Of the open operations that will be answered, those that have had their moment.
+    /// A bit mask of the linearized open operations that will be answered.
     done: u128,
-    /// The same of those that never will be.
+    /// A bit mask of the linearized open operations that will never be answered.
     spent: u128,
 }
 
-/// The operations that are open, each in a slot.
+/// The open operations. Each has a slot, which is its bit in the masks.
 struct Open {
     slots: Vec<Option<(usize, Op, bool)>>,
 }
@@ -97,7 +99,7 @@ impl Open {
         })
     }
 
-    /// Gives their moment to all that wait for an answer and would change nothing.
+    /// Linearizes every operation that will be answered and does not change the key.
     fn settle(&self, way: &mut Way) {
         for (slot, op, is_answered) in self.iter() {
             if is_answered && way.done & (1 << slot) == 0 && way.key.apply(op).as_ref() == Some(&way.key) {
@@ -106,7 +108,8 @@ impl Open {
         }
     }
 
-    /// All ways on from these in which the operation in `wanted` has had its moment; nothing, if they are too many.
+    /// Extends the configurations until each has linearized the operation in slot `wanted`. Returns `None` if there are
+    /// too many.
     fn ways_that_include(&self, wanted: usize, ways: Vec<Way>) -> Option<Vec<Way>> {
         let mut seen: BTreeSet<Way> = ways.iter().cloned().collect();
         let mut to_go_on = ways;
@@ -135,7 +138,7 @@ impl Open {
         Some(found)
     }
 
-    /// Frees the slots of the unanswered that can change nothing any more.
+    /// Frees the slots of unanswered operations that can no longer change the key.
     fn forget_what_is_past(&mut self, ways: &mut [Way]) {
         for slot in 0..OPEN_MAX {
             let is_past =
@@ -148,7 +151,7 @@ impl Open {
     }
 }
 
-/// Leaves out what is there twice, and ways that others can replace.
+/// Removes duplicate and dominated configurations.
 fn thin_out(ways: &mut Vec<Way>) {
     ways.sort();
     ways.dedup();

@@ -1,4 +1,4 @@
-//! Clients: each owns an address and lives one life after the other there; readers ask who is there.
+//! The clients. Each writer owns an address and runs one stub peer after another there. Readers fetch the view.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ use tokio::time::{sleep, timeout};
 use super::common::{DEADLINE, LOOK_EVERY};
 use super::history::{Answer, Call, History};
 
-/// How long a client waits for an answer: some give up early.
+/// The range of a client's timeout in milliseconds. Some clients give up early.
 const PATIENCE_MS: std::ops::Range<u64> = 300..12_000;
 
-/// What all clients share.
+/// The state that all clients share.
 pub(crate) struct Shared {
     pub(crate) history: Arc<History>,
     pub(crate) seeds: Vec<SocketAddr>,
@@ -39,7 +39,7 @@ impl Shared {
     }
 }
 
-/// Lives at `address` until it is told to stop; returns what still lives there then.
+/// Runs successive peers at `address` until the test stops. Returns the peer that is running then, if any.
 pub(crate) async fn live(shared: Rc<Shared>, address: SocketAddr, number: u64) -> Option<(StubPeer, Life)> {
     let mut rng = StdRng::seed_from_u64(number);
     for key in (1..).map(|number: u128| SecretKey::drawn(number.to_be_bytes())) {
@@ -62,7 +62,7 @@ pub(crate) async fn live(shared: Rc<Shared>, address: SocketAddr, number: u64) -
             tokio::task::spawn_local(leave(Rc::clone(&shared), seed, id, key, patience))
         });
         if let Some(leaving) = leaving {
-            // Some are gone before they know that they have left.
+            // Some peers exit before their leave is acknowledged.
             match rng.random_range(0..3) {
                 0 => pause(&mut rng, 0..50).await,
                 _ => drop(leaving.await),
@@ -77,7 +77,7 @@ pub(crate) async fn live(shared: Rc<Shared>, address: SocketAddr, number: u64) -
     None
 }
 
-/// A place where nobody answers yet; the one who was there before may not have gone entirely.
+/// Binds a stub peer that does not answer yet. Retries while the previous one still holds the address.
 async fn place(address: SocketAddr) -> StubPeer {
     let freed = async {
         loop {
@@ -91,7 +91,7 @@ async fn place(address: SocketAddr) -> StubPeer {
     timeout(DEADLINE, freed).await.unwrap_or_else(|_| panic!("waited {DEADLINE:?} for {address} to be free"))
 }
 
-/// Registers a life through one seed after the other, or through two at once; some give up.
+/// Registers a run ID through one seed at a time, or through two at once. Gives up at random.
 async fn register_until_admitted(
     shared: &Rc<Shared>,
     address: Address,
@@ -147,7 +147,7 @@ async fn leave(shared: Rc<Shared>, seed: String, id: MemberId, key: SecretKey, p
     let life = key.public().life(id.address);
     let Some(mut session) = open(&seed, patience).await else { return };
     let number = shared.history.call(&seed, Call::Leave { id, life });
-    // A member says of which cluster it is before it says who it is.
+    // A member must send its cluster ID before it identifies itself.
     session.say(SessionMessage::Cluster(None));
     let named = session.wait_for(patience, |message| match message {
         SessionMessage::Cluster(cluster) => cluster,
@@ -157,7 +157,7 @@ async fn leave(shared: Rc<Shared>, seed: String, id: MemberId, key: SecretKey, p
         Ok(cluster) => session.say(SessionMessage::Cluster(Some(cluster))),
         Err(failure) => return shared.history.answer(number, Answer::Unknown(format!("{failure:?}"))),
     };
-    // From that epoch on it is told what happened, its own departure too.
+    // The seed pushes all changes after this epoch, including this member's leave.
     session.say(SessionMessage::Open { member: id, life, epoch: Epoch(id.incarnation.0) });
     session.say(SessionMessage::Own(OwnRequest::new(&key, OwnWish::Leave(id))));
     let answered = wait(&mut session, patience, |message| {
@@ -181,7 +181,7 @@ async fn leave(shared: Rc<Shared>, seed: String, id: MemberId, key: SecretKey, p
     shared.history.answer(number, answered.await);
 }
 
-/// Reads until it is told to stop.
+/// Reads the view repeatedly until the test stops.
 pub(crate) async fn keep_reading(shared: Rc<Shared>, number: u64) {
     let mut rng = StdRng::seed_from_u64(number);
     while shared.goes_on() {
@@ -192,7 +192,7 @@ pub(crate) async fn keep_reading(shared: Rc<Shared>, number: u64) {
     }
 }
 
-/// Who is there, as `seed` has it.
+/// Reads the view from `seed`, and records the call.
 pub(crate) async fn read(
     shared: &Shared,
     seed: &str,
@@ -216,12 +216,12 @@ pub(crate) async fn read(
     }
 }
 
-/// Who cannot reach a seed has asked it nothing.
+/// Opens a session. A failure is not recorded, because the seed has received no request.
 async fn open(seed: &str, patience: Duration) -> Option<Observer> {
     timeout(patience, Observer::open(&Guard::default(), seed)).await.ok()?.ok()
 }
 
-/// Waits for the answer that `wanted` knows.
+/// Waits for the first message that `wanted` maps to an answer.
 async fn wait(
     session: &mut Observer,
     patience: Duration,

@@ -1,4 +1,4 @@
-//! The nemesis: it breaks something of the seeds, lets it be broken for a while, and mends it.
+//! The nemesis. It injects one fault at a time, waits, and then undoes it.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -14,43 +14,43 @@ use super::clients::draw;
 use super::common::program;
 use super::history::History;
 
-/// How long a fault lasts.
+/// The range of a fault's duration in milliseconds.
 const LASTS_MS: std::ops::Range<u64> = 200..5_000;
 
-/// How long all is well between two.
+/// The range of the pause between two faults in milliseconds.
 const QUIET_MS: std::ops::Range<u64> = 300..2_500;
 
-/// How long a seed may take to do what it was told to: to stop for good, or to be there again.
+/// The time limit for each step of a seed change.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(40);
 
-/// Something that can be done to seeds.
+/// A fault that the nemesis can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// kill -9, and a new start.
+    /// Kills a seed with SIGKILL and restarts it.
     Kill,
-    /// All of them at once.
+    /// Kills all seeds at once and restarts them.
     KillAll,
-    /// SIGSTOP and SIGCONT.
+    /// Pauses a seed with SIGSTOP and resumes it.
     Pause,
-    /// A cable that is pulled.
+    /// Disconnects a seed's host.
     Disconnect,
-    /// Some seeds and the others do not hear each other; clients hear all.
+    /// Partitions the seeds into two groups. Clients still reach all seeds.
     Split,
-    /// One hears nobody of the others, and they hear it.
+    /// Drops the packets from the other seeds to one seed.
     Deaf,
-    /// One is heard by nobody of the others, and hears them.
+    /// Drops the packets from one seed to the other seeds.
     Mute,
-    /// Every third packet to one is lost.
+    /// Drops a third of the packets to one seed.
     Lose,
-    /// No room on a disk.
+    /// Fills a seed's disk.
     FillDisk,
-    /// A peer is killed, and started again.
+    /// Kills a peer and restarts it.
     KillPeer,
-    /// A seed is removed, comes back with its old data, and is added anew with none.
+    /// Removes a seed, lets it run with its old data until it exits, and adds it again with an empty disk.
     Exchange,
 }
 
-/// All there are.
+/// All faults.
 pub(crate) const FAULTS: [Fault; 11] = [
     Fault::Kill,
     Fault::KillAll,
@@ -69,10 +69,10 @@ pub(crate) const FAULTS: [Fault; 11] = [
 pub(crate) struct Nemesis<'a> {
     lab: &'a mut Lab,
     history: &'a History,
-    /// The host whose network clients and operators use.
+    /// The host on which the clients and the operator's commands run.
     bystander: usize,
     rng: StdRng,
-    /// What was done so far.
+    /// The faults injected so far.
     pub(crate) done: Vec<Fault>,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Nemesis<'a> {
         Nemesis { lab, history, bystander, rng: StdRng::seed_from_u64(number), done: Vec::new() }
     }
 
-    /// Goes on for so long, and leaves all well. Every fault has its turn before one has its second.
+    /// Injects faults for `time`, and leaves the cluster healthy. It uses every fault once before it repeats any.
     pub(crate) fn rage(&mut self, time: Duration) {
         let clock = Clock::start();
         let mut turn: Vec<Fault> = Vec::new();
@@ -107,7 +107,7 @@ impl<'a> Nemesis<'a> {
         self.history.note(what);
     }
 
-    /// Does it, and mends it again.
+    /// Injects one fault and undoes it.
     fn commit(&mut self, fault: Fault) {
         let seeds = self.lab.of(Role::Seed);
         let seed = *seeds.choose(&mut self.rng).unwrap();
@@ -170,7 +170,7 @@ impl<'a> Nemesis<'a> {
         self.mend(fault, seed);
     }
 
-    /// Takes back what can be, and starts what this fault may have ended. Nobody else may have ended.
+    /// Heals the network and restarts the nodes that this fault may have ended. Panics if any other node has exited.
     fn mend(&mut self, fault: Fault, seed: usize) {
         self.lab.heal_all().unwrap();
         let may_have_ended = |host: usize, role: Role| match fault {
@@ -191,10 +191,10 @@ impl<'a> Nemesis<'a> {
                 self.lab.start(host).unwrap();
             }
         }
-        self.note("all is mended");
+        self.note("healed");
     }
 
-    /// Exchanges a seed for a new one at its address. Where the cluster cannot do it just now, nothing is done.
+    /// Replaces a seed with a new one at the same address. Does nothing if the cluster rejects the removal.
     fn exchange(&mut self, seed: usize) {
         let own = self.lab.hosts[seed].address.to_string();
         let others: Vec<usize> = self.lab.of(Role::Seed).into_iter().filter(|other| *other != seed).collect();
@@ -208,13 +208,13 @@ impl<'a> Nemesis<'a> {
         }
         self.note("removed");
         if self.rng.random_range(0..2) == 0 {
-            // In the middle of the change, perhaps its leader; it comes back at once.
+            // Restart another seed, possibly the leader, in the middle of the change.
             let other = *others.choose(&mut self.rng).unwrap();
             self.lab.kill(other).unwrap();
             self.lab.start(other).unwrap();
         }
         if !runs_on {
-            self.note("it comes back with its old data");
+            self.note("restart with the old data");
             self.lab.start(seed).unwrap();
         }
         self.wait("a removed seed to stop", |nemesis| !nemesis.lab.runs(seed));
@@ -228,14 +228,14 @@ impl<'a> Nemesis<'a> {
         self.wait("the new seed's vote", |nemesis| nemesis.seeds(&through).contains(&own));
     }
 
-    /// Has a seed removed; false, if the seeds will not. What nobody has decided is asked again, for it may be in the
-    /// log.
+    /// Removes a seed, and returns false if the seeds reject that. It repeats an undecided request, because the entry
+    /// may be in the log.
     fn remove(&mut self, seed: &str, through: &str) -> bool {
         let mut is_removed = false;
-        self.wait("a seed to be removed, or refused to be", |nemesis| {
+        self.wait("the seed's removal or its rejection", |nemesis| {
             let asked = nemesis.operator(&["seed-remove", seed, "--seed", through]);
             let said = String::from_utf8(asked.stderr).unwrap();
-            // Asked again, it is none any more.
+            // A repeated request fails this way if the first one succeeded.
             is_removed = asked.status.success() || said.contains("is not a seed of this cluster");
             if !is_removed {
                 nemesis.note(&format!("not removed: {said}"));
@@ -245,7 +245,7 @@ impl<'a> Nemesis<'a> {
         is_removed
     }
 
-    /// The seeds, as one of them tells them; of those without a vote it says so.
+    /// Returns the seeds in the status of the seed `through`. A non-voter has a note after its address.
     fn seeds(&mut self, through: &str) -> Vec<String> {
         let status = String::from_utf8(self.operator(&["status", "--seed", through]).stdout).unwrap();
         let seeds = status.lines().find_map(|line| line.strip_prefix("seeds "));
@@ -264,7 +264,7 @@ impl<'a> Nemesis<'a> {
     fn operator(&mut self, args: &[&str]) -> Output {
         let network = self.lab.network(self.bystander).unwrap();
         let run = || {
-            enter(&network).expect("root may");
+            enter(&network).expect("entering a namespace requires root");
             Command::new(program()).args(args).output().expect("the program runs")
         };
         std::thread::scope(|scope| scope.spawn(run).join().unwrap())

@@ -1,4 +1,4 @@
-//! What clients asked and were answered, in the order in which it happened.
+//! The history: the clients' calls and answers in the order in which they happened, and the checks on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,37 +11,37 @@ use coterie_common::{Address, Incarnation, Instant, Life, MemberId, Refusal, Why
 use super::checker::Step;
 use super::key::Op;
 
-/// What a client asks of a seed, or does.
+/// A client's request to a seed, or a local action.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
-    /// Let this life in.
+    /// Registers a run ID.
     Register { address: Address, life: Life },
-    /// This member goes.
+    /// Requests a member's leave.
     Leave { id: MemberId, life: Life },
-    /// Who is there?
+    /// Reads the view.
     Read { is_linearizable: bool },
-    /// Nothing is asked: a life ends without a word, and may be confirmed dead from now on.
+    /// The peer exits without a request. The seeds may confirm its death from now on.
     End { address: Address, life: Life },
 }
 
-/// What it is answered.
+/// The result of a call.
 #[derive(Clone, Debug)]
 pub(crate) enum Answer {
-    /// It is in, and these are all.
+    /// The peer was admitted, and got this view.
     Admitted { incarnation: Incarnation, roster: Roster },
-    /// It has left.
+    /// The leave was committed.
     Left,
-    /// These are there.
+    /// The view that a read returned.
     Members(Roster),
-    /// This life has ended, in another way than by leaving just now.
+    /// The member was removed by something other than this leave.
     Ended,
-    /// No, and nothing came of it.
+    /// The request was rejected and had no effect.
     Refused(Refusal),
-    /// Nobody knows what came of it.
+    /// The request may or may not have taken effect.
     Unknown(String),
 }
 
-/// A call or an answer.
+/// A call, an answer or a note.
 #[derive(Clone, Debug)]
 enum What {
     Call { call: Call, seed: String },
@@ -56,14 +56,14 @@ struct Event {
     what: What,
 }
 
-/// What happened, as it is being recorded.
+/// The recorded events, shared by all clients.
 #[derive(Debug)]
 pub(crate) struct History {
     clock: Clock,
     events: Mutex<Vec<Event>>,
 }
 
-/// How often calls of a kind ended how.
+/// The number of calls with each outcome.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) admitted: usize,
@@ -81,7 +81,7 @@ impl History {
         History { clock: Clock::start(), events: Mutex::new(Vec::new()) }
     }
 
-    /// A client asks `seed`; returns the number of its call. To be recorded before anybody can know of it.
+    /// Records a call to `seed` and returns its number. The client must record it before it sends the request.
     pub(crate) fn call(&self, seed: &str, call: Call) -> usize {
         let mut events = self.events.lock().unwrap();
         let number = events.len();
@@ -89,13 +89,13 @@ impl History {
         number
     }
 
-    /// The call with that number is answered.
+    /// Records the answer to call `number`.
     pub(crate) fn answer(&self, number: usize, answer: Answer) {
         let mut events = self.events.lock().unwrap();
         events.push(Event { at: self.clock.now(), number, what: What::Answer(answer) });
     }
 
-    /// Something else happens that a reader of the history wants to know.
+    /// Records a note, such as a fault, for the reader of the history.
     pub(crate) fn note(&self, what: impl Into<String>) {
         let mut events = self.events.lock().unwrap();
         let number = events.len();
@@ -124,9 +124,7 @@ impl History {
         tally
     }
 
-    // ---- what is to be checked ----
-
-    /// What each key went through.
+    /// Returns the history of each address.
     pub(crate) fn keys(&self) -> Result<BTreeMap<Address, Vec<Step>>, String> {
         let events = self.events.lock().unwrap();
         let incarnations = incarnations(&events)?;
@@ -151,7 +149,7 @@ impl History {
                         op(key, call, answers.get(&event.number).copied(), &incarnations)?;
                     Some(Step::Call { number: event.number, op, is_answered })
                 }
-                // What nobody knows the end of has none.
+                // These answers do not show when the call took effect, so the call stays open.
                 What::Answer(Answer::Unknown(_) | Answer::Ended | Answer::Refused(_)) | What::Note(_) => None,
                 What::Answer(_) => Some(Step::Return { number: event.number }),
             });
@@ -160,7 +158,7 @@ impl History {
         Ok(addresses.into_iter().map(history).collect())
     }
 
-    /// Whether nobody was told that a life has ended that had neither left nor ended.
+    /// Checks that only peers that had left or exited got the answer `Ended`.
     pub(crate) fn check_endings(&self) -> Result<(), String> {
         let mut over: BTreeSet<(Address, Life)> = BTreeSet::new();
         let mut about: BTreeMap<usize, (Address, Life)> = BTreeMap::new();
@@ -182,7 +180,7 @@ impl History {
                     let (address, life) = about[&event.number];
                     let at = event.at.as_nanos() as f64 / 1e9;
                     let number = event.number;
-                    return Err(format!("{at:.6} #{number}: life {} at {address} was alive", life.0));
+                    return Err(format!("{at:.6} #{number}: run ID {} at {address} was alive", life.0));
                 }
                 What::Call { .. } | What::Answer(_) | What::Note(_) => {}
             }
@@ -190,12 +188,12 @@ impl History {
         Ok(())
     }
 
-    /// Whether one view belongs to each epoch, and whether who asked for the latest got nothing older than what was
-    /// known to anybody when he asked.
+    /// Checks that each epoch has one view, and that no linearizable read returned an epoch older than one that any
+    /// client knew when the read began.
     pub(crate) fn check_epochs(&self) -> Result<(), String> {
         let mut views: BTreeMap<u64, Vec<(MemberId, Life)>> = BTreeMap::new();
         let mut known = 0;
-        // What was known when the latest was asked for.
+        // For each linearizable read, the highest epoch known when it began.
         let mut known_at: BTreeMap<usize, u64> = BTreeMap::new();
         for event in self.events.lock().unwrap().iter() {
             let number = event.number;
@@ -207,7 +205,7 @@ impl History {
                 }
                 What::Answer(Answer::Admitted { incarnation, roster }) if incarnation.0 > roster.epoch.0 => {
                     return Err(format!(
-                        "{at:.6} #{number}: the answer to {incarnation} is of an older view"
+                        "{at:.6} #{number}: the admission of {incarnation} came with an older view"
                     ));
                 }
                 What::Answer(Answer::Admitted { roster, .. } | Answer::Members(roster)) => roster,
@@ -216,7 +214,7 @@ impl History {
             let epoch = roster.epoch.0;
             if let Some(known) = known_at.get(&number).filter(|known| epoch < **known) {
                 return Err(format!(
-                    "{at:.6} #{number}: epoch {epoch}, and {known} was known when it was asked"
+                    "{at:.6} #{number}: epoch {epoch}, but {known} was known when the read began"
                 ));
             }
             known = known.max(epoch);
@@ -235,7 +233,7 @@ impl History {
     }
 }
 
-/// Which incarnation each life was given; an error, if one was given two.
+/// Returns the incarnation of each run ID, or an error if one had two.
 fn incarnations(events: &[Event]) -> Result<BTreeMap<(Address, Life), Incarnation>, String> {
     let calls: BTreeMap<usize, &Call> = events
         .iter()
@@ -247,9 +245,10 @@ fn incarnations(events: &[Event]) -> Result<BTreeMap<(Address, Life), Incarnatio
     let mut incarnations = BTreeMap::new();
     let mut learn = |address: Address, life: Life, incarnation: Incarnation| {
         let known = *incarnations.entry((address, life)).or_insert(incarnation);
-        match known == incarnation {
-            true => Ok(()),
-            false => Err(format!("life {} at {address} was {known} and {incarnation}", life.0)),
+        if known == incarnation {
+            Ok(())
+        } else {
+            Err(format!("run ID {} at {address} had incarnations {known} and {incarnation}", life.0))
         }
     };
     for event in events {
@@ -270,14 +269,15 @@ fn incarnations(events: &[Event]) -> Result<BTreeMap<(Address, Life), Incarnatio
     Ok(incarnations)
 }
 
-/// What a call with this answer is to the key; nothing, if it says nothing of it.
+/// Converts a call and its answer to an operation on `key`, and whether it was answered. Returns `None` if the call
+/// does not concern that key.
 fn op(
     key: Address,
     call: &Call,
     answer: Option<&Answer>,
     incarnations: &BTreeMap<(Address, Life), Incarnation>,
 ) -> Option<(Op, bool)> {
-    // Of a life that nobody ever saw as a member there is nothing to explain.
+    // A run ID that no client saw as a member needs no operation.
     let known = |address: Address, life: Life| {
         (address == key).then(|| incarnations.get(&(address, life)).copied()).flatten()
     };
@@ -301,7 +301,7 @@ fn op(
 }
 
 impl Answer {
-    /// What a refused registration is. Where nobody decided, the log may still take it.
+    /// Converts a rejected registration. After `NoQuorum` the entry may still commit, so the outcome is unknown.
     pub(crate) fn of_refused(refusal: Refusal) -> Self {
         match refusal.why {
             Why::NoQuorum => Answer::Unknown(refusal.to_string()),
@@ -328,8 +328,8 @@ impl fmt::Display for History {
                     writeln!(f, "epoch {}: {}", roster.epoch, members.join(" "))?;
                 }
                 What::Answer(Answer::Left) => writeln!(f, "left")?,
-                What::Answer(Answer::Ended) => writeln!(f, "it has ended")?,
-                What::Answer(Answer::Refused(refusal)) => writeln!(f, "refused: {refusal}")?,
+                What::Answer(Answer::Ended) => writeln!(f, "ended")?,
+                What::Answer(Answer::Refused(refusal)) => writeln!(f, "rejected: {refusal}")?,
                 What::Answer(Answer::Unknown(why)) => writeln!(f, "unknown: {why}")?,
                 What::Note(note) => writeln!(f, "---- {note}")?,
             }

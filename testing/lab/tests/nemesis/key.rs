@@ -1,31 +1,31 @@
-//! One key of the registry: what may happen to the members at one address, one after the other.
+//! The sequential model of one registry key: the successive members at one address.
 
 use coterie_common::{Incarnation, Life};
 
-/// What is registered at the address.
+/// The state of one address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    /// The life that is a member, if one is.
+    /// The run ID of the current member, if any.
     pub(crate) present: Option<Life>,
-    /// The highest incarnation that was ever given there: that of `present`, if there is one.
+    /// The highest incarnation ever assigned at this address. It belongs to the current member, if there is one.
     pub(crate) newest: Incarnation,
 }
 
-/// What happens to a key.
+/// An operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
-    /// A life is admitted, in place of another one or of none; to admit a member changes nothing.
+    /// Admits a run ID, replacing any other member. Admitting the current member changes nothing.
     Join(Life, Incarnation),
-    /// A life leaves.
+    /// A member leaves.
     Leave(Life, Incarnation),
-    /// A life that has ended is confirmed dead. It may come at any time after that end, or never.
+    /// Confirms the death of a peer that has exited. It may happen at any later time, or never.
     Bury(Life, Incarnation),
-    /// Somebody reads who is there.
+    /// Reads the current member.
     Read(Option<(Life, Incarnation)>),
 }
 
 impl Key {
-    /// The key after `op`; nothing, if that cannot happen to it.
+    /// Returns the key after `op`, or `None` if `op` is impossible in this state.
     pub(crate) fn apply(&self, op: &Op) -> Option<Key> {
         match op {
             Op::Join(life, incarnation) if self.present == Some(*life) => {
@@ -42,7 +42,7 @@ impl Key {
         }
     }
 
-    /// Whether `op` can never again change this key, whatever else happens to it.
+    /// Returns whether `op` can never change this key again.
     pub(crate) fn is_past(&self, op: &Op) -> bool {
         match op {
             Op::Join(_, incarnation) => self.newest >= *incarnation,

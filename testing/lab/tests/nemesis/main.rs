@@ -1,13 +1,13 @@
-//! A nemesis for real processes on a real kernel, and whether the registry stays linearizable under it.
+//! Checks that the registry stays linearizable while a nemesis injects faults into real processes.
 //!
-//! `cargo test --profile optimized -p coterie-lab --features hosts --test nemesis`, as root: seeds and peers are processes in network
-//! namespaces of their own, and seeds have disks of their own. Clients register, leave, die and read, through any
-//! seed; meanwhile the nemesis kills, pauses, cuts and fills. Every call and answer is recorded, and the record is
-//! checked: for each address whether some order of the operations explains all answers, and over all of them whether
-//! epochs are what they are to be. `COTERIE_NEMESIS_SECONDS` says how long each of the two clusters is tried; 60
-//! otherwise.
+//! Seeds and peers run in their own network namespaces, and each seed has its own disk. Clients register, leave, exit
+//! and read through any seed, while the nemesis kills, pauses, partitions and fills disks. The test records every call
+//! and answer. It then checks each address for linearizability, and the epochs across all addresses.
+//!
+//! Run `cargo test --profile optimized -p coterie-lab --features hosts --test nemesis` as root.
+//! `COTERIE_NEMESIS_SECONDS` sets the duration for each of the two clusters (default 60).
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on should end there")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod checked;
 mod checker;
@@ -37,20 +37,20 @@ use clients::{Shared, keep_reading, live, read};
 use faults::{FAULTS, Nemesis};
 use history::History;
 
-/// How many addresses clients live at, and how many only read.
+/// The numbers of clients that register peers, and of clients that only read.
 const CLIENTS: u16 = 10;
 const READERS: u64 = 3;
 
-/// Real peers beside them, with an overlay of their own.
+/// The number of real peers, which form their own overlay.
 const PEERS: usize = 3;
 
-/// The room on a seed's disk.
+/// The size of a seed's disk.
 const DISK_MIB: u32 = 16;
 
-/// How long the cluster may take to tell the dead from the living once all is well.
+/// The time limit for the view to match the running peers after the last fault.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How often all seeds are asked whether it has settled: each time costs a read at every one of them.
+/// The interval at which the test polls for that. Each poll costs a read on every seed.
 const SETTLED_LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[test]
@@ -65,8 +65,8 @@ fn five_seeds_stay_linearizable_under_a_nemesis() {
 
 fn stays_linearizable(seeds: usize) {
     if !may_make_namespaces() {
-        // Past the test harness, which keeps quiet about what passes.
-        let _ = writeln!(std::io::stderr(), "not run: network namespaces take root");
+        // Write to stderr directly, because the harness captures the output of passing tests.
+        let _ = writeln!(std::io::stderr(), "not run: network namespaces require root");
         return;
     }
     let time = std::env::var("COTERIE_NEMESIS_SECONDS").map_or(60, |text| text.parse().expect("seconds"));
@@ -74,7 +74,7 @@ fn stays_linearizable(seeds: usize) {
         |_| u64::from_be_bytes(entropy()[..8].try_into().unwrap()) >> 32,
         |text| text.parse().expect("a number"),
     );
-    println!("COTERIE_NEMESIS_NUMBER={number} draws the same faults again");
+    println!("COTERIE_NEMESIS_NUMBER={number} repeats the same faults");
     let mut trial = Trial::new(seeds);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| trial.run(number, time)));
     if let Err(failure) = outcome {
@@ -85,7 +85,7 @@ fn stays_linearizable(seeds: usize) {
     }
 }
 
-/// A lab, and the history of what clients saw of it.
+/// A lab and the history that its clients recorded.
 struct Trial {
     lab: Lab,
     history: Arc<History>,
@@ -97,17 +97,17 @@ impl Trial {
     fn new(seeds: usize) -> Self {
         let material = Material::Namespaces { program: common::program() };
         let peer_args = ["--messages", "0"].map(str::to_owned).into();
-        // The operator is on a host of its own.
+        // The operator's commands come from a host that is not a seed.
         let seed_args = ["--changes-from", "anywhere"].map(str::to_owned).into();
-        // One peer more, whose node is never started: its host is the clients'.
+        // The extra peer is never started. The clients use its host.
         let plan = HostLayout { seeds, peers: PEERS + 1, seed_args, peer_args };
-        let mut lab = Lab::new(material, &plan).expect("hosts can be made");
+        let mut lab = Lab::new(material, &plan).expect("the hosts are created");
         let bystander = lab.hosts.len() - 1;
         for seed in lab.of(Role::Seed) {
-            lab.give_disk(seed, DISK_MIB).expect("root may");
+            lab.give_disk(seed, DISK_MIB).expect("mounting a disk requires root");
         }
         (0..bystander).for_each(|host| lab.start(host).expect("the node starts"));
-        // A seed that is taken away before there is a cluster is waited for, for ever.
+        // A seed that is removed before bootstrap would block the bootstrap forever.
         let mut joined = 0;
         common::wait_until("the cluster to form", || {
             joined += lab.events().iter().filter(|(_, event)| event.event == "JOINED").count();
@@ -127,11 +127,11 @@ impl Trial {
         let tally = self.history.tally();
         println!("{} faults of {kinds} kinds; {tally:?}", done.len());
         let got_through = tally.admitted > 10 && tally.left > 3 && tally.linearizable_reads > 50;
-        assert!(got_through, "clients got through: {tally:?}");
+        assert!(got_through, "too few calls succeeded: {tally:?}");
         self.check();
     }
 
-    /// No node has panicked, and no peer was ever taken for dead that lived.
+    /// Asserts that no node panicked and that no running peer was declared dead.
     fn assert_nobody_suffered(&mut self) {
         for host in 0..self.lab.hosts.len() {
             let said = self.lab.stderr(host);
@@ -140,7 +140,7 @@ impl Trial {
         let events = self.lab.events();
         let wronged: Vec<&str> =
             events.iter().filter(|(_, e)| e.event == "DECLARED_DEAD").map(|(_, e)| e.line.as_str()).collect();
-        assert_eq!(wronged, Vec::<&str>::new(), "a peer that was told that it is dead lives");
+        assert_eq!(wronged, Vec::<&str>::new(), "a running peer was declared dead");
     }
 
     fn check(&self) {
@@ -156,7 +156,7 @@ impl Trial {
     }
 }
 
-/// The thread of the clients, in the network of their host. They stop when this is dropped.
+/// The clients' thread, which runs in their host's network namespace. The clients stop when this is dropped.
 struct Clients {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -172,7 +172,7 @@ impl Clients {
         let history = Arc::clone(&trial.history);
         let stop_it = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            enter(&network).expect("root may");
+            enter(&network).expect("entering a namespace requires root");
             let shared = Rc::new(Shared { history, seeds, stop: stop_it });
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             LocalSet::new().block_on(&runtime, async {
@@ -183,7 +183,7 @@ impl Clients {
         Clients { stop, thread: Some(thread) }
     }
 
-    /// Waits until they have stopped and seen that all is well.
+    /// Stops the clients, and waits until they have seen the view converge.
     fn finish(mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(Err(failure)) = self.thread.take().map(JoinHandle::join) {
@@ -195,12 +195,12 @@ impl Clients {
 impl Drop for Clients {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // What became of them is of no interest any more: something else has failed.
+        // Ignore the clients' result, because something else has already failed.
         drop(self.thread.take().map(JoinHandle::join));
     }
 }
 
-/// Clients and readers, until they are told to stop; those who still live then.
+/// Runs the clients and readers until the test stops. Returns the stub peers that are running then.
 async fn live_and_read(shared: &Rc<Shared>, ip: std::net::IpAddr, number: u64) -> Vec<(StubPeer, Life)> {
     let clients: Vec<_> = (0..CLIENTS)
         .map(|client| {
@@ -221,7 +221,7 @@ async fn live_and_read(shared: &Rc<Shared>, ip: std::net::IpAddr, number: u64) -
     alive
 }
 
-/// Waits until every seed says that the living are there and nobody else but the peers.
+/// Waits until every seed's view has exactly the running stub peers and the real peers.
 async fn settle(shared: &Rc<Shared>, alive: &[(StubPeer, Life)]) {
     let clock = Clock::start();
     let is_right = |roster: &Roster| {
@@ -244,7 +244,10 @@ async fn settle(shared: &Rc<Shared>, alive: &[(StubPeer, Life)]) {
             return println!("settled after {:.1} s", clock.now().since(Instant::START).as_secs_f64());
         }
         let alive: Vec<_> = alive.iter().map(|(place, life)| (place.address(), life)).collect();
-        assert!(clock.now() < Instant::START + SETTLE_TIME_MAX, "the cluster settles; {alive:?} live");
+        assert!(
+            clock.now() < Instant::START + SETTLE_TIME_MAX,
+            "the view does not converge; running stub peers: {alive:?}"
+        );
         tokio::time::sleep(SETTLED_LOOK_EVERY).await;
     }
 }
