@@ -1,7 +1,7 @@
 //! A peer of a Coterie cluster.
 //!
-//! [`core`] decides: what happened goes in, what is to be done comes out. [`shell`], behind the feature `net`,
-//! performs it on sockets and timers.
+//! [`core`] is a deterministic state machine that turns inputs into effects. [`shell`], behind the feature `net`,
+//! performs those effects with sockets and timers.
 
 pub mod core;
 #[cfg(feature = "net")]

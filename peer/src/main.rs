@@ -1,4 +1,4 @@
-//! The program `peer`.
+//! The `peer` program.
 
 fn main() -> std::process::ExitCode {
     coterie_peer::shell::main()

@@ -1,7 +1,6 @@
-//! What a peer is told before it starts.
+//! The peer's configuration.
 //!
-//! Everything here is a value that was checked already: the options of the shell are parsed once, and the core asks
-//! no more whether they make sense.
+//! The shell validates these values once. The core does not check them again.
 
 use std::time::Duration;
 
@@ -20,37 +19,35 @@ pub enum OverlayKind {
     Random,
 }
 
-/// The options of a peer, parsed.
+/// The parsed options of a peer.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The seeds, as the list names them. Only the beginning: later lists come from the log, by way of the seeds.
+    /// The initial seed list. The seeds later send the current list from the Raft log.
     pub seeds: Vec<String>,
-    /// How neighbours are drawn.
+    /// The strategy for choosing neighbours.
     pub overlay: OverlayKind,
-    /// Most native links. It bounds what is drawn, and whom this peer lets in; a repair and JSON programs may go
-    /// beyond it.
+    /// The maximum number of native links, dialled or accepted. Overlay repairs and JSON members can exceed it.
     pub max_neighbours: usize,
-    /// What it carries in the view.
+    /// The tags that this peer publishes in the view.
     pub tags: Tags,
-    /// Messages that it says by itself, for the demonstration. 0: none.
+    /// The number of demo messages to broadcast. 0 disables them.
     pub messages: u64,
-    /// The time between two of them.
+    /// The time between two demo messages.
     pub message_interval: Duration,
-    /// Quiet on a link before it is pinged. Sessions have times of their own.
+    /// How long a link may be idle before it is pinged. Sessions have their own interval.
     pub ping_interval: Duration,
-    /// Pings in a row that go unanswered before a suspicion. At least one: a link that may miss none would be
-    /// suspected before the first.
+    /// The number of consecutive unanswered pings that starts a suspicion. Must be at least 1.
     pub ping_misses: u32,
-    /// How long silence is borne. It scales every time-out that waits for silence to end.
+    /// The failure-detection timeouts.
     pub patience: Patience,
-    /// When it gives up joining; none: never. It counts from the start of the process and for the first time only: a
-    /// peer that was once a member tries for ever.
+    /// The time from process start within which the peer must first join, or `None` for no limit. A peer that was once
+    /// a member retries forever.
     pub join_timeout: Option<Duration>,
-    /// What lets it into a closed cluster.
+    /// The join token for a secure cluster.
     pub token: Option<Token>,
-    /// Whether it signs what it says, and believes nobody who does not: so it is in a closed cluster.
+    /// Whether the peer signs its broadcasts and drops unsigned ones. True in a secure cluster.
     pub signs: bool,
-    /// The time of day at [`coterie_common::Instant::START`], for the timestamps in messages.
+    /// The wall-clock time at [`coterie_common::Instant::START`], for the timestamps in messages.
     pub started: Timestamp,
 }
 
@@ -59,11 +56,11 @@ impl Default for Config {
         Config {
             seeds: Vec::new(),
             overlay: OverlayKind::Pareto,
-            // About one draw of the Pareto distribution in a thousand wants more.
+            // About one Pareto sample in 1,000 is larger.
             max_neighbours: 16,
             tags: Tags::new(),
             messages: 0,
-            // Seldom enough to read along (a guess).
+            // Slow enough for a person to follow (a guess).
             message_interval: Duration::from_secs(5),
             ping_interval: NetworkKind::Default.ping_interval(),
             ping_misses: NetworkKind::Default.ping_misses(),

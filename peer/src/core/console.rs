@@ -1,7 +1,7 @@
-//! Lines that a person types: words to be said, or questions that the peer answers by itself.
+//! Interprets console input.
 //!
-//! A line is words unless it begins with a slash: who types a message should not have to quote it. Reading decides
-//! what a line asks for; the routes do it.
+//! A line that starts with a slash is a command. Any other line is a broadcast, so messages need no quoting. `routes`
+//! performs the resulting action.
 
 use bytes::Bytes;
 use coterie_common::tags_in_words;
@@ -11,17 +11,16 @@ use crate::core::Peer;
 const HELP: &str =
     "type a line to broadcast it, or use /members, /neighbours, /counters or /help; exit closes the console";
 
-/// What a typed line asks for.
+/// The action that a console line requests.
 #[derive(Debug)]
 pub(crate) enum Typed {
-    /// Lines to be printed, which may be none.
+    /// Print these lines, which may be none.
     Show(Vec<String>),
-    /// Words for everybody.
+    /// Broadcast this content.
     Say(Bytes),
 }
 
-/// Reads a line; looks at the peer and changes nothing. Only the end of the line is cut off: blanks before and after
-/// the words are part of them.
+/// Returns the action for a console line. Strips only the line ending, so a message keeps its surrounding spaces.
 pub(crate) fn read(peer: &Peer, line: &str) -> Typed {
     match line.trim_end_matches(['\r', '\n']) {
         "" => Typed::Show(Vec::new()),
@@ -31,7 +30,7 @@ pub(crate) fn read(peer: &Peer, line: &str) -> Typed {
         "/counters" => {
             Typed::Show(peer.counters().iter().map(|(name, count)| format!("{name} {count}")).collect())
         }
-        // Not said to everybody: a mistyped command is no message.
+        // A mistyped command must not be broadcast.
         unknown if unknown.starts_with('/') => {
             Typed::Show(vec![format!("unknown command {unknown:?}; {HELP}")])
         }
@@ -39,7 +38,7 @@ pub(crate) fn read(peer: &Peer, line: &str) -> Typed {
     }
 }
 
-/// The view that this peer has, which may be behind the log.
+/// Formats this peer's view, which may lag behind the Raft log.
 fn members(peer: &Peer) -> Vec<String> {
     let view = peer.view();
     let mut lines = vec![format!("epoch {}, {} members", view.epoch, view.len())];
@@ -51,7 +50,7 @@ fn members(peer: &Peer) -> Vec<String> {
     lines
 }
 
-/// Links that are up, whoever dialled them; more than are wanted is no mistake.
+/// Formats the open links. Other peers dial too, so there may be more links than this peer wants.
 fn neighbours(peer: &Peer) -> Vec<String> {
     let mut lines = vec![format!("{} links, {} wanted", peer.neighbours().len(), peer.links_wanted())];
     lines.extend(peer.neighbours().map(|id| id.address.to_string()));

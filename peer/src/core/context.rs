@@ -1,11 +1,8 @@
-//! What every step of a peer needs, whatever it is about.
+//! The state that every module of the peer needs during a step.
 //!
-//! The time of the step, the options, chance, the counters and the list of what is to be done are one value, owned by
-//! the peer and lent to one room after the other. Rooms never keep it: what they know of the world they are
-//! told anew by each call. (etcd's raft does the same: its messages gather in the node, and `Ready` takes them.)
-//!
-//! Weighed and left out: the effects as a parameter of every function. It says no more than the type of the context
-//! does, and each signature would pass it on.
+//! The peer owns one `Context` and lends it to each module in turn. Modules never store it. Effects accumulate in the
+//! context until the step ends, as messages do in etcd's raft before `Ready` takes them. This avoids an effects
+//! parameter in every signature.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,31 +17,31 @@ use rand::RngExt;
 use crate::core::config::Config;
 use crate::core::effect::{ConnectionId, Effect};
 
-/// The context of a step.
+/// The time, configuration, RNG, metrics and pending effects of a step.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
-    /// The time of this step; between steps, that of the last one, from which deadlines are reckoned.
+    /// The time of the current step or, between steps, of the last one.
     pub(crate) now: Instant,
-    /// Where this peer listens.
+    /// This peer's listening address.
     pub(crate) me: Address,
-    /// What it was told before it started; never written.
+    /// The configuration. It never changes.
     pub(crate) config: Config,
-    /// Everything that is left to chance is drawn from here, so one seed fixes a run.
+    /// The only source of randomness, so one RNG seed determines a run.
     pub(crate) rng: Chance,
-    /// What was counted, by name. Ordered, so that whoever prints them prints them alike.
+    /// Event counters, ordered by name for stable output.
     pub(crate) counters: BTreeMap<&'static str, u64>,
-    /// How long what took, by name. Nothing is decided by it.
+    /// Latency histograms by name. No decision depends on them.
     pub(crate) measured: BTreeMap<&'static str, Histogram>,
-    /// What is wrong, as this node sees it. Nothing is decided by it.
+    /// The health warnings. No decision depends on them.
     pub(crate) troubles: Troubles,
-    /// When it was told of which death, for people.
+    /// The times at which this peer learned of recent deaths, for diagnostics.
     pub(crate) confirmed: ConfirmedDeaths,
-    /// What is to be done, in order. Private: it is appended to by the verbs below and taken by the step.
+    /// The pending effects, in order.
     effects: Vec<Effect>,
 }
 
 impl Context {
-    /// The context of a peer that has not started.
+    /// Creates the context of a peer that has not started.
     pub(crate) fn new(me: Address, config: Config, seed: [u8; 32]) -> Self {
         Context {
             now: Instant::START,
@@ -59,86 +56,84 @@ impl Context {
         }
     }
 
-    /// A step begins.
+    /// Starts a step at `now`.
     ///
     /// # Panics
-    /// If time has gone back, or if what the last step wanted done was not taken: both are faults of the caller, after
-    /// which no deadline and no order of effects could be trusted.
+    /// Panics if time went backwards or the previous step's effects were not taken. Both are bugs in the caller.
     pub(crate) fn begin(&mut self, now: Instant) {
-        assert!(now >= self.now, "time has gone back from {:?} to {now:?}", self.now);
+        assert!(now >= self.now, "time went backwards from {:?} to {now:?}", self.now);
         assert!(self.effects.is_empty(), "{} effects of the last step were not taken", self.effects.len());
         self.now = now;
     }
 
-    /// The step is over: what is to be done. Each is taken once: the next step asserts that none was left.
+    /// Removes and returns the effects of this step.
     pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// Wants something done. It is done after the step, and after what was wanted before it.
+    /// Queues an effect. The shell performs effects in order after the step.
     pub(crate) fn want(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 
-    /// Writes a line to the log.
+    /// Writes a line to the event log.
     pub(crate) fn log(&mut self, line: Line) {
         self.want(Effect::Log(line));
     }
 
-    /// Says something on a connection. Whether it arrives is not known; a connection that cannot take it ends, and
-    /// the shell says so.
+    /// Sends a message on a connection, without a delivery guarantee. If the connection fails, the shell reports its
+    /// end.
     pub(crate) fn send(&mut self, to: ConnectionId, message: Message) {
         self.want(Effect::Send { to, message });
     }
 
-    /// Says why, and closes a connection. The reason goes first, so that the other end can tell this from a death: a
-    /// connection that ends without a word starts a suspicion there.
+    /// Sends `reason` and closes the connection. Without the reason, the other end would suspect this peer.
     pub(crate) fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
         self.send(connection, Message::Close(reason));
         self.want(Effect::Close(connection));
     }
 
-    /// Warns the operator. For what a person can change or should know. What merely happens often is counted instead.
+    /// Warns the operator of something that they should know or can fix. Use a counter for routine events.
     pub(crate) fn warn(&mut self, text: String) {
         self.want(Effect::Warn(text));
     }
 
-    /// This is wrong now, and `why`; or it is not. It is said when it has lasted, and when it is over.
+    /// Sets or clears the health warning about `subject`. The operator is warned once it persists, and again when it
+    /// clears.
     pub(crate) fn trouble(&mut self, what: &str, why: Option<String>) {
         self.troubles.note(self.now, what, why);
     }
 
-    /// Warns of the troubles that are due to be told.
+    /// Emits the health warnings that are due.
     pub(crate) fn say_troubles(&mut self) {
         for text in self.troubles.news(self.now) {
             self.warn(text);
         }
     }
 
-    /// This peer is told that this one is dead.
+    /// Records the time at which this peer learned of a death.
     pub(crate) fn note_death(&mut self, dead: MemberId) {
         let now = self.wall(self.now);
         self.confirmed.note(dead, now);
     }
 
-    /// Counts something that is worth knowing how often it happens. The names are literals, so no remote can make the
-    /// table grow.
+    /// Increments a counter. Names are literals, so remote input cannot grow the table.
     pub(crate) fn count(&mut self, name: &'static str) {
         *self.counters.entry(name).or_insert(0) += 1;
     }
 
-    /// Measures something that is worth knowing how long it takes.
+    /// Records a duration in a histogram.
     pub(crate) fn measure(&mut self, name: &'static str, took: Duration) {
         self.measured.entry(name).or_default().record(took);
     }
 
-    /// The key of a new life.
+    /// Generates the key for a new run ID.
     pub(crate) fn draw_key(&mut self) -> SecretKey {
         SecretKey::drawn(self.rng.random())
     }
 
-    /// The time of day at a moment of this process, for what people read. Reckoned from the start of the process, not
-    /// read: a clock that is set back meanwhile changes nothing here.
+    /// Converts `at` to wall-clock time, for display. The result is an offset from process start, so later clock
+    /// adjustments do not affect it.
     pub(crate) fn wall(&self, at: Instant) -> Timestamp {
         self.config.started.after(at.since(Instant::START))
     }

@@ -1,24 +1,23 @@
-//! The demonstration's own messages: so many, one every so often, to show that gossip works.
+//! Periodic demo broadcasts that show gossip at work.
 //!
-//! Only a member speaks. A removal does not begin the count again: so many are said by one process, in whatever
-//! lives.
+//! Only a member sends them. The total applies to the process, so a rejoin does not reset it.
 
 use bytes::Bytes;
 use coterie_common::Instant;
 
 use crate::core::context::Context;
 
-/// How many messages there are to be, how many were said, and when the next one is due.
+/// The schedule of the demo messages.
 #[derive(Clone, Debug)]
 pub(crate) struct Demo {
     total: u64,
     said: u64,
-    /// None until it was asked for the first time, as a member.
+    /// When the next message is due. `None` until the first poll as a member.
     next: Option<Instant>,
 }
 
 impl Demo {
-    /// So many messages are to be said.
+    /// Creates a schedule of `total` messages.
     pub(crate) fn new(total: u64) -> Self {
         Demo { total, said: 0, next: None }
     }
@@ -27,8 +26,8 @@ impl Demo {
         self.said >= self.total
     }
 
-    /// The words that a member is to say now, if it is time. The first are due one interval after it became a member.
-    /// What it returns counts as said.
+    /// Returns the next message if it is due, and counts it as sent. The first is due one interval after the first
+    /// call.
     pub(crate) fn due(&mut self, cx: &Context) -> Option<Bytes> {
         if self.is_over() {
             return None;
@@ -39,16 +38,16 @@ impl Demo {
             return None;
         }
         self.said += 1;
-        // From now and not from when it was due: a peer that stood still does not make up for it with a burst.
+        // Schedule from now, so that a stalled peer does not catch up in a burst.
         self.next = Some(next.max(cx.now) + interval);
-        // Whoever reads the log sees from the words alone when they were said, by whom, and which they were.
+        // The content identifies the send time, the sender and the message in the event log.
         let time = cx.wall(cx.now).as_secs_f64();
         let number = self.said;
         Some(Bytes::from(format!("{time:.6}:{}:{number}", cx.me.ip())))
     }
 
-    /// When a member has something to say. Far away before it was asked whether something is due: the step that makes
-    /// it a member asks.
+    /// Returns when the next message is due. `Instant::NEVER` before the first poll, which happens in the step that
+    /// admits this peer.
     pub(crate) fn deadline(&self) -> Instant {
         self.next.filter(|_| !self.is_over()).unwrap_or(Instant::NEVER)
     }

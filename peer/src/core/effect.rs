@@ -1,7 +1,7 @@
-//! What goes into a peer's core, and what it wants done.
+//! The inputs and effects of the peer's core.
 //!
-//! The two types are the whole contract with the shell. An effect that takes time is answered by an input, and some
-//! are never answered: who asked then waits for a deadline of its own.
+//! These two types are the whole contract with the shell. The result of a slow effect returns as an input. Some effects
+//! may never produce a result, so the core keeps its own deadline for them.
 
 use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
@@ -11,217 +11,210 @@ use coterie_common::{
 };
 use std::time::Duration;
 
-/// One connection to another node, numbered by the shell. A number is never given twice, so what comes late about one
-/// that has ended is about no other.
+/// The shell's identifier for a connection to another node. IDs are never reused, so a late input cannot refer to a
+/// newer connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// A seed, by its place in the list; those that were added later have the places behind it. Whoever is removed keeps
-/// its place, so a slot names one seed for as long as the process runs.
+/// The index of a seed in this peer's table. Seeds added later follow those of the initial list. A removed seed keeps
+/// its slot until the table is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeedSlot(pub usize);
 
-/// Why a dialled connection did not come about.
+/// The reason that a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialFailure {
-    /// Nobody listens there. If a member should be there, it is suspected.
+    /// No process listens at the address. If the view has a member there, the peer suspects it.
     Refused,
-    /// No answer, no route, no descriptor: nothing is known. That is as likely this peer's own trouble, so nobody is
-    /// suspected.
+    /// A timeout, a missing route or a lack of descriptors. The cause may be local, so the peer suspects no member.
     Other,
 }
 
-/// What happened to the peer. One at a time, with the time at which it is taken.
+/// An event that the shell passes to the core.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// The process has started. Carries nothing: what is due at the start is due in any step.
+    /// The process has started. This only triggers the first poll.
     Start,
-    /// The deadline that the core named has come. A late one says that this process stood still.
+    /// The core's deadline has passed. A late wake-up shows that the process stalled.
     Wake,
-    /// A connection was opened as [`Effect::Dial`] asked. It may come when nobody waits for it any more; then the
-    /// connection is closed again.
+    /// An [`Effect::Dial`] succeeded. If the core no longer needs the connection, it closes it.
     Dialled {
-        /// To whom.
+        /// The dialled address.
         address: Address,
-        /// Its number.
+        /// The new connection.
         connection: ConnectionId,
     },
-    /// It was not.
+    /// A dial failed.
     DialFailed {
-        /// To whom.
+        /// The dialled address.
         address: Address,
-        /// Why.
+        /// The cause.
         failure: DialFailure,
     },
-    /// A frame came on a connection, the first one of which may be its first mention.
+    /// A frame arrived. For an inbound connection, the first frame is the core's first notice of it.
     Frame {
         /// The connection.
         connection: ConnectionId,
-        /// How it was said.
+        /// The encoding of the frame.
         wire: Wire,
-        /// What was said.
+        /// The decoded message.
         message: Message,
     },
-    /// A connection has ended, for whatever reason. Not after [`Effect::Close`]: the core has forgotten it by then. A
-    /// Close of the other end comes before it, as a frame.
+    /// A connection ended. Never follows [`Effect::Close`]. If the other end sent `Close`, that frame arrives first.
     Ended {
         /// The connection.
         connection: ConnectionId,
     },
-    /// A connection was ended here: the other end reads less than it is told. That is no sign of death.
+    /// The shell closed a connection because the other end reads too slowly. This is not evidence of a death.
     CutOff {
         /// The connection.
         connection: ConnectionId,
     },
-    /// Some gossip was not sent on a connection, for too much waited there already. Now less than
-    /// `SPEAKS_BELOW` waits.
+    /// A send queue that had dropped gossip is now shorter than `SPEAKS_BELOW`.
     CaughtUp {
         /// The connection.
         connection: ConnectionId,
     },
-    /// A session was opened as [`Effect::OpenSession`] asked.
+    /// An [`Effect::OpenSession`] succeeded.
     SessionUp {
-        /// Which seed.
+        /// The seed.
         seed: SeedSlot,
     },
-    /// A session was not opened, or has ended. Both are the same to the core: the seed is dialled again after a
-    /// pause.
+    /// A session failed to open or has ended. In both cases the core redials after a backoff.
     SessionDown {
-        /// Which seed.
+        /// The seed.
         seed: SeedSlot,
-        /// Why, for people.
+        /// The cause, for the operator.
         why: String,
     },
-    /// A seed said something.
+    /// A message arrived on a session.
     Session {
-        /// Which seed.
+        /// The sending seed.
         seed: SeedSlot,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// A probe has ended. One that was cancelled may still end, if its result was on its way.
+    /// A probe finished. A cancelled probe may still produce this input if its result was already queued.
     Probed {
-        /// Who was probed.
+        /// The probed member.
         target: MemberId,
-        /// What was found.
+        /// The result.
         finding: Finding,
-        /// What ICMP said meanwhile. For the log only: it answers for a paused process too, and decides nothing.
+        /// The ICMP result, for the event log only. A host answers ICMP even when the process is paused.
         host: HostEvidence,
     },
-    /// A juror answered on the connection of [`Effect::Ask`]. Whoever does not answer causes no input: the jury has a
-    /// time of its own.
+    /// A juror answered an [`Effect::RequestVote`]. A missing answer produces no input, because the jury has its own
+    /// deadline.
     Answered {
-        /// Who.
+        /// The juror's address.
         juror: Address,
         /// The answer.
         message: LinkMessage,
     },
-    /// A line was typed.
+    /// A line was typed at the console.
     Console(String),
-    /// The library's user has something to say.
+    /// The application broadcasts a message.
     Broadcast(Bytes),
-    /// The library's user complains of a member. It is looked after, by this peer and by others, and no more.
+    /// The application complains about a member. This starts an ordinary suspicion.
     Complain {
-        /// Of whom.
+        /// The member to check.
         of: MemberId,
-        /// What is wrong with it, for the log.
+        /// The complaint, for the event log.
         why: String,
     },
-    /// The library's user wants this peer to carry these tags and no others.
+    /// The application replaces this peer's tags.
     Carry(Tags),
-    /// Stop in order: leave, then end. Said again, it changes nothing.
+    /// Leave the cluster gracefully, then exit. Idempotent.
     Stop,
 }
 
-/// For how long a peer may take itself for a member, because a majority of the seeds has promised it.
+/// The period in which a peer is active, because it holds lease grants from a majority of the seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Activity {
-    /// As which it is one.
+    /// The incarnation that holds the grants.
     pub incarnation: Incarnation,
-    /// When the oldest of the pings was sent by which that is known.
+    /// The send time of the oldest ping that these grants answer.
     pub asked: Instant,
-    /// Not any more from then on.
+    /// The expiry time.
     pub until: Instant,
 }
 
-/// What the core wants done, in this order.
+/// An action that the shell performs for the core, in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Say this on a connection. On one that has ended meanwhile it is lost without a word; its end is on its way as
-    /// an input.
+    /// Send a message on a connection. If the connection has ended, the message is dropped and the end arrives as an
+    /// input.
     Send {
         /// The connection.
         to: ConnectionId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Say the same on many connections; worth encoding once.
+    /// Send one message on several connections, encoding it once.
     SendMany {
         /// The connections.
         to: Vec<ConnectionId>,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Close a connection when what was sent on it is written. The core will not mention it again. Nor will the
-    /// shell.
+    /// Close a connection after flushing it. Neither the core nor the shell refers to it again.
     Close(ConnectionId),
     /// Open a connection. Answered by [`Input::Dialled`] or [`Input::DialFailed`].
     Dial {
-        /// To whom.
+        /// The address to dial.
         address: Address,
-        /// How it speaks. Before the first frame nobody can tell, so it is taken from the view.
+        /// The member's encoding. It comes from the view, because no frame has arrived yet.
         wire: Wire,
     },
     /// Open a session. Answered by [`Input::SessionUp`] or [`Input::SessionDown`], unless it is closed first.
     OpenSession {
-        /// Which seed.
+        /// The seed.
         seed: SeedSlot,
-        /// Where it is: a name or an IP, and a port. A name is resolved at each attempt.
+        /// The seed's host and port. A host name is resolved on each attempt.
         address: String,
     },
-    /// Say this to a seed.
+    /// Send a message on a session.
     Tell {
-        /// Which.
+        /// The receiving seed.
         seed: SeedSlot,
-        /// What.
+        /// The message.
         message: Message,
     },
     /// Close a session; no [`Input::SessionDown`] follows.
     CloseSession(SeedSlot),
-    /// Probe a member. Answered by [`Input::Probed`], unless it is cancelled. One of a member at a time.
+    /// Probe a member. Answered by [`Input::Probed`], unless it is cancelled. At most one probe runs per member.
     Probe {
-        /// Whom.
+        /// The member to probe.
         target: MemberId,
-        /// How.
+        /// The probe's parameters.
         order: ProbeOrder,
     },
-    /// The answer came by another way: stop probing.
+    /// Cancel a probe whose result is no longer needed.
     CancelProbe(MemberId),
-    /// Ask one question on a connection of its own and wait for one answer.
+    /// Send one vote request on a new connection and wait for one answer.
     Ask {
-        /// Whom.
+        /// The juror's address.
         juror: Address,
-        /// How it speaks.
+        /// The juror's encoding.
         wire: Wire,
-        /// What.
+        /// The vote request.
         message: LinkMessage,
-        /// How long to wait. Connecting included; then it is given up, and nothing is said.
+        /// The time limit, including the dial. A timeout produces no input.
         patience: Duration,
     },
-    /// Write a line to the log.
+    /// Write a line to the event log.
     Log(Line),
-    /// Tell the person at the console.
+    /// Print a line on the console.
     Print(String),
     /// Warn the operator, on stderr.
     Warn(String),
-    /// The user of the library was sent a message, for the first time. What this peer says itself is not delivered to
-    /// it.
+    /// Deliver a new broadcast to the application. A peer does not deliver its own broadcasts.
     Deliver(Rumor),
-    /// The view is a newer one. In their order these lead to it from the view before.
+    /// The view has advanced.
     Changed {
-        /// Its epoch.
+        /// The new epoch.
         epoch: Epoch,
-        /// What changed.
+        /// The changes since the previous view, in order.
         changes: Vec<Change>,
     },
     /// The next [`Effect::Changed`] comes from a whole view. It omits members that joined and ended in between.
@@ -229,16 +222,16 @@ pub enum Effect {
     /// The seeds have another history than the view: they were restored from an older copy, or formed a new cluster.
     /// The view is empty now, and later epochs may repeat earlier ones.
     EpochsReset,
-    /// The peer may take itself for a member until then, whatever it hears or does not hear meanwhile; or it may not.
-    /// Never said where the seeds promise no leases.
+    /// Set the period in which the peer is active, or `None` if it is inactive. Never emitted if the seeds grant no
+    /// leases.
     Active(Option<Activity>),
-    /// The seeds have no room for the tags that this peer is to carry. It asks again in a minute.
+    /// The seeds have no capacity for the desired tags. The peer retries in a minute.
     TagsRefused {
-        /// Which.
+        /// The rejected tags.
         tags: Tags,
-        /// For what reason.
+        /// The seeds' reason.
         why: String,
     },
-    /// The end: in order, or refused for good with this reason.
+    /// Exit, either gracefully or with a fatal error.
     Exit(Result<(), String>),
 }

@@ -1,4 +1,4 @@
-//! What a peer answers over HTTP.
+//! The peer's implementation of the interface that the HTTP server and the hooks use.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::metrics::metrics;
 use super::node::{Handle, PeerEvent};
 
-/// A peer that is asked.
+/// A `NodeApi` backed by a running peer.
 #[derive(Debug)]
 pub(super) struct AskedPeer(pub(super) Handle);
 
@@ -19,7 +19,7 @@ impl coterie_integrations::AskedNode for AskedPeer {
         let handle = self.0.clone();
         let mut events = self.0.subscribe();
         Box::pin(async move {
-            // What has changed before anybody listened; and again, whenever too much has.
+            // Read the whole view at the start, and again after a reset or after missing events.
             while let Some(look) = handle.look().await {
                 // A peer without a view has not joined yet, or is rejoining.
                 if !look.view.is_empty() {

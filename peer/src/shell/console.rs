@@ -5,14 +5,13 @@ use std::io::BufRead;
 use coterie_common::net::diagnostics;
 use tokio::sync::mpsc;
 
-/// Lines that wait for the core; more make the reader wait, and so whoever writes to it.
+/// The maximum number of queued lines. A full queue blocks the reader, which applies backpressure to stdin.
 const LINES_MAX: usize = 64;
 
-/// Reads lines on a thread of its own, because a terminal cannot be read without blocking one. The peer runs on
-/// when the console has ended.
+/// Reads stdin on its own thread, because reading a terminal blocks. The peer keeps running after the console ends.
 pub(super) fn start() -> mpsc::Receiver<String> {
     let (lines, receiver) = mpsc::channel(LINES_MAX);
-    // A process that cannot have one more thread still is a peer, only one without a console.
+    // If the thread cannot start, the peer runs without a console.
     let _ = std::thread::Builder::new().name("console".to_owned()).spawn(move || {
         for line in std::io::stdin().lock().lines() {
             match line {

@@ -1,8 +1,8 @@
-//! The peer on sockets and timers.
+//! Runs the peer's core on sockets and timers.
 //!
-//! One task owns the core: it waits for what arrives and for the core's deadline, steps the core, and starts what
-//! the core wants done. It never waits for network, disk or terminal. `node` is that task, `console` reads
-//! what is typed, `options` what was typed before, `asked` answers over HTTP.
+//! One task (`node`) owns the core. It waits for input or the core's deadline, steps the core, and starts the resulting
+//! effects. It never blocks on the network, the disk or the terminal. `console` reads stdin, `options` parses the
+//! command line, and `api` serves the integrations.
 
 #[cfg(feature = "cli")]
 mod asked;

@@ -36,39 +36,40 @@ pub use handle::{Handle, Look, PeerEvent};
 
 use activity::ActivityClock;
 
-/// How long a dial of a peer or a seed may take.
+/// The timeout for dialling a peer or a seed.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long words wait for a neighbour that has enough to read. A guess: more than a silence that is suspected.
+/// How long a congested link may delay the application's broadcasts. A guess: longer than it takes to suspect a silent
+/// neighbour.
 const NEIGHBOURS_WAITED_FOR: Duration = Duration::from_secs(5);
 
-/// How long the last frames may take at the end.
+/// The time limit for flushing the last frames at shutdown.
 const FAREWELL_TIME_MAX: Duration = Duration::from_millis(300);
 
-/// What is handled before the core's deadline is looked at again.
+/// The maximum number of events taken from one queue before the loop checks the others and the deadline.
 const BATCH_MAX: usize = 256;
 
-/// Messages that a slow subscriber may be behind before it misses some.
+/// The number of events that a subscriber may lag behind before it misses some.
 const SUBSCRIBER_LAG_MAX: usize = 1_024;
 
-/// What a peer needs to run.
+/// The options for starting a peer.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where it is to be reached.
+    /// The address at which other nodes reach this peer.
     pub address: Address,
-    /// The seeds.
+    /// The initial seed list.
     pub seeds: Vec<SeedEntry>,
-    /// The file that the list is from, for the first line of the log.
+    /// The name of the seed list's file, for the `LISTENING` line.
     pub config: String,
-    /// Where it is asked over HTTP, for the same line.
+    /// The HTTP address, for the `LISTENING` line.
     pub http: Option<SocketAddr>,
-    /// How the journal is kept.
+    /// The options of the event log.
     pub journal: JournalOptions,
-    /// Whether lines are read from stdin.
+    /// Whether to read console input from stdin.
     pub console: bool,
-    /// Everything that the core is told; its seeds and its start are filled in here.
+    /// The core's configuration. `start` overwrites its `seeds`, `started` and `signs`.
     pub core: Config,
-    /// Who may be at the other end of connections.
+    /// The authenticator for all connections.
     pub guard: Guard,
 }
 
@@ -81,17 +82,17 @@ enum Arrival {
     Answered(Address, LinkMessage),
     Look(oneshot::Sender<Look>),
     Seeds(oneshot::Sender<Vec<String>>),
-    /// Its user has something to tell the core.
+    /// An input from the application.
     Told(Input),
     Warning(String, Option<String>),
     Stop,
 }
 
-/// Whose connection it is.
+/// Identifies the connection on which an event occurred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Connection(ConnectionId),
-    /// A session, and the number of its dialling: what an older one still says does not count.
+    /// A session and the number of its dial attempt. Events from an older attempt are ignored.
     Session(SeedSlot, u64),
 }
 
@@ -101,7 +102,7 @@ struct OpenConnection {
     wire: Wire,
 }
 
-/// A session: being dialled, or open.
+/// A session that is being dialled or is open.
 #[derive(Debug)]
 struct SeedConnection {
     dialling: u64,
@@ -120,30 +121,30 @@ pub fn start(
 /// Both ends of a queue into the node's task.
 type Queue<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
 
-/// What those in the same process have to say, which waits while a link has enough to carry.
+/// The channels between the peer and the application. Broadcasts wait while a link is congested.
 struct Speech {
     words: Queue<Bytes>,
     crowded: BTreeMap<ConnectionId, CrowdedLink>,
-    /// What they are told.
+    /// The events for subscribers.
     happenings: broadcast::Sender<PeerEvent>,
     /// The cluster and the value of `epoch_resets` at the last view that subscribers were sent.
     history: Option<(Option<ClusterId>, u64)>,
     /// How often the core has discarded its view because the seeds have another history.
     epoch_resets: u64,
-    /// For how long they may take this peer for a member.
+    /// Publishes until when this peer is active.
     activity: ActivityClock,
 }
 
-/// A connection on which much waits to be written.
+/// A connection with a long send queue.
 struct CrowdedLink {
     since: Instant,
-    /// Whether gossip was left out meanwhile.
+    /// Whether gossip was dropped during the congestion.
     leaves_out: bool,
 }
 
 impl Speech {
-    /// The next words, when they may be taken. A neighbour that reads less than everybody says does not silence this
-    /// process: it is told less, and catches up.
+    /// Returns the next broadcast, after waiting a limited time for congested links. A slow neighbour cannot block the
+    /// application: it misses gossip and catches up later.
     async fn next(&mut self, clock: &Clock) -> Option<Bytes> {
         if let Some(since) = self.crowded.values().map(|crowded| crowded.since).max() {
             sleep_until(clock.timer(since + NEIGHBOURS_WAITED_FOR)).await;
@@ -152,7 +153,7 @@ impl Speech {
     }
 }
 
-/// What is being found out about others.
+/// The prober and its running tasks.
 struct Probing {
     prober: Prober,
     under_way: BTreeMap<MemberId, AbortHandle>,
@@ -162,17 +163,17 @@ struct Node {
     options: Options,
     clock: Clock,
     core: Peer,
-    /// The life by whose key connections are made.
+    /// The run ID whose key authenticates new connections.
     life: Life,
     journal: Journal,
     probing: Probing,
     connections: BTreeMap<ConnectionId, OpenConnection>,
     speech: Speech,
-    /// Whom the connections are with, and who goes when there are too many.
+    /// Counts connections per host, and chooses which to evict at the limit.
     visitors: Visitors,
     sessions: BTreeMap<SeedSlot, SeedConnection>,
     last_number: u64,
-    /// Accepts connections, for as long as this lives.
+    /// The accept task. Dropping the set aborts it.
     _accepting: JoinSet<()>,
     inbox: Queue<(Key, ConnectionEvent)>,
     arrivals: Queue<Arrival>,
@@ -247,8 +248,8 @@ impl Node {
         self.step(Input::Start);
         let mut timer = Timer::new(self.clock);
         while self.ended.is_none() {
-            // The order matters. What has arrived goes before the deadline: it is not late just because this loop
-            // was. Frames go before new connections: a frame may prove that somebody lives.
+            // The order matters. Queued events go before the deadline, so that a late loop does not cause timeouts.
+            // Frames go before new connections, because a frame may prove a suspect alive.
             tokio::select! {
                 biased;
                 Some((key, event)) = self.inbox.1.recv() => self.on_event(key, event),
@@ -265,7 +266,7 @@ impl Node {
         self.ended.unwrap_or(Ok(())).map_err(Failure::running)
     }
 
-    /// Nothing has come, so there is time to look at what the process lacks. One that frames keep busy lacks little.
+    /// Checks for resource shortages and wakes the core. The check runs only here, when the loop is idle.
     fn on_deadline(&mut self) {
         for (what, why) in shortages(self.clock.now(), &self.journal) {
             self.core.trouble(&what, why);
@@ -273,8 +274,8 @@ impl Node {
         self.step(Input::Wake);
     }
 
-    /// Handles what has arrived meanwhile too, so that what it leads to goes out together, and so that no flood of
-    /// frames keeps the results of probes, or a new connection, from being looked at.
+    /// Handles a batch from each queue. Batching lets the resulting frames go out together. The limit keeps a flood of
+    /// frames from starving probe results and new connections.
     fn take_what_waits(&mut self) {
         for _ in 0..BATCH_MAX {
             match self.inbox.1.try_recv() {
@@ -290,7 +291,7 @@ impl Node {
         }
     }
 
-    /// Lets the last frames be written before the process ends.
+    /// Closes all connections and waits briefly for their last frames to be written.
     async fn say_farewell(&mut self) {
         let connections = std::mem::take(&mut self.connections);
         connections.values().for_each(|connection| connection.outbox.close());
@@ -300,7 +301,7 @@ impl Node {
         drop(closed);
         let mut inbox = std::mem::replace(&mut self.inbox.1, inbox);
         self.inbox.0 = mpsc::channel(1).0;
-        // Each connection's tasks hold a sender: when all have ended, so has the inbox.
+        // Each connection's tasks hold a sender, so the inbox closes when all have ended.
         let all_ended = async { while inbox.recv().await.is_some() {} };
         let _ = timeout(FAREWELL_TIME_MAX, all_ended).await;
     }

@@ -74,13 +74,13 @@ struct Command {
     args: PeerArgs,
 }
 
-/// The program `peer`.
+/// Runs the `peer` program.
 pub fn main() -> ExitCode {
     exit("peer", parse::<Command>().and_then(|command| command.args.execute()))
 }
 
 impl PeerArgs {
-    /// Runs the peer until it is told to stop.
+    /// Runs the peer until it is stopped.
     pub fn execute(self) -> Result<(), Failure> {
         process::block_on(self.run())
     }
@@ -134,14 +134,13 @@ impl PeerArgs {
         until_stopped(running, stop_signal(), async || handle.stop().await).await
     }
 
-    /// Nobody is shown it where everybody may read along.
+    /// Reads the join token. Rejects it in an insecure cluster, where it would be sent unencrypted.
     fn token(&self, list: &SeedList) -> Result<Option<Token>, Failure> {
         let Some(file) = self.token_file.as_deref() else { return Ok(None) };
-        match list.is_closed() {
-            true => read_token(file).map(Some),
-            false => {
-                Err(Failure::usage("--token-file requires a secure cluster, but the seed list has no keys"))
-            }
+        if list.is_closed() {
+            read_token(file).map(Some)
+        } else {
+            Err(Failure::usage("--token-file requires a secure cluster, but the seed list has no keys"))
         }
     }
 
@@ -156,7 +155,7 @@ impl PeerArgs {
     }
 }
 
-/// Where this peer is to be reached. `auto` is the local address of its first connection to a seed.
+/// Resolves the address that this peer advertises. `auto` uses the local address of the first connection to a seed.
 async fn find_address(place: &Place, seeds: &[SeedEntry]) -> Result<Address, Failure> {
     if place.host != "auto" {
         return resolve::resolve(&place.host, place.port).await.map_err(Failure::running);
@@ -172,7 +171,7 @@ async fn find_address(place: &Place, seeds: &[SeedEntry]) -> Result<Address, Fai
     }
 }
 
-/// A tag as it is typed, `key=value`.
+/// Parses a `key=value` tag.
 pub fn parse_tag(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),

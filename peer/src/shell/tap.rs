@@ -1,4 +1,4 @@
-//! What a simulation sees of the peers that run in it: every step of their cores.
+//! A hook through which a simulation observes every step of its peers' cores.
 
 use std::cell::RefCell;
 
@@ -6,12 +6,12 @@ use coterie_common::{Address, Instant};
 
 use crate::core::{Effect, Input, Peer};
 
-/// Whoever looks on.
+/// An observer of the steps of peer cores.
 pub trait Tap {
-    /// The core of the peer at `me` is about to be told this.
+    /// Called before the core of the peer at `me` handles `input`.
     fn told(&mut self, me: Address, input: &Input, core: &Peer);
 
-    /// It wants this done, and is like that now.
+    /// Called after the step, with its effects and the resulting state.
     fn wanted(&mut self, me: Address, effects: &[Effect], core: &Peer);
 }
 
@@ -19,12 +19,12 @@ thread_local! {
     static TAP: RefCell<Option<Box<dyn Tap>>> = const { RefCell::new(None) };
 }
 
-/// From now on `tap` sees the peers of this thread.
+/// Installs `tap` for all peers on this thread.
 pub fn put(tap: impl Tap + 'static) {
     TAP.set(Some(Box::new(tap)));
 }
 
-/// A step that is seen.
+/// Steps the core and calls the tap before and after.
 pub(super) fn step(core: &mut Peer, me: Address, now: Instant, input: Input) -> Vec<Effect> {
     TAP.with_borrow_mut(|tap| tap.iter_mut().for_each(|tap| tap.told(me, &input, core)));
     let effects = core.step(now, input);

@@ -1,45 +1,44 @@
-//! Who of those that suspect the same asks others, and when.
+//! Decides when a peer sends vote requests about a suspect.
 //!
-//! All neighbours of the dead notice at once. Several juries would only keep each other waiting: on two cores they took
-//! longer than all the rest of a death. So a peer whose connection broke looks for itself first, and who is asked by
-//! another accuser before it has asked anybody leaves the asking to that one.
+//! All neighbours of a dead peer notice at once, and parallel juries slow each other down. On two cores they took
+//! longer than the rest of the removal. So a peer whose connection broke probes first. If it receives another
+//! reporter's vote request before it sends its own, it defers to that reporter.
 
 use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::knob::Knob;
 
-/// How long a peer whose connection to the suspect broke looks for itself before it asks others, and how long it leaves
-/// the asking to somebody else once it has found nobody there. A guess: both take a few milliseconds where a process is
-/// gone.
+/// How long a peer probes alone after its connection to the suspect broke. It also limits a deferral once the peer has
+/// found the suspect dead. A guess: both take a few milliseconds if the process is gone.
 const LOOKS_FIRST: Knob<Duration> = Knob::new("LOOKS_FIRST", Duration::from_millis(20));
 
-/// How long neighbours have the judging to themselves. Others have to be connected with first. A guess: more than a
-/// neighbour needs that finds nobody listening any more, and little beside what a silent host takes.
+/// How long only neighbours serve as jurors, because other jurors need a new connection. A guess: longer than a refused
+/// probe takes, and short compared with a timeout.
 const NEIGHBOURS_JUDGE: Knob<Duration> = Knob::new("NEIGHBOURS_JUDGE", Duration::from_millis(20));
 
-/// How far one peer has come with asking others about one suspect.
+/// The timing of one peer's vote requests about one suspect.
 #[derive(Clone, Debug)]
 pub(super) struct Asking {
     noticed: Instant,
-    /// Since when others are asked; the seeds know of the doubt from then on.
+    /// When the vote requests began. The seeds get their hint at the same time.
     since: Option<Instant>,
-    /// From when and until when the asking is left to somebody else. Once: whoever said so again and again would keep
-    /// this peer from asking at all.
+    /// The start and end of the deferral to another reporter. It is set once, so that repeated requests cannot postpone
+    /// this peer's jury forever.
     left_to_another: Option<(Instant, Instant)>,
 }
 
 impl Asking {
-    /// Something was noticed, or something worse.
+    /// Creates the schedule for a suspicion raised or escalated at `noticed`.
     pub(super) fn new(noticed: Instant) -> Self {
         Asking { noticed, since: None, left_to_another: None }
     }
 
-    /// Others are asked from now on. Returns whether that is news.
+    /// Records that vote requests have begun. Returns whether this is the first call.
     pub(super) fn begin(&mut self, now: Instant) -> bool {
         assert!(
             now >= self.noticed,
-            "others are asked at {now:?} about what was noticed at {:?}",
+            "vote requests begin at {now:?}, before the suspicion at {:?}",
             self.noticed
         );
         let begins = self.since.is_none();
@@ -51,24 +50,24 @@ impl Asking {
         self.since.is_some()
     }
 
-    /// When those may be asked that have to be connected with first; [`Instant::NEVER`] before anybody is asked.
+    /// Returns when non-neighbours may become jurors, or [`Instant::NEVER`] before the first vote request.
     pub(super) fn strangers_from(&self) -> Instant {
         self.since.map_or(Instant::NEVER, |since| since + NEIGHBOURS_JUDGE.get())
     }
 
-    /// Somebody else asks, and has until then to come to a result.
+    /// Defers to another reporter, which has until `until` to reach a result.
     pub(super) fn leave_to_another(&mut self, now: Instant, until: Instant) {
-        assert!(until > now, "the asking is left to somebody else for no time");
+        assert!(until > now, "the deferral has no duration");
         self.left_to_another.get_or_insert((now, until));
     }
 
-    /// Until when this peer's own look may spare it to ask anybody.
+    /// Returns until when this peer waits for its own probe before it sends vote requests.
     pub(super) fn look_ends(&self) -> Instant {
         if self.has_begun() { Instant::START } else { self.noticed + LOOKS_FIRST.get() }
     }
 
-    /// Until when the asking is left to somebody else. That is not for long after this peer itself has `found` nobody
-    /// behind a broken connection: who was to ask may be dead as well, or reach no seed, or have lied.
+    /// Returns the end of the deferral. It ends soon after this peer `found` the suspect dead behind a broken
+    /// connection, because the other reporter may be dead, cut off from the seeds or lying.
     pub(super) fn left_until(&self, found: Option<Instant>) -> Instant {
         match (self.left_to_another, found) {
             (Some((from, until)), Some(found)) => until.min(from.max(found) + LOOKS_FIRST.get()),

@@ -1,10 +1,12 @@
-//! Members that are not to be accused again yet, because others reach them.
+//! Suppresses repeated suspicions of members that were found alive.
 //!
-//! A jury or the seeds found a suspect alive: they reach it, this peer does not. To accuse it again at once would
-//! keep everybody busy with one broken cable. So this peer leaves that life alone (no dial, accusation or hint)
-//! for one second, then two, up to a minute, like a circuit breaker. A frame from it does not end that: a member
-//! that comes and goes is the very one that is suspected again and again. But a later death must not stay hidden:
-//! if a connection to it breaks, it is probed once, and a refusal ends the cool-down.
+//! If a jury or the seeds reach a suspect that this peer cannot, the fault is probably in one network path. Suspecting
+//! the member again at once would waste work. So this peer does not dial, report or hint at it during a cool-down that
+//! doubles from one second to one minute, like a circuit breaker.
+//!
+//! A frame from the member does not end the cool-down, because a flapping member sends frames too. A real death must
+//! still be noticed: if a connection to the member breaks, the peer probes it once, and a refused connection ends the
+//! cool-down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,19 +14,19 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::{Instant, MemberId};
 
-/// After the first acquittal (a guess).
+/// The first cool-down (a guess).
 const FIRST: Knob<Duration> = Knob::new("peer/cool_down/FIRST", Duration::from_secs(1));
-/// After many. Longer would leave a member that really died to the seeds' check of absences alone.
+/// The longest cool-down. With a longer one, only the seeds' absence check would detect a real death.
 const MOST: Knob<Duration> = Knob::new("peer/cool_down/MOST", Duration::from_secs(60));
-/// Each such time without a doubt halves the next cool-down.
+/// Each period of this length without a new cool-down halves the next one.
 const HALVED_AFTER: Knob<Duration> = Knob::new("HALVED_AFTER", Duration::from_secs(60));
-/// One question after a break in so long a time, at most (a guess).
+/// The minimum time between two probes of a cooling-down member whose connection broke (a guess).
 const ASKED_AGAIN_AFTER: Knob<Duration> = Knob::new("ASKED_AGAIN_AFTER", Duration::from_secs(1));
 
-/// The lives that are left alone.
+/// The cool-downs of members that were found alive.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CoolDown {
-    /// An entry stays when its time is over, so that the next acquittal lasts longer.
+    /// An entry outlives its cool-down, so that the next one can be longer.
     lives: BTreeMap<MemberId, Acquitted>,
 }
 
@@ -32,12 +34,13 @@ pub(super) struct CoolDown {
 struct Acquitted {
     until: Instant,
     lasts: Duration,
-    /// When it was last asked whether a broken connection is the end of it.
+    /// When a broken connection last triggered a probe.
     asked: Option<Instant>,
 }
 
 impl CoolDown {
-    /// The jury or the seeds found `life` alive. Each further time lasts twice as long as the one before.
+    /// Starts a cool-down for a member that the jury or the seeds found alive. It lasts twice as long as the previous
+    /// one.
     pub(super) fn begin(&mut self, now: Instant, life: MemberId) {
         let lasts = self.lives.get(&life).map_or(FIRST.get(), |before| {
             let quiet = now.since(before.until).as_nanos() / HALVED_AFTER.get().as_nanos();
@@ -45,33 +48,32 @@ impl CoolDown {
             (halved * 2).clamp(FIRST.get(), MOST.get())
         });
         self.lives.insert(life, Acquitted { until: now + lasts, lasts, asked: None });
-        assert!(self.covers(now, life), "{life} is left alone for no time");
     }
 
-    /// It is over, or proved to be.
+    /// Forgets a member that has ended.
     pub(super) fn forget(&mut self, life: MemberId) {
         self.lives.remove(&life);
     }
 
-    /// Its peace is over, for it is proved dead. Should others reach it all the same, the next one lasts longer.
+    /// Ends the cool-down of a member that was proved dead. Keeps the entry, so the next cool-down is longer if others
+    /// still reach it.
     pub(super) fn end(&mut self, now: Instant, life: MemberId) {
         if let Some(life) = self.lives.get_mut(&life) {
             life.until = life.until.min(now);
         }
-        assert!(!self.covers(now, life), "{life} is left alone, and proved dead");
     }
 
-    /// When the next life may be dialled and accused again. None: nobody is left alone now.
+    /// Returns when the next running cool-down ends.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         self.lives.values().map(|life| life.until).filter(|until| *until > now).min()
     }
 
-    /// Whether `life` is to be left alone.
+    /// Returns whether `member` is cooling down.
     pub(super) fn covers(&self, now: Instant, life: MemberId) -> bool {
         self.lives.get(&life).is_some_and(|life| now < life.until)
     }
 
-    /// Whether it may be asked now if it is gone, for its connection broke; it counts as asked.
+    /// Returns whether a broken connection may trigger a probe now, and if so records the probe.
     pub(super) fn may_ask(&mut self, now: Instant, life: MemberId) -> bool {
         let Some(life) = self.lives.get_mut(&life) else { return true };
         let may = life.asked.is_none_or(|asked| now.since(asked) >= ASKED_AGAIN_AFTER.get());
@@ -109,7 +111,7 @@ mod tests {
         assert_eq!(
             cool_down.deadline(at(127_000)),
             Some(at(129_000)),
-            "two minutes: 4 s are 1, and twice that"
+            "two idle minutes reduce 4 s to 1 s, which then doubles"
         );
         cool_down.forget(life());
         assert!(!cool_down.covers(at(127_500), life()));

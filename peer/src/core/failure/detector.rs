@@ -1,15 +1,15 @@
-//! Whether the neighbour at the other end of one link still speaks, and still hears.
+//! The failure detector of one link. It checks that the neighbour still sends and still receives.
 //!
-//! Any frame is a sign of life, so a busy link is never pinged. On a quiet one the lower address pings, and the
-//! other end only when that ping is overdue: one ping serves both. What the detector says is a
-//! doubt, not a verdict; juries and seeds decide.
+//! Any frame shows that the neighbour is alive, so a busy link is never pinged. On an idle link the lower address
+//! pings, and the other end pings only if that ping is overdue. One ping thus serves both ends. The detector only
+//! raises a suspicion; the jury and the seeds decide.
 //!
-//! Each ping has its own number, which the PONG repeats. So a late answer still shows how long it took, and a slow
-//! neighbour can be told from a silent one. TCP cannot tell which transmission was answered, so Karn's rule
-//! discards such samples: the very ones needed when a machine has become slow.
+//! Each ping has a nonce that the `PONG` echoes, so a late answer is still a round-trip sample. This distinguishes a
+//! slow neighbour from a silent one. TCP must discard such samples (Karn's rule), although they matter most when a
+//! machine slows down.
 //!
-//! Weighed and left out: a suspicion level as in the phi-accrual detector. It pays where heartbeats are the only
-//! evidence; here a broken socket speaks first, and every doubt is checked by probes anyway.
+//! There is no suspicion level as in the phi-accrual detector. That helps if heartbeats are the only evidence. Here a
+//! broken socket is usually the first sign, and probes check every suspicion.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,32 +20,32 @@ use coterie_common::{Instant, Wire};
 
 use super::round_trips::{Bounds, RoundTrips};
 
-/// Pings whose answers are still known when they come: those of two silences, and of a probe or two.
+/// The number of recent pings whose answers are recognised. It covers two runs of misses and one or two probes.
 const PINGS_KEPT: usize = 8;
 
-/// For so long at least pings must go unanswered, while other frames come, until a neighbour counts as deaf: it may
-/// be slow with one kind of answer.
+/// The minimum time without a `PONG` before a neighbour that sends other frames counts as deaf. It may only be slow to
+/// answer pings.
 const DEAF_AFTER: Knob<Duration> = Knob::new("DEAF_AFTER", Duration::from_secs(1));
 
-/// What is to be done about the link.
+/// The action that a detector requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tick {
-    /// Nothing yet.
+    /// Nothing is due.
     Wait,
-    /// Send a ping of that number.
+    /// Send a ping with this nonce.
     Ping(u64),
-    /// All pings went unanswered: nothing else came either, or other frames did.
+    /// Suspect the neighbour, because it answered none of the allowed pings.
     Suspect(Cause),
 }
 
-/// What goes on on a link, as far as it concerns the pings of the others.
+/// The ping state of a link, which determines when the other links are pinged.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LinkTraffic {
-    /// Every ping was answered, and nothing has come since then.
+    /// Every ping was answered, and the link has been idle since this time.
     RestsSince(Instant),
-    /// An answer is waited for.
+    /// A ping is outstanding.
     Awaited,
-    /// The ping of that time had to be repeated.
+    /// The ping sent at this time had to be repeated.
     MissedSince(Instant),
 }
 
@@ -56,7 +56,7 @@ struct Sent {
     at: Instant,
 }
 
-/// Pings in a row that were not answered.
+/// A run of consecutive unanswered pings.
 #[derive(Clone, Copy, Debug)]
 struct Unanswered {
     first: Instant,
@@ -64,12 +64,12 @@ struct Unanswered {
     times: u32,
 }
 
-/// What a PONG tells.
+/// The information that a `PONG` provides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Answered {
-    /// When the ping went out that it answers.
+    /// The send time of the answered ping.
     pub(super) asked: Instant,
-    /// Whether pings had to be repeated for it.
+    /// Whether more than one ping was outstanding.
     pub(super) was_repeated: bool,
 }
 
@@ -80,26 +80,26 @@ pub(super) struct Detector {
     misses_allowed: u32,
     wire: Wire,
     pings_first: bool,
-    heard: Instant,
-    /// From when on quiet counts: since it was heard, or was last left alone.
+    last_frame_at: Instant,
+    /// The start of the idle period: the last frame or the last restart.
     quiet_from: Instant,
-    /// The last ping since anything was heard.
+    /// The send time of the latest ping since the last frame.
     asked: Option<Instant>,
-    /// Pings of this silence.
+    /// The number of pings since the last frame.
     asked_times: u32,
-    /// The pings since the last PONG, whatever else was heard; not those of probes.
+    /// The pings since the last `PONG`, regardless of other frames. Excludes the pings of probes.
     unanswered: Option<Unanswered>,
     suspected: bool,
-    /// In the order in which they were sent.
+    /// The recent unanswered pings, oldest first.
     sent: VecDeque<Sent>,
     last_nonce: u64,
-    /// When this end's greeting went out, until it is answered.
-    greeted: Option<Instant>,
+    /// The send time of this end's `HELLO`, until it is answered.
+    hello_sent_at: Option<Instant>,
     round_trips: RoundTrips,
 }
 
 impl Detector {
-    /// A link that came up `now`. `pings_first`: this end is the one to ping when it grows quiet.
+    /// Creates the detector of a link that came up at `now`. `pings_first` is true at the end that pings an idle link.
     pub(super) fn new(
         now: Instant,
         interval: Duration,
@@ -107,13 +107,13 @@ impl Detector {
         wire: Wire,
         pings_first: bool,
     ) -> Self {
-        assert!(misses_allowed > 0, "a link that may miss no ping is suspected before the first");
+        assert!(misses_allowed > 0, "misses_allowed must be at least 1");
         Detector {
             interval,
             misses_allowed,
             wire,
             pings_first,
-            heard: now,
+            last_frame_at: now,
             quiet_from: now,
             asked: None,
             asked_times: 0,
@@ -121,12 +121,12 @@ impl Detector {
             suspected: false,
             sent: VecDeque::new(),
             last_nonce: 0,
-            greeted: None,
+            hello_sent_at: None,
             round_trips: RoundTrips::new(wire, misses_allowed),
         }
     }
 
-    /// A ping is outstanding exactly while pings of this silence are counted, and no more of them than are allowed.
+    /// Checks that the ping count matches the outstanding ping and that both limits hold.
     fn assert_counted(&self) {
         let asked = self.asked;
         let times = self.asked_times;
@@ -134,24 +134,24 @@ impl Detector {
         assert_eq!(
             asked.is_some(),
             times > 0,
-            "a ping is outstanding since {asked:?}, and {times} are counted"
+            "the outstanding ping {asked:?} disagrees with the ping count {times}"
         );
-        assert!(times <= most, "{times} pings of one silence, {most} are allowed");
+        assert!(times <= most, "{times} pings since the last frame; the limit is {most}");
         assert!(
             self.sent.len() <= PINGS_KEPT,
-            "{} pings are kept, {PINGS_KEPT} are the most",
+            "{} pings are kept; the limit is {PINGS_KEPT}",
             self.sent.len()
         );
     }
 
-    /// A frame came. It ends a silence; whether it answers a ping, `pong` says.
+    /// Records a frame, which restarts the idle period. A `PONG` must also go to `handle_pong`.
     pub(super) fn heard(&mut self, now: Instant) {
-        assert!(now >= self.heard, "a frame of {now:?} comes after one of {:?}", self.heard);
-        self.heard = now;
+        assert!(now >= self.last_frame_at, "a frame at {now:?} follows one at {:?}", self.last_frame_at);
+        self.last_frame_at = now;
         self.look_again(now);
     }
 
-    /// It is left alone for now, and asked anew. That is no sign of life.
+    /// Restarts the idle period without recording a frame.
     pub(super) fn look_again(&mut self, now: Instant) {
         self.quiet_from = now;
         self.asked = None;
@@ -160,44 +160,44 @@ impl Detector {
         self.assert_counted();
     }
 
-    /// This end greeted the other then, and the next frame answers it. Without that sample the end that does not ping
-    /// would know nothing of the round trips when the other falls silent.
+    /// Records when this end sent its `HELLO`. The next frame then yields a round-trip sample, which the end that does
+    /// not ping would otherwise lack.
     pub(super) fn greeted(&mut self, at: Instant) {
-        self.greeted = Some(at);
+        self.hello_sent_at = Some(at);
     }
 
-    /// A frame came from the other end: if it is the first after this end's greeting, it answers that.
+    /// Samples the round trip if this is the first frame after this end's `HELLO`.
     pub(super) fn greeting_answered(&mut self, now: Instant) {
-        if let Some(greeted) = self.greeted.take() {
-            assert!(now >= greeted, "a greeting of {greeted:?} is answered at {now:?}");
+        if let Some(greeted) = self.hello_sent_at.take() {
+            assert!(now >= greeted, "a HELLO sent at {greeted:?} is answered at {now:?}");
             self.round_trips.learn(now.since(greeted));
         }
     }
 
-    /// A PONG came. None: it answers no ping that is known, and tells no more than any other frame.
+    /// Handles a `PONG`. Returns `None` if it matches no known ping.
     ///
-    /// A JSON program need not repeat the number. Such an answer may be that of any ping, so it teaches a round trip
-    /// only where there was one (Karn's rule).
+    /// A JSON member need not echo the nonce. Such an answer could belong to any ping, so it is a round-trip sample
+    /// only if one ping was outstanding (Karn's rule).
     pub(super) fn pong(&mut self, now: Instant, nonce: u64) -> Option<Answered> {
         let is_numbered = self.wire == Wire::Native || nonce != 0;
-        let place = match is_numbered {
-            true => self.sent.iter().position(|ping| ping.nonce == nonce)?,
-            false => self.sent.len().checked_sub(1)?,
+        let place = if is_numbered {
+            self.sent.iter().position(|ping| ping.nonce == nonce)?
+        } else {
+            self.sent.len().checked_sub(1)?
         };
         let asked = self.sent[place].at;
-        assert!(now >= asked, "a ping of {asked:?} is answered at {now:?}");
+        assert!(now >= asked, "a ping sent at {asked:?} is answered at {now:?}");
         let times = self.unanswered.map_or(0, |pings| pings.times);
         if is_numbered || times <= 1 {
             self.round_trips.learn(now.since(asked));
         }
-        // Earlier pings stay unanswered: a connection keeps its order, so their answers were lost with another
-        // connection of this link.
+        // A connection preserves order, so the answers to earlier pings were lost with another connection of this link.
         self.sent.drain(..=place);
         self.unanswered = None;
         Some(Answered { asked, was_repeated: times > 1 })
     }
 
-    /// This end, not the neighbour, was silent: what went unanswered meanwhile does not count.
+    /// Discards the missed pings, because the neighbour was not at fault. An outstanding ping counts as sent now.
     pub(super) fn forgive(&mut self, now: Instant) {
         if self.asked.is_some() {
             self.asked = Some(now);
@@ -207,7 +207,7 @@ impl Detector {
         self.assert_counted();
     }
 
-    /// A ping that a probe sends over the link, beside those of the detector. No answer to it is missed.
+    /// Records a ping and returns its nonce. A missing answer does not count as a miss, so probes can use it.
     pub(super) fn ping(&mut self, now: Instant) -> u64 {
         self.last_nonce += 1;
         self.sent.push_back(Sent { nonce: self.last_nonce, at: now });
@@ -217,14 +217,14 @@ impl Detector {
         self.last_nonce
     }
 
-    /// What to do at `now`, by time-outs within those bounds.
+    /// Returns the action that is due at `now`, with timeouts limited by `bounds`.
     pub(super) fn tick(&mut self, now: Instant, bounds: Bounds) -> Tick {
-        // Most links are heard all the time: for them no time-out is reckoned.
+        // Skip computing the timeout for busy links, which are the common case.
         let is_quiet = self.asked.is_some() || now >= self.quiet_from + self.interval;
         if !is_quiet && self.unanswered.is_none() || now < self.deadline(bounds) {
             return Tick::Wait;
         }
-        // Only once: if the jury acquits it, as many pings must be missed again.
+        // Suspect only once. If the jury finds the neighbour alive, it must miss all pings again.
         if self.asked_times >= self.misses_allowed {
             self.suspected = true;
             self.unanswered = None;
@@ -237,7 +237,7 @@ impl Detector {
         Tick::Ping(self.ask(now))
     }
 
-    /// A ping whose answer is waited for; returns its number.
+    /// Records a ping that must be answered, and returns its nonce.
     pub(super) fn ask(&mut self, now: Instant) -> u64 {
         self.asked = Some(now);
         self.asked_times += 1;
@@ -247,7 +247,7 @@ impl Detector {
         self.ping(now)
     }
 
-    /// What goes on, on a link with one of our own nodes.
+    /// Returns the ping state of a native link, or `None` for a JSON link.
     pub(super) fn traffic(&self) -> Option<LinkTraffic> {
         let traffic = match self.unanswered {
             None if self.asked.is_none() => LinkTraffic::RestsSince(self.quiet_from),
@@ -257,8 +257,8 @@ impl Detector {
         (self.wire == Wire::Native).then_some(traffic)
     }
 
-    /// When as many pings in a row as are allowed have gone unanswered, though other frames came. JSON programs may
-    /// answer none.
+    /// Returns when the neighbour counts as deaf: it sends frames but missed all allowed pings. JSON members need not
+    /// answer pings, so they are never deaf.
     fn deaf_at(&self, bounds: Bounds) -> Instant {
         match self.unanswered {
             Some(Unanswered { first, last, times })
@@ -270,31 +270,30 @@ impl Detector {
         }
     }
 
-    /// For how long nothing has come.
+    /// Returns the time since the last frame.
     pub(super) fn quiet_for(&self, now: Instant) -> Duration {
-        now.since(self.heard)
+        now.since(self.last_frame_at)
     }
 
-    /// Whether no more pings are sent: what comes next is a suspicion.
+    /// Returns whether all allowed pings were sent, so that the next timeout raises a suspicion.
     pub(super) fn is_exhausted(&self) -> bool {
         let unanswered = self.unanswered.map_or(0, |pings| pings.times);
         self.asked_times >= self.misses_allowed
             || self.wire == Wire::Native && unanswered >= self.misses_allowed
     }
 
-    /// Whether at least one ping is overdue.
+    /// Returns whether at least one ping is overdue.
     pub(super) fn is_missing(&self, now: Instant) -> bool {
         self.asked_times > 1 || self.asked.is_some_and(|at| now.since(at) >= self.timeout(Bounds::default()))
     }
 
-    /// How long an answer to the last ping is waited for: twice as long for each one before it that went unanswered,
-    /// until one is answered.
+    /// Returns the timeout of the latest ping. It doubles with each earlier unanswered ping.
     fn timeout(&self, bounds: Bounds) -> Duration {
         let before = self.unanswered.map_or(0, |pings| pings.times.saturating_sub(1));
         self.round_trips.timeout(before.min(self.misses_allowed - 1), bounds)
     }
 
-    /// When [`tick`](Self::tick) has something to do; far away once it said [`Tick::Suspect`] of a silent link.
+    /// Returns when [`tick`](Self::tick) next acts. After [`Tick::Suspect`] on a silent link, there is no deadline.
     pub(super) fn deadline(&self, bounds: Bounds) -> Instant {
         let silent_at = match self.asked {
             _ if self.suspected => Instant::NEVER,
@@ -305,7 +304,7 @@ impl Detector {
         silent_at.min(self.deaf_at(bounds))
     }
 
-    /// What was learnt of this link's round trips.
+    /// Returns the link's round-trip estimate.
     pub(super) fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
     }
@@ -329,21 +328,21 @@ mod tests {
         detector.tick(at(ms), Bounds::default())
     }
 
-    /// The neighbour answers that ping then.
+    /// Delivers the `PONG` for `nonce` at `ms`.
     fn answer(detector: &mut Detector, ms: u64, nonce: u64) -> Option<Answered> {
         let answered = detector.pong(at(ms), nonce);
         detector.heard(at(ms));
         answered
     }
 
-    /// Runs the detector against silence and tells what it did when.
+    /// Runs the detector against a silent neighbour, and returns its actions with their times.
     fn in_silence(mut detector: Detector) -> Vec<(u64, Tick)> {
         let mut story = Vec::new();
         while story.last().is_none_or(|(_, tick)| !matches!(tick, Tick::Suspect(_))) {
             let now = detector.deadline(Bounds::default());
             story.push((now.as_nanos() / 1_000_000, detector.tick(now, Bounds::default())));
         }
-        assert_eq!(detector.deadline(Bounds::default()), Instant::NEVER, "and says it once");
+        assert_eq!(detector.deadline(Bounds::default()), Instant::NEVER, "it suspects only once");
         story
     }
 
@@ -371,15 +370,15 @@ mod tests {
     #[test]
     fn the_higher_address_pings_only_when_the_lower_one_did_not() {
         assert_eq!(in_silence(detector(false))[0], (1285, Tick::Ping(1)));
-        // An answer after 2 ms: the next is expected within 6, and a timer may be 5 late.
+        // After a 2 ms sample, the grace is 6 ms for the round trip plus 5 ms for timer slack.
         let mut near = detector(false);
         near.greeted(at(0));
         near.greeting_answered(at(2));
         assert_eq!(in_silence(near)[0], (1011, Tick::Ping(1)));
     }
 
-    /// A machine that has become slow answers the first ping when the second is on its way. Were that answer taken for
-    /// nobody's, the time-out would stay what it was when the machine was quick.
+    /// A slow machine answers the first ping after the second was sent. Discarding that sample would keep the timeout
+    /// too short.
     #[test]
     fn a_late_answer_says_how_late_it_is_and_the_time_out_follows() {
         let mut slow = detector(true);
@@ -387,12 +386,12 @@ mod tests {
         answer(&mut slow, 1001, 1);
         assert_eq!(tick(&mut slow, 2001), Tick::Ping(2));
         assert_eq!(tick(&mut slow, 2044), Tick::Ping(3));
-        let late = answer(&mut slow, 2061, 2).expect("that ping is known");
+        let late = answer(&mut slow, 2061, 2).expect("the ping is still known");
         assert_eq!(late, Answered { asked: at(2001), was_repeated: true });
         assert!(slow.round_trips().smoothed().is_some_and(|s| s > 8 * MS), "{:?}", slow.round_trips());
-        assert!(answer(&mut slow, 2104, 3).is_some(), "and so does the next");
+        assert!(answer(&mut slow, 2104, 3).is_some(), "the next ping is known too");
         assert_eq!(tick(&mut slow, 3104), Tick::Ping(4));
-        assert_eq!(tick(&mut slow, 3104 + 60), Tick::Wait, "60 ms are no miss any more");
+        assert_eq!(tick(&mut slow, 3104 + 60), Tick::Wait, "60 ms is now within the timeout");
     }
 
     #[test]
@@ -401,7 +400,7 @@ mod tests {
         assert_eq!(tick(&mut detector, 1000), Tick::Ping(1));
         assert_eq!(detector.pong(at(1001), 7), None);
         assert!(detector.pong(at(1002), 1).is_some());
-        assert_eq!(detector.pong(at(1003), 1), None, "answered already");
+        assert_eq!(detector.pong(at(1003), 1), None, "already answered");
     }
 
     #[test]
@@ -413,10 +412,10 @@ mod tests {
         assert_eq!(tick(&mut json, 2010), Tick::Ping(2));
         assert_eq!(tick(&mut json, 3010), Tick::Ping(3));
         assert!(answer(&mut json, 3900, 0).is_some_and(|answered| answered.was_repeated));
-        assert_eq!(json.round_trips().smoothed(), Some(10 * MS), "whose answer was it?");
+        assert_eq!(json.round_trips().smoothed(), Some(10 * MS), "an ambiguous answer is not a sample");
     }
 
-    /// It speaks, and nothing of ours reaches it, or it has stopped answering.
+    /// The neighbour sends frames, but either receives nothing or has stopped answering.
     #[test]
     fn a_neighbour_that_speaks_and_answers_no_ping_is_deaf() {
         let mut detector = detector(true);
@@ -426,23 +425,23 @@ mod tests {
             assert_eq!(tick(&mut detector, ms), Tick::Ping(nonce));
             detector.heard(at(ms));
         }
-        assert_eq!(tick(&mut detector, 4172), Tick::Wait, "the last may be answered yet");
+        assert_eq!(tick(&mut detector, 4172), Tick::Wait, "the last ping has not timed out");
         assert_eq!(tick(&mut detector, 4173), Tick::Suspect(Cause::Deaf));
-        assert_eq!(tick(&mut detector, 5001), Tick::Ping(5), "and it is asked anew");
+        assert_eq!(tick(&mut detector, 5001), Tick::Ping(5), "pinging resumes");
     }
 
     #[test]
     fn a_ping_is_missing_when_its_time_is_over_and_not_before() {
         let mut detector = detector(true);
-        assert!(!detector.is_missing(at(900)), "none was sent");
+        assert!(!detector.is_missing(at(900)), "no ping was sent");
         assert_eq!(tick(&mut detector, 1000), Tick::Ping(1));
         assert!(!detector.is_missing(at(1285)));
         assert!(detector.is_missing(at(1286)));
         assert_eq!(tick(&mut detector, 1300), Tick::Ping(2));
-        assert!(detector.is_missing(at(1301)), "the first is, though the second is not");
+        assert!(detector.is_missing(at(1301)), "the first ping is still overdue");
     }
 
-    /// A process that was stopped for ten seconds finds every ping overdue. The neighbours are not to blame.
+    /// A process that stalls for ten seconds finds every ping overdue, but its neighbours are not at fault.
     #[test]
     fn a_late_loop_forgives_before_it_looks() {
         let mut detector = detector(true);

@@ -1,4 +1,4 @@
-//! How far other members are, for operators: nothing is decided by it.
+//! Answers operators' queries for the round-trip time to a member. No decision depends on them.
 
 use std::time::Duration;
 
@@ -12,8 +12,7 @@ use crate::core::effect::ConnectionId;
 use crate::core::membership::Membership;
 use crate::core::overlay::Overlay;
 
-/// An operator asks how far a member is: that is known of a neighbour, and learnt of anybody else by a probe. Nobody is
-/// probed who is no member.
+/// Answers from the link's estimate for a neighbour, and probes any other member. Never probes a non-member.
 pub(super) fn tell_round_trip(
     cx: &mut Context,
     room: (&Membership, &Overlay),
@@ -25,16 +24,17 @@ pub(super) fn tell_round_trip(
     let known = id.and_then(|id| links.round_trip(id));
     match id {
         Some(id) if known.is_none() => {
-            match probes.begin(cx, room, links, (id, Cause::Asked), Asker::Stranger) {
-                true => probes.measure(cx, id, asker),
-                false => answer_round_trip(cx, asker, None),
+            if probes.begin(cx, room, links, (id, Cause::Asked), Asker::Stranger) {
+                probes.measure(cx, id, asker);
+            } else {
+                answer_round_trip(cx, asker, None);
             }
         }
         Some(_) | None => answer_round_trip(cx, asker, known),
     }
 }
 
-/// An operator's question how long it takes to a member and back. None: nobody knows.
+/// Sends the answer to a round-trip query. `None` means that the time is unknown.
 pub(super) fn answer_round_trip(cx: &mut Context, asker: ConnectionId, took: Option<Duration>) {
     cx.send(asker, Message::Link(LinkMessage::RoundTrip(took)));
 }

@@ -1,21 +1,21 @@
-//! What this peer itself has just found of others.
+//! A short-lived cache of this peer's probe results.
 //!
-//! A member that many suspect is asked about by many. One look serves them all for a moment. That somebody was alive
-//! does not serve those whose connection to it broke: that may have been after the look. That it is gone serves all.
+//! Many peers may request a vote about the same suspect, and one probe answers them all. A cached "alive" does not
+//! answer a requester whose connection broke, because the break may be newer. A cached "dead" answers every requester.
 
 use std::collections::BTreeMap;
 
 use coterie_common::limits::PROBE_SERVES_FOR;
 use coterie_common::{Finding, Instant, MemberId};
 
-/// What was found of each last, and when. Silence is not kept: it may be over.
+/// The latest finding and its time, per member. Silence is not cached, because it may have ended.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
     found: BTreeMap<MemberId, (Instant, Finding)>,
 }
 
 impl Findings {
-    /// A probe has found that, as of then.
+    /// Caches a conclusive finding made at `at`, unless a newer one exists.
     pub(super) fn note(&mut self, at: Instant, life: MemberId, finding: Finding) {
         match finding {
             Finding::Alive | Finding::Refused | Finding::OtherLife(_) => {
@@ -28,23 +28,23 @@ impl Findings {
         }
     }
 
-    /// What was found just now.
+    /// Returns the member's finding if it has not expired.
     pub(super) fn of(&self, now: Instant, life: MemberId) -> Option<Finding> {
         let found = self.found.get(&life).filter(|(at, _)| now.since(*at) <= PROBE_SERVES_FOR.get());
         found.map(|(_, finding)| *finding)
     }
 
-    /// Its connection broke: that it was alive is of before.
+    /// Drops a cached "alive", which is stale once the member's connection has broken.
     pub(super) fn broke(&mut self, life: MemberId) {
         self.found.retain(|of, (_, finding)| *of != life || *finding != Finding::Alive);
     }
 
-    /// It is back, or over.
+    /// Drops the finding of a member that reconnected or ended.
     pub(super) fn forget(&mut self, life: MemberId) {
         self.found.remove(&life);
     }
 
-    /// Forgets what serves no longer.
+    /// Drops the expired findings.
     pub(super) fn expire(&mut self, now: Instant) {
         self.found.retain(|_, (at, _)| now.since(*at) <= PROBE_SERVES_FOR.get());
     }
@@ -64,17 +64,17 @@ mod tests {
         let later = Instant::START + PROBE_SERVES_FOR.get();
         findings.note(later, life, Finding::Silent);
         findings.expire(later);
-        assert_eq!(findings.of(later, life), Some(Finding::Alive), "silence may be over");
+        assert_eq!(findings.of(later, life), Some(Finding::Alive), "silence is not cached");
         assert_eq!(findings.of(later + Duration::from_nanos(1), life), None);
         findings.note(later, life, Finding::Refused);
         findings.note(Instant::START, life, Finding::Alive);
         assert_eq!(
             findings.of(later, life),
             Some(Finding::Refused),
-            "the latest counts, not what is told last"
+            "the newest finding wins, whatever the insertion order"
         );
         findings.broke(life);
-        assert_eq!(findings.of(later, life), Some(Finding::Refused), "a break takes back no proof");
+        assert_eq!(findings.of(later, life), Some(Finding::Refused), "a break keeps a dead finding");
         findings.note(later, life, Finding::Alive);
         findings.broke(life);
         assert_eq!(findings.of(later, life), None);

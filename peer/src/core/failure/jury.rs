@@ -1,17 +1,20 @@
-//! One peer's doubt about one life, and the jury that weighs it.
+//! One peer's suspicion of one member, and the jury that checks it.
 //!
-//! Up to seven members judge, the suspecting peer among them: neighbours first, over open connections, and anybody else
-//! where these have not decided in a moment. Each probes by itself. More than half "dead" makes a report; so many
-//! "alive" that no majority can come about drops it; otherwise, when nobody is left to ask or the time is over, the
-//! seeds are asked to find out for themselves. A juror's vote decides whether the seeds are asked, never whether a
-//! member dies.
+//! A jury has up to seven members, including the suspecting peer. Neighbours are asked first, over their open links.
+//! Other members are asked if the neighbours have not decided within 20 ms. Each juror probes the suspect itself.
 //!
-//! A juror that cannot tell, or does not answer, is replaced once: where many are too busy to look, asking all of them
-//! would make it worse.
+//! - If a majority votes dead, the peer reports the suspect.
+//! - If alive votes make that majority impossible, the peer drops the suspicion.
+//! - If the jury runs out of jurors or time, the peer reports the suspect as undecided.
 //!
-//! The indirect pings of SWIM (Das, Gupta, Motivala 2002), with votes: there one answer shows that the suspect lives,
-//! here a majority speaks, for one juror may be cut off as well. In Rapid (2018) the observers of a member are fixed
-//! by the topology; a jury is chosen when it is needed.
+//! The jury decides only whether to report. The seeds decide whether a member is dead.
+//!
+//! A juror that is undecided or does not answer is replaced once. If many peers are overloaded, asking all of them
+//! would add to the load.
+//!
+//! This is SWIM's indirect ping (Das, Gupta, Motivala 2002) with votes. In SWIM one answer clears the suspect. Here a
+//! majority decides, because a single juror may be cut off too. Unlike Rapid (2018), where the topology fixes a
+//! member's observers, a jury is chosen on demand.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,85 +29,85 @@ use super::asking::Asking;
 use super::reporting::Reporting;
 use crate::core::context::Context;
 
-/// Between two probes that found nothing: the first pause, which doubles, and the longest. Half of it is drawn, so that
-/// those who failed together do not come back together.
+/// The initial and maximum backoff between inconclusive probes. Half of it is jitter, so that peers that failed
+/// together do not retry together.
 const UNDECIDED_PAUSE: Knob<(Duration, Duration)> =
     Knob::new("UNDECIDED_PAUSE", (Duration::from_millis(150), Duration::from_secs(2)));
 
-/// What the votes amount to.
+/// The outcome of a jury.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum JuryResult {
-    /// Votes are still to come.
+    /// More votes may arrive.
     Pending,
-    /// Enough found it dead.
+    /// A majority found the suspect dead.
     Dead,
-    /// Too many found it alive.
+    /// Too many jurors found the suspect alive for a dead majority.
     Alive,
-    /// Nobody is left to ask, or the time is over. The seeds are asked all the same.
+    /// The jury ran out of jurors or time. The peer reports the suspect anyway.
     Undecided,
 }
 
-/// One who was asked.
+/// A member that was sent a vote request.
 #[derive(Clone, Debug)]
 struct Juror {
     id: MemberId,
-    /// A JSON program's "alive" counts less.
+    /// The juror's encoding. A JSON member's alive vote cannot stop a report.
     wire: Wire,
-    /// When another is asked in its place.
+    /// When the juror is replaced if it has not voted.
     until: Instant,
-    /// Its vote: dead or not.
+    /// The vote: `true` for dead.
     vote: Option<bool>,
-    /// When its vote came; without a meaning until then.
+    /// When the vote arrived. Meaningless while `vote` is `None`.
     voted: Instant,
-    /// Whether it has said that it cannot tell.
+    /// Whether the juror answered that it is undecided.
     is_undecided: bool,
-    /// Whether another was asked. Its vote still counts if it comes.
+    /// Whether the juror's slot was released. A late vote still counts.
     replaced: bool,
 }
 
 impl Juror {
-    /// Whether it has not voted, and no other was asked in its place.
+    /// Returns whether the juror has neither answered nor been replaced.
     fn is_awaited(&self) -> bool {
         self.vote.is_none() && !self.replaced && !self.is_undecided
     }
 }
 
-/// What this peer itself has found.
+/// The state of this peer's own vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OwnVote {
-    /// Its probe is under way.
+    /// The probe is running.
     Probing,
-    /// Nothing; it probes again then.
+    /// The probe was inconclusive, and is retried at this time.
     Undecided(Instant),
-    /// In whose name, whether dead, and when.
+    /// This peer's ID, whether it found the suspect dead, and when.
     Voted(MemberId, bool, Instant),
 }
 
-/// A suspicion, from its start until the suspect is confirmed dead or left alone.
+/// A suspicion, from its start until the suspect is removed or found alive.
 #[derive(Clone, Debug)]
 pub(super) struct Suspicion {
-    /// Whom it is about.
+    /// The suspected member.
     pub(super) suspect: MemberId,
-    /// What started it.
+    /// The event that raised the suspicion.
     pub(super) cause: Cause,
-    /// When it began.
+    /// When the suspicion began.
     pub(super) since: Instant,
-    /// The jury's size.
+    /// The size of the jury, including this peer.
     pub(super) jury: usize,
     own: OwnVote,
-    /// Between two probes of this peer's that found nothing.
+    /// The backoff between this peer's inconclusive probes.
     pause: Backoff,
     jurors: BTreeMap<Address, Juror>,
     asking: Asking,
     /// When the jury must decide with the votes it has.
     ends: Instant,
-    /// Whether all members were asked.
-    nobody_left: bool,
+    /// Whether every eligible member was asked.
+    is_exhausted: bool,
     report: Option<Reporting>,
 }
 
 impl Suspicion {
-    /// Begins `now`, in a view with so many `others` beside the suspect, this peer counted.
+    /// Starts a suspicion. `others` is the number of members other than the suspect, including this peer.
     pub(super) fn new(
         now: Instant,
         suspect: MemberId,
@@ -122,18 +125,19 @@ impl Suspicion {
             jurors: BTreeMap::new(),
             asking: Asking::new(now),
             ends: now + patience.scale(JURY_TIME_MAX.get()),
-            nobody_left: false,
+            is_exhausted: false,
             report: None,
         }
     }
 
-    /// How many "dead" make a report. Of the jury's size, not of the votes that came: silence of jurors is no vote.
+    /// Returns the number of dead votes that a report needs. It is a majority of the jury's size, not of the votes
+    /// received.
     pub(super) fn needed(&self) -> usize {
         majority(self.jury)
     }
 
-    /// How many more jurors should be asked `now`; those whose time is over are given up. None once it is reported, and
-    /// none when each seat has had its one replacement.
+    /// Releases the slots of timed-out jurors, and returns how many more jurors to ask. Returns 0 after a report, or
+    /// once the replacements are used up.
     pub(super) fn wants(&mut self, now: Instant) -> usize {
         for juror in self.jurors.values_mut() {
             juror.replaced |= juror.vote.is_none() && now >= juror.until;
@@ -142,22 +146,23 @@ impl Suspicion {
             return 0;
         }
         let asked = self.jurors.len();
-        assert!(asked <= 2 * self.seats(), "{asked} were asked for {} seats", self.seats());
+        assert!(asked <= 2 * self.seats(), "{asked} jurors were asked for {} slots", self.seats());
         self.free_seats()
     }
 
-    /// So many more may be asked now.
+    /// Returns how many more jurors may be asked now.
     fn free_seats(&self) -> usize {
         let seated = self.jurors.values().filter(|juror| !juror.replaced).count();
         self.seats().saturating_sub(seated).min(self.may_still_ask())
     }
 
-    /// Whether it is left to neighbours, where any can be asked.
+    /// Returns whether the jury is still restricted to neighbours, if there are any.
     pub(super) fn is_for_neighbours(&self, now: Instant) -> bool {
         now < self.asking.strangers_from()
     }
 
-    /// Somebody else suspects the same, and asks others. Of two who both do, the lower address goes on.
+    /// Defers to another reporter that is already running a jury on this suspect. If both have begun, the lower address
+    /// continues.
     pub(super) fn is_shared(&mut self, cx: &Context, with: Address) {
         if !self.asking.has_begun() || with < cx.me {
             let borne = cx.config.patience;
@@ -166,7 +171,7 @@ impl Suspicion {
         }
     }
 
-    /// Until when others need not be asked by this peer.
+    /// Returns until when this peer holds back its vote requests.
     fn rests_until(&self) -> Instant {
         match self.own {
             OwnVote::Probing if self.cause.is_break() => {
@@ -177,38 +182,38 @@ impl Suspicion {
         }
     }
 
-    /// Whether others need not be asked now.
+    /// Returns whether this peer is holding back its vote requests.
     pub(super) fn rests(&self, now: Instant) -> bool {
         now < self.rests_until()
     }
 
-    /// Others are asked from now on. Returns whether that is news, for the seeds too: they are to look meanwhile.
+    /// Records that vote requests have begun. Returns true the first time, when the caller must send the seeds a hint.
     pub(super) fn begins_to_ask(&mut self, now: Instant) -> bool {
         self.asking.begin(now)
     }
 
-    /// How many more have to find it dead.
+    /// Returns how many more dead votes a report needs.
     pub(super) fn lacks(&self) -> usize {
         self.needed().saturating_sub(self.dead_votes())
     }
 
-    /// Whether anybody who was asked may still vote.
+    /// Returns whether any juror's answer is still awaited.
     pub(super) fn has_votes_to_come(&self) -> bool {
         self.jurors.values().any(Juror::is_awaited)
     }
 
-    /// The seats of others than this peer.
+    /// Returns the number of jury slots for other members.
     fn seats(&self) -> usize {
         self.jury - 1
     }
 
     fn may_still_ask(&self) -> usize {
-        if self.nobody_left { 0 } else { (2 * self.seats()).saturating_sub(self.jurors.len()) }
+        if self.is_exhausted { 0 } else { (2 * self.seats()).saturating_sub(self.jurors.len()) }
     }
 
-    /// A juror was asked, and has until then to answer.
+    /// Records a vote request to a juror, which has until `until` to answer.
     pub(super) fn asked(&mut self, id: MemberId, wire: Wire, until: Instant) {
-        assert_ne!(id, self.suspect, "a suspect is asked about itself");
+        assert_ne!(id, self.suspect, "the suspect cannot be a juror");
         let vote = None;
         let voted = Instant::START;
         let juror = Juror { id, wire, until, vote, voted, is_undecided: false, replaced: false };
@@ -216,34 +221,34 @@ impl Suspicion {
         assert!(before.is_none(), "{id} is asked twice about {}", self.suspect);
     }
 
-    /// Whether somebody was asked in another's place.
+    /// Returns whether a replacement juror was asked.
     pub(super) fn has_replaced(&self) -> bool {
         self.jurors.len() > self.seats()
     }
 
-    /// Which life was asked at `address`, if any was.
+    /// Returns the juror at `address`, if there is one.
     pub(super) fn juror_at(&self, address: Address) -> Option<MemberId> {
         self.jurors.get(&address).map(|juror| juror.id)
     }
 
-    /// There is nobody left who could be asked.
+    /// Records that every eligible member was asked.
     pub(super) fn nobody_left(&mut self) {
-        self.nobody_left = true;
+        self.is_exhausted = true;
     }
 
-    /// What this peer's own probe found. A later probe's takes the place of an earlier one's.
+    /// Records the result of this peer's own probe, replacing any earlier one.
     pub(super) fn own_vote(&mut self, now: Instant, me: MemberId, dead: bool) {
         self.own = OwnVote::Voted(me, dead, now);
     }
 
-    /// This peer's own probe found nothing, or could not begin: it is due again after a pause.
+    /// Schedules a retry after this peer's probe was inconclusive or could not start.
     pub(super) fn own_undecided(&mut self, now: Instant, chance: f64) {
         if !matches!(self.own, OwnVote::Voted(..)) {
             self.own = OwnVote::Undecided(now + self.pause.pause_with_jitter(chance));
         }
     }
 
-    /// Whether this peer should probe again; if so, it counts as probing.
+    /// Returns whether this peer's probe is due for a retry, and if so marks it as running.
     pub(super) fn probe_is_due(&mut self, now: Instant) -> bool {
         let is_due = !self.is_reported() && matches!(self.own, OwnVote::Undecided(again) if now >= again);
         if is_due {
@@ -252,8 +257,8 @@ impl Suspicion {
         is_due
     }
 
-    /// Its connection broke, or was refused, while it was only silent so far: what was found alive was found before
-    /// that. Returns whether that is news.
+    /// Escalates the suspicion if a silent suspect's connection broke or was refused. Earlier alive votes are then
+    /// stale and are discarded. Returns whether it escalated.
     pub(super) fn breaks(&mut self, now: Instant, cause: Cause) -> bool {
         if !cause.is_break() || self.cause.is_break() {
             return false;
@@ -269,7 +274,7 @@ impl Suspicion {
         true
     }
 
-    /// A juror cannot tell. Another is asked in its place after that pause, unless it votes all the same.
+    /// Records that a juror is undecided. It is replaced at `replace_at`, unless it votes first.
     pub(super) fn cannot_tell(&mut self, juror: Address, ask_another: Instant) {
         if let Some(juror) = self.jurors.get_mut(&juror).filter(|juror| juror.is_awaited()) {
             juror.is_undecided = true;
@@ -277,14 +282,14 @@ impl Suspicion {
         }
     }
 
-    /// A juror voted. Only the first vote of one that was asked counts; returns whether it did. Others may know of
-    /// the suspicion and send votes unasked: those must not decide it.
+    /// Records a vote and returns whether it counts. Only the first vote of a requested juror counts, so that
+    /// unsolicited votes cannot decide the jury.
     pub(super) fn vote(&mut self, now: Instant, juror: Address, dead: bool) -> bool {
         match self.jurors.get_mut(&juror) {
             Some(juror) if juror.vote.is_none() => {
                 juror.vote = Some(dead);
                 juror.voted = now;
-                // It has its seat again, so no more are asked than are wanted.
+                // The juror takes its slot back, which avoids a needless replacement.
                 juror.replaced = false;
                 true
             }
@@ -292,12 +297,12 @@ impl Suspicion {
         }
     }
 
-    /// How many found it dead.
+    /// Returns the number of dead votes, at most the size of the jury.
     pub(super) fn dead_votes(&self) -> usize {
         self.votes().filter(|(_, dead, _)| *dead).count().min(self.jury)
     }
 
-    /// Who voted, whether dead, and when.
+    /// Returns each vote as the voter, whether it voted dead, and the time.
     fn votes(&self) -> impl Iterator<Item = (MemberId, bool, Instant)> + '_ {
         let own = match self.own {
             OwnVote::Voted(me, dead, at) => Some((me, dead, at)),
@@ -307,8 +312,7 @@ impl Suspicion {
         own.into_iter().chain(others)
     }
 
-    /// The votes so far, for the report, with the time of day of each. Beyond the jury's size, "alive" votes are left
-    /// out first.
+    /// Returns the votes with wall-clock times. If there are more than the jury's size, alive votes are dropped first.
     pub(super) fn record(&self, wall: impl Fn(Instant) -> Timestamp) -> Vec<JurorVote> {
         let vote = |(juror, dead, at)| JurorVote { juror, dead, at: wall(at) };
         let mut votes: Vec<JurorVote> = self.votes().map(vote).collect();
@@ -317,8 +321,8 @@ impl Suspicion {
         votes
     }
 
-    /// The "alive" votes that can stop a report. A JSON program may have checked only the host, so its vote fills
-    /// a seat and stops nothing.
+    /// Returns the number of alive votes that can stop a report. A JSON member may have checked only the host, so its
+    /// vote fills a slot but does not count here.
     fn alive_votes(&self) -> usize {
         let own = usize::from(matches!(self.own, OwnVote::Voted(_, false, _)));
         own + self
@@ -328,53 +332,56 @@ impl Suspicion {
             .count()
     }
 
-    /// What the votes amount to at `now`. Dead is looked for first: where late jurors and their replacements have all
-    /// voted, both may be so.
+    /// Returns the outcome at `now`. Dead takes precedence, because both thresholds can be met if late jurors and their
+    /// replacements all vote.
     pub(super) fn result(&self, now: Instant) -> JuryResult {
         let unasked = self.may_still_ask() > 0 && self.has_empty_seat();
         let waiting = unasked || self.own == OwnVote::Probing || self.jurors.values().any(Juror::is_awaited);
-        match () {
-            () if self.dead_votes() >= self.needed() => JuryResult::Dead,
-            () if self.alive_votes() > self.jury - self.needed() => JuryResult::Alive,
-            () if now >= self.ends || !waiting => JuryResult::Undecided,
-            () => JuryResult::Pending,
+        if self.dead_votes() >= self.needed() {
+            JuryResult::Dead
+        } else if self.alive_votes() > self.jury - self.needed() {
+            JuryResult::Alive
+        } else if now >= self.ends || !waiting {
+            JuryResult::Undecided
+        } else {
+            JuryResult::Pending
         }
     }
 
-    /// Whether a seat has nobody on it, or somebody who cannot tell.
+    /// Returns whether a slot is vacant or held by an undecided juror.
     fn has_empty_seat(&self) -> bool {
         let seated = self.jurors.values().filter(|juror| !juror.replaced && !juror.is_undecided);
         seated.count() < self.seats()
     }
 
-    /// Whether it has been reported.
+    /// Returns whether the suspect has been reported.
     pub(super) fn is_reported(&self) -> bool {
         self.report.is_some()
     }
 
-    /// Whether a report, the first or a repeated one, is due; if so, the next is due later.
+    /// Returns whether a first or repeated report is due, and if so schedules the next.
     pub(super) fn report_is_due(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
         self.report.get_or_insert_with(|| Reporting::new(now)).is_due(now, rng)
     }
 
-    /// What was reported is to be reported again then, and as often as at first.
+    /// If the suspect was reported, repeats the report by `at` and resets its backoff.
     pub(super) fn report_again(&mut self, at: Instant) {
         if let Some(report) = &mut self.report {
             report.again(at);
         }
     }
 
-    /// How many reports were made.
+    /// Returns the number of reports sent.
     pub(super) fn reports(&self) -> usize {
         self.report.as_ref().map_or(0, Reporting::made)
     }
 
-    /// Those who still owe their vote. A JSON program among them may answer nothing else meanwhile.
+    /// Returns the jurors whose answers are awaited. A JSON juror may answer nothing else while it probes.
     pub(super) fn owing(&self) -> impl Iterator<Item = Address> + '_ {
         self.jurors.iter().filter(|(_, juror)| juror.is_awaited()).map(|(address, _)| *address)
     }
 
-    /// When there is something to do. For one that is reported, when the report is repeated.
+    /// Returns the next deadline. After a report, that is the time of its retry.
     pub(super) fn deadline(&self) -> Instant {
         if let Some(report) = &self.report {
             return report.next();
@@ -386,7 +393,7 @@ impl Suspicion {
         let waiting = self.jurors.values().filter(|juror| juror.vote.is_none() && !juror.replaced);
         let replaced = waiting.map(|juror| juror.until).min().unwrap_or(Instant::NEVER);
         let others = match self.free_seats() {
-            // The seeds are still to be told of the doubt.
+            // The hint to the seeds is still due.
             0 if self.own == OwnVote::Probing && !self.asking.has_begun() => self.rests_until(),
             0 => Instant::NEVER,
             _ if !self.asking.has_begun() => self.rests_until(),
@@ -428,7 +435,7 @@ mod tests {
         assert_eq!((suspicion.jury, suspicion.needed()), (7, 4));
         suspicion.own_vote(at(0), id(100), true);
         assert!(suspicion.vote(at(0), id(1).address, true) && !suspicion.vote(at(0), id(1).address, true));
-        assert!(!suspicion.vote(at(0), id(77).address, true), "nobody asked 77");
+        assert!(!suspicion.vote(at(0), id(77).address, true), "77 is not a juror");
         suspicion.vote(at(0), id(2).address, true);
         assert_eq!(suspicion.result(at(1)), JuryResult::Pending);
         suspicion.vote(at(0), id(3).address, true);

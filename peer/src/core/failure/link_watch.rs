@@ -1,7 +1,6 @@
-//! Whether the links still speak: a detector for each, and what their silence says of this peer itself.
+//! Monitors all links, with one detector each, and derives this peer's local health from them.
 //!
-//! The links are watched together, because together they tell what one alone does not: where most are silent at once,
-//! it is this peer that is cut off.
+//! The links are evaluated together. If most go silent at once, this peer is probably the one that is cut off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,21 +14,21 @@ use super::spacing::early_ping;
 use crate::core::context::Context;
 use crate::core::overlay::{Linked, Overlay};
 
-/// A time-out is at least so many times this peer's own lateness: what it takes to notice an answer is part of it.
+/// A timeout is at least this multiple of the peer's own scheduling delay, which is part of every round trip.
 const LATENESS_FACTOR: u32 = 4;
 
-/// All links, watched.
+/// The detectors of all links, and this peer's local health.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LinkWatch {
-    /// Invariant: one for each link of the overlay.
+    /// Invariant: exactly one detector per link of the overlay.
     detectors: BTreeMap<MemberId, Detector>,
-    /// Of this peer, not of any link: it outlasts them all.
+    /// This peer's own health. It outlives the links.
     local_health: LocalHealth,
 }
 
 impl LinkWatch {
-    /// The loop wished to run at `deadline` and runs now. If it is late, it was this end that was silent: what went
-    /// unanswered meanwhile does not count. Returns for how long it stood still.
+    /// Compares the wake-up time with `deadline`. If the process stalled, discards the missed pings and returns the
+    /// length of the stall.
     pub(super) fn woke(&mut self, cx: &mut Context, deadline: Instant) -> Option<Duration> {
         let was_late = self.local_health.woke(cx.now, deadline);
         if cx.now > deadline {
@@ -42,12 +41,12 @@ impl LinkWatch {
         was_late.then(|| cx.now.since(deadline))
     }
 
-    /// How well this peer is.
+    /// Returns this peer's local health.
     pub(super) fn local_health(&self) -> &LocalHealth {
         &self.local_health
     }
 
-    /// A probe of this peer's came to nothing for want of means or time of its own.
+    /// Records that a probe failed because this peer lacked resources or time.
     pub(super) fn could_not_probe(&mut self, now: Instant) {
         self.local_health.could_not_probe(now);
     }
@@ -62,41 +61,41 @@ impl LinkWatch {
         }
     }
 
-    /// The round trip to a neighbour, as far as it was learnt. None without a link, and before the first answer on
-    /// it.
+    /// Returns the smoothed round trip to a neighbour, or `None` without a link or a sample.
     pub(super) fn round_trip(&self, id: MemberId) -> Option<Duration> {
         self.detectors.get(&id)?.round_trips().smoothed()
     }
 
-    /// For how long nothing has come over the link with a neighbour. None without a link.
+    /// Returns the time since a neighbour's last frame, or `None` without a link.
     pub(super) fn quiet_for(&self, now: Instant, id: MemberId) -> Option<Duration> {
         self.detectors.get(&id).map(|detector| detector.quiet_for(now))
     }
 
-    /// Whether this peer hears hardly anybody, and says nothing against who is silent.
+    /// Returns whether most links are silent, so that this peer is probably cut off. It then treats silence as
+    /// inconclusive.
     pub(super) fn doubts_itself(&self, now: Instant) -> bool {
         self.local_health.silence_is_own(now)
     }
 
-    /// Whose links are watched.
+    /// Returns the neighbours that have a detector.
     pub(super) fn watched(&self) -> Vec<MemberId> {
         self.detectors.keys().copied().collect()
     }
 
-    // ---- links come and go ----
+    // ---- link lifecycle ----
 
-    /// There is a link where there was none.
+    /// Creates the detector of a new link.
     pub(super) fn begin(&mut self, cx: &Context, linked: &Linked) {
-        // One ping serves both ends: the lower address asks. A JSON program may never ask.
+        // One ping serves both ends, so only the lower address pings. A JSON member may never ping.
         let pings_first = linked.wire == Wire::Json || cx.me < linked.id.address;
         let interval = cx.config.ping_interval;
         let misses = cx.config.ping_misses;
         let detector = Detector::new(cx.now, interval, misses, linked.wire, pings_first);
         let before = self.detectors.insert(linked.id, detector);
-        assert!(before.is_none(), "the link with {} is new and has a detector", linked.id);
+        assert!(before.is_none(), "the new link with {} already has a detector", linked.id);
     }
 
-    /// Our HELLO went out on a link; what comes next answers it, or has just answered it.
+    /// Records this peer's `HELLO` on a link, for the first round-trip sample.
     pub(super) fn greeted(&mut self, cx: &Context, linked: &Linked) {
         let detector = self.detector(linked.id);
         if let Some(at) = linked.greeted {
@@ -107,59 +106,59 @@ impl LinkWatch {
         }
     }
 
-    /// A link is no more.
+    /// Removes the detector of a closed link.
     pub(super) fn end(&mut self, id: MemberId) {
         let detector = self.detectors.remove(&id);
         assert!(detector.is_some(), "the link with {id} had no detector");
     }
 
-    /// A life is over, and with it the link, if there was one.
+    /// Removes an ended member's detector, if it has one.
     pub(super) fn forget(&mut self, id: MemberId) {
         self.detectors.remove(&id);
     }
 
-    /// No link is left.
+    /// Removes all detectors.
     pub(super) fn clear(&mut self) {
         self.detectors.clear();
     }
 
-    // ---- what they say ----
+    // ---- frames and pings ----
 
-    /// A link without one would never be found silent, so its absence is a fault of ours.
+    /// Returns a link's detector. Panics if there is none, because that link's silence would go unnoticed.
     fn detector(&mut self, id: MemberId) -> &mut Detector {
         let detector = self.detectors.get_mut(&id);
         let Some(detector) = detector else { panic!("the link with {id} has no detector") };
         detector
     }
 
-    /// A frame came over a link: a PONG with that nonce, or another one. Returns when the ping was sent that it
-    /// answers.
+    /// Records a frame on a link. `pong` is the nonce if the frame is a `PONG`. Returns the send time of the answered
+    /// ping.
     pub(super) fn heard(&mut self, now: Instant, id: MemberId, pong: Option<u64>) -> Option<Instant> {
         let detector = self.detector(id);
         detector.greeting_answered(now);
         let answered = pong.and_then(|nonce| detector.pong(now, nonce));
         detector.heard(now);
-        // Other frames come by themselves, and say nothing of the pings that were lost.
+        // Only a `PONG` shows whether pings were lost.
         if let Some(answered) = answered {
             self.local_health.saw_answer(now, answered.was_repeated);
         }
         answered.map(|answered| answered.asked)
     }
 
-    /// The nonce of a ping that a probe sends over a link. Its answer is not waited for here.
+    /// Returns the nonce for a probe's ping on a link. The detector does not wait for its answer.
     pub(super) fn ping(&mut self, now: Instant, id: MemberId) -> u64 {
         self.detector(id).ping(now)
     }
 
-    /// Where there is a link, it is pinged anew: it is silent, and to be looked at again later.
+    /// Restarts a link's detector, if the link exists, so that continued silence is detected again.
     pub(super) fn look_again(&mut self, now: Instant, id: MemberId) {
         if let Some(detector) = self.detectors.get_mut(&id) {
             detector.look_again(now);
         }
     }
 
-    /// Pings quiet links, and returns those that answered no ping, and what that is called. Who is `busy` cannot
-    /// answer: a JSON program that is checking a suspect for us answers nothing meanwhile.
+    /// Pings idle links, and returns the neighbours to suspect with their causes. A JSON member in `busy` is exempt,
+    /// because it answers nothing while it probes a suspect for this peer.
     #[must_use]
     pub(super) fn silent(
         &mut self,
@@ -167,9 +166,9 @@ impl LinkWatch {
         overlay: &Overlay,
         busy: &BTreeSet<Address>,
     ) -> Vec<(MemberId, Cause)> {
-        // Before any link is judged: if they are silent together, the time-outs of this very step are longer.
+        // Update local health first, so that widespread silence lengthens the timeouts of this step.
         let silent = self.detectors.values().filter(|detector| detector.is_missing(cx.now)).count();
-        // As long as by whoever is unwell: what they were silent for may be over before it speaks against them.
+        // Wait as long as a degraded prober would, because a local outage may end within that time.
         let borne = cx.config.patience.for_probe(0.0, true);
         if self.local_health.saw_silence(cx.now, silent, self.detectors.len(), borne) {
             cx.count("links_silent_together");
@@ -183,7 +182,7 @@ impl LinkWatch {
                 detector.forgive(cx.now);
             }
             if doubts_itself && detector.is_exhausted() {
-                // Judged when this peer has borne it for one patience.
+                // Postpone the suspicion while this peer may be cut off.
                 continue;
             }
             match detector.tick(cx.now, bounds) {
@@ -202,13 +201,16 @@ impl LinkWatch {
         suspects
     }
 
-    /// When a link is to be pinged, or was silent for too long.
+    /// Returns the time of the next ping or timeout.
     pub(super) fn deadline(&self, cx: &Context) -> Instant {
         let bounds = self.bounds(cx.now, cx.config.patience);
         let judged = self.local_health.silence_judged_from();
-        let deadline = |detector: &Detector| match detector.is_exhausted() {
-            true => detector.deadline(bounds).max(judged),
-            false => detector.deadline(bounds),
+        let deadline = |detector: &Detector| {
+            if detector.is_exhausted() {
+                detector.deadline(bounds).max(judged)
+            } else {
+                detector.deadline(bounds)
+            }
         };
         let early = early_ping(&self.detectors, cx.config.ping_interval).map(|(due, _)| due);
         self.detectors.values().map(deadline).chain(early).min().unwrap_or(Instant::NEVER)

@@ -1,4 +1,4 @@
-//! The first tier of failure detection: doubts about members, weighed with others.
+//! The first tier of failure detection: a peer suspects a member and checks that with a jury.
 //!
 //! ```text
 //! a link breaks, or pings go unanswered --> suspicion --> own probe, and a jury of up to seven
@@ -7,20 +7,21 @@
 //!                              DEAD_REPORT to a seed <------+------> dropped
 //! ```
 //!
-//! After SWIM (Das, Gupta, Motivala, DSN 2002), whose indirect pings are our jury, and Lifeguard (2018), whose local
-//! health is ours. Where they differ: no member is removed here. A report makes the seeds find out for themselves
-//! (`seed/core/leader`), and only what they commit is believed.
+//! The jury corresponds to the indirect pings of SWIM (Das, Gupta, Motivala, DSN 2002), and local health comes from
+//! Lifeguard (2018). Unlike in those, a peer never removes a member. A report makes the seeds probe the suspect
+//! (`seed/core/leader`), and only their commit changes the view.
 //!
-//! A doubt makes work, and work makes a machine slow, which looks dead to others. So what is known already answers
-//! first (`findings`), all probes are drawn from one budget (`probes`), who cannot tell says so and is replaced
-//! once (`jury`), and who was found alive is left alone for a while (`cool_down`). A refused connection is proof.
+//! Suspicions cause load, and an overloaded machine looks dead to others. Four mechanisms limit that feedback:
 //!
-//! *Owns.* A detector for each link, the suspicions, the probes under way, which connections broke lately, who was
-//! found just now, who is not to be accused again yet, and how well this peer itself is.
+//! - Recent results answer vote requests without a new probe (`findings`).
+//! - All probes share one budget (`probes`).
+//! - An undecided juror reports that, and is replaced only once (`jury`).
+//! - A member that was found alive is not suspected again for a while (`cool_down`).
 //!
-//! *May read.* The context, membership (who may be suspected at all), and the overlay (over which links to ask).
+//! A refused connection is proof of a death; silence is not.
 //!
-//! *Never.* Tells a seed anything, ends a link, or changes the view.
+//! This module reads the context, membership and the overlay. It never sends to a seed, closes a link or changes the
+//! view.
 
 mod asking;
 mod cool_down;
@@ -57,62 +58,62 @@ use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
 use crate::core::overlay::{Link, Linked, Overlay};
 
-/// All peers notice at once that a seed can decide again. They repeat their reports spread over this time. A guess.
+/// The window over which peers spread their repeated reports, because all notice at once that the seeds regained a
+/// quorum (a guess).
 const REPORTED_AGAIN_WITHIN: Knob<Duration> = Knob::new("REPORTED_AGAIN_WITHIN", Duration::from_millis(200));
 
-/// What this peer thinks of others, and of itself.
+/// The link detectors, suspicions, probes and cool-downs of a peer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailureDetection {
     links: LinkWatch,
-    /// Invariant: of members in the view, at most [`SUSPICIONS_MAX`]. In the order of addresses, in which they are
-    /// pursued.
+    /// Invariant: at most [`SUSPICIONS_MAX`] entries, all for members of the view. They are polled in address order.
     suspicions: BTreeMap<MemberId, Suspicion>,
     probes: Probes,
     cool_down: CoolDown,
 }
 
-/// What becomes of a doubt.
+/// The result of an attempt to raise a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Raised {
-    /// It is there already, or that member is to be left alone, or it is one too many.
+    /// No probe is needed: the suspicion exists already, or was suppressed.
     Nothing,
-    /// To be probed.
+    /// The suspicion is new or escalated, and needs a probe.
     Suspicion,
-    /// One question, whose answer may be proof: that member is left alone, and a connection to it broke or was refused.
+    /// The member is cooling down, but its connection broke or was refused. One connection attempt may prove it dead.
     Question,
 }
 
 impl FailureDetection {
-    /// Whom it suspects.
+    /// Returns the suspected members.
     pub(crate) fn suspicions(&self) -> impl ExactSizeIterator<Item = MemberId> + '_ {
         self.suspicions.keys().copied()
     }
 
-    /// How unwell this peer is by its own measure, and how many probes take from its budget.
+    /// Returns the health score and the number of probes that count against the budget.
     pub(crate) fn strain(&self, now: Instant) -> (u32, usize) {
         (self.links.local_health().score(now), self.probes.under_way())
     }
 
-    /// Whether it suspects that member.
+    /// Returns whether this peer suspects `id`.
     pub(crate) fn is_suspected(&self, id: MemberId) -> bool {
         self.suspicions.contains_key(&id)
     }
 
-    /// Whether that member is not to be dialled: it is suspected, or was just found alive, by the seeds or by a jury.
+    /// Returns whether `id` is suspected or was recently found alive. Such a member is not dialled.
     pub(crate) fn leaves_alone(&self, now: Instant, id: MemberId) -> bool {
         self.cool_down.covers(now, id) || self.suspicions.contains_key(&id)
     }
 
     // ---- links ----
 
-    /// The loop wished to run at `deadline` and runs now: if it is late, no link is to blame for its silence.
-    /// Returns for how long it stood still.
+    /// Compares the wake-up time with `deadline`. If the process stalled, discards the missed pings and returns the
+    /// length of the stall.
     #[must_use]
     pub(crate) fn woke(&mut self, cx: &mut Context, deadline: Instant) -> Option<Duration> {
         self.links.woke(cx, deadline)
     }
 
-    /// A link came up, or its connection is another one.
+    /// Handles a new link, or a link that changed its connection.
     pub(crate) fn linked(&mut self, cx: &mut Context, linked: &Linked) {
         if linked.is_new {
             self.links.begin(cx, linked);
@@ -121,32 +122,32 @@ impl FailureDetection {
         self.links.greeted(cx, linked);
     }
 
-    /// The last connection of a link broke.
+    /// Handles the loss of a link's last connection.
     pub(crate) fn link_broke(&mut self, now: Instant, id: MemberId) {
         self.links.end(id);
         self.probes.broke(now, id);
     }
 
-    /// A link is no more, by the will of one of its ends. Nothing is to be thought of its neighbour for that.
+    /// Handles a link that one end closed deliberately. This is not evidence against the neighbour.
     pub(crate) fn link_gone(&mut self, id: MemberId) {
         self.links.end(id);
     }
 
-    /// Pings quiet links; returns those that answered no ping, and what that is called.
+    /// Pings idle links, and returns the neighbours to suspect with their causes.
     #[must_use]
     pub(crate) fn silent_links(&mut self, cx: &mut Context, overlay: &Overlay) -> Vec<(MemberId, Cause)> {
         let busy: BTreeSet<Address> = self.suspicions.values().flat_map(Suspicion::owing).collect();
         self.links.silent(cx, overlay, &busy)
     }
 
-    /// A silent link is to be left alone for now: it is pinged anew, so that it is looked at again.
+    /// Restarts a link's detector, so that continued silence is detected again.
     pub(crate) fn look_again(&mut self, now: Instant, id: MemberId) {
         self.links.look_again(now, id);
     }
 
     // ---- suspicions ----
 
-    /// Begins to suspect a member, if it is one and nothing stands against that.
+    /// Raises a suspicion, unless `id` is not a member, is cooling down, or the suspicion limit is reached.
     #[must_use]
     pub(crate) fn suspect(
         &mut self,
@@ -160,7 +161,7 @@ impl FailureDetection {
         }
         if let Some(suspicion) = self.suspicions.get_mut(&id) {
             cx.count("suspicions_joined");
-            // Who was silent and then broke off may have died since others found it alive.
+            // If a silent suspect's connection breaks, earlier alive votes are stale.
             let is_news = suspicion.breaks(cx.now, cause);
             return if is_news { Raised::Suspicion } else { Raised::Nothing };
         }
@@ -180,8 +181,8 @@ impl FailureDetection {
         Raised::Suspicion
     }
 
-    /// The seeds refused to remove a member. Only that they reach it is an acquittal: whatever else was wrong with the
-    /// report, it is reported again.
+    /// Handles the seeds' rejection of a report. Drops the suspicion if the suspect is alive or is not a member. After
+    /// any other rejection the report is retried.
     pub(crate) fn report_rejected(&mut self, cx: &mut Context, dead: MemberId, refusal: &Refusal) {
         if !self.suspicions.contains_key(&dead) {
             return;
@@ -195,22 +196,22 @@ impl FailureDetection {
         self.drop_suspicion(cx, dead, &refusal.to_string());
     }
 
-    /// The seeds can decide again, who could not: what they did not answer is reported again at once.
+    /// Repeats all unanswered reports soon, because the seeds have regained a quorum.
     pub(crate) fn report_again(&mut self, cx: &mut Context) {
         let soon = cx.now + REPORTED_AGAIN_WITHIN.get().mul_f64(cx.rng.random());
         self.suspicions.values_mut().for_each(|suspicion| suspicion.report_again(soon));
     }
 
-    /// Its probe may run on, for others may have asked for it too.
+    /// Drops a suspicion. Its probe continues, because vote requests may be waiting for it.
     fn drop_suspicion(&mut self, cx: &mut Context, id: MemberId, reason: &str) {
         let dropped = self.suspicions.remove(&id);
-        assert!(dropped.is_some(), "{id} is suspected no longer, and was not: {reason}");
+        assert!(dropped.is_some(), "dropped a suspicion of {id} that does not exist: {reason}");
         cx.log(Line::new("SUSPICION_DROPPED").with("suspect", id.address).with("reason", reason));
-        // The link may still be there, and silent: it is pinged anew.
+        // The link may still be open and silent.
         self.look_again(cx.now, id);
     }
 
-    /// A frame came from a life on a new link: whatever was thought of it, it lives.
+    /// Drops any suspicion of a member that has proved itself alive on a new link.
     fn met_again(&mut self, cx: &mut Context, id: MemberId) {
         self.probes.is_back(id);
         if self.suspicions.remove(&id).is_some() {
@@ -220,8 +221,7 @@ impl FailureDetection {
 
     // ---- probes ----
 
-    /// Somebody asks for this peer's vote: it is answered at once where no probe is needed, else when the probe has
-    /// ended.
+    /// Handles a vote request. Answers immediately if the result is known, and otherwise when the probe ends.
     pub(crate) fn asked(
         &mut self,
         cx: &mut Context,
@@ -231,7 +231,7 @@ impl FailureDetection {
         cause: Cause,
     ) {
         let Some(id) = members.member_named(question.suspect) else {
-            // As far as this peer was told. It may be behind; the other jurors and the seeds judge too.
+            // This view may be stale, but the other jurors and the seeds check too.
             return question.answer(cx, false, "not_member");
         };
         if id.address == cx.me {
@@ -242,19 +242,20 @@ impl FailureDetection {
             cx.count("questions_answered_from_memory");
             return question.answer(cx, alive, &found);
         }
-        // By the link that it came on, where there is one: a message may name anybody.
+        // Prefer the link's address, because the requester named in a message could be forged.
         let asker = overlay.link_on(question.connection).map_or(question.requester, |link| link.id.address);
         let asker = match members.view().at(asker) {
             Some(_) => Asker::Other(asker),
             None => Asker::Stranger,
         };
-        match self.probe(cx, members, overlay, (id, cause), asker) {
-            true => self.probes.wait(cx, id, question),
-            false => question.answer_undecided(cx),
+        if self.probe(cx, members, overlay, (id, cause), asker) {
+            self.probes.wait(cx, id, question);
+        } else {
+            question.answer_undecided(cx);
         }
     }
 
-    /// An operator asks on that connection how far a member is.
+    /// Handles an operator's query for the round-trip time to the member at `to`.
     pub(crate) fn round_trip_asked(
         &mut self,
         cx: &mut Context,
@@ -265,8 +266,7 @@ impl FailureDetection {
         distance::tell_round_trip(cx, room, (&mut self.links, &mut self.probes), asker, to);
     }
 
-    /// Probes a member, which must be in the view, or joins the probe that is under way. False: as many are under way
-    /// as may be.
+    /// Probes a member of the view, or joins its running probe. Returns false if there is no capacity.
     pub(crate) fn probe(
         &mut self,
         cx: &mut Context,
@@ -282,7 +282,7 @@ impl FailureDetection {
         begins
     }
 
-    /// This peer's own look at a suspect came to nothing: it is due again after a pause.
+    /// Schedules a retry of this peer's inconclusive probe.
     fn own_undecided(&mut self, cx: &mut Context, id: MemberId) {
         let chance = cx.rng.random();
         if let Some(suspicion) = self.suspicions.get_mut(&id) {
@@ -290,8 +290,8 @@ impl FailureDetection {
         }
     }
 
-    /// A probe has ended. Returns whether it proves a member dead whom this peer leaves alone. `has_seed`: whether a
-    /// seed was heard lately.
+    /// Handles a probe's result. Returns whether it proves a cooling-down member dead. `has_seed` is true if a seed
+    /// answered recently.
     #[must_use]
     pub(crate) fn probed(
         &mut self,
@@ -313,7 +313,7 @@ impl FailureDetection {
             suspicion.own_vote(cx.now, me, dead);
             return false;
         }
-        // Its connection broke, and another is refused: whoever acquitted it did so before.
+        // A break followed by a refused connection is newer evidence than the votes that found the member alive.
         let is_proof = matches!(finding, Finding::Refused | Finding::OtherLife(_))
             && (asker == Asker::Proof || self.probes.broke_lately(cx.now, target))
             && self.cool_down.covers(cx.now, target);
@@ -323,7 +323,7 @@ impl FailureDetection {
         is_proof
     }
 
-    /// A frame came over a link: a sign of life. `pong`: the nonce and the life that it names, if it is a PONG.
+    /// Handles a frame on a link. If it is a `PONG`, `pong` holds its nonce and run ID.
     pub(crate) fn heard(
         &mut self,
         cx: &mut Context,
@@ -335,20 +335,20 @@ impl FailureDetection {
         if let Some(asked) = asked {
             cx.measure("link_round_trip", cx.now.since(asked));
         }
-        // A JSON program need not name its life: then any PONG of it will do.
+        // A JSON member may omit its run ID, and then any `PONG` counts.
         let is_same = pong.is_some_and(|(_, life)| life.is_none_or(|life| life == link.life));
         if is_same && asked.is_some_and(|asked| self.probes.is_answered_by(link.id, asked)) {
-            // The link has answered the probe before its own connections did.
+            // The link answered the probe before the probe's own connections did.
             cx.want(Effect::CancelProbe(link.id));
             let found = (Finding::Alive, HostEvidence::Unknown);
             let is_proof = self.probed(cx, members, true, link.id, found);
-            assert!(!is_proof, "{} has answered, and is proved dead", link.id);
+            assert!(!is_proof, "{} answered but is proved dead", link.id);
         }
     }
 
-    // ---- ends ----
+    // ---- cleanup ----
 
-    /// A life is over: it goes from every table, and who asked about it is answered. It has no link any more.
+    /// Forgets an ended member and answers the requests about it. Its link must already be closed.
     pub(crate) fn life_ended(&mut self, cx: &mut Context, id: MemberId) {
         self.links.forget(id);
         self.suspicions.remove(&id);
@@ -356,12 +356,12 @@ impl FailureDetection {
         self.probes.life_ended(cx, id);
     }
 
-    /// All links are gone: this peer ends, or is somebody else from now on.
+    /// Removes all detectors when this peer stops or rejoins.
     pub(crate) fn all_links_gone(&mut self) {
         self.links.clear();
     }
 
-    /// This peer is somebody else from now on: what it thought of others was thought by a life that is over.
+    /// Discards the suspicions, cool-downs and probes of this peer's previous incarnation.
     pub(crate) fn begin_anew(&mut self, cx: &mut Context) {
         self.suspicions.clear();
         self.cool_down = CoolDown::default();
@@ -370,7 +370,7 @@ impl FailureDetection {
 
     // ---- time ----
 
-    /// When something is due.
+    /// Returns the next deadline.
     pub(crate) fn deadline(&self, cx: &Context, may_report: bool) -> Instant {
         let cool_down = self.cool_down.deadline(cx.now).unwrap_or(Instant::NEVER);
         self.links.deadline(cx).min(cool_down).min(self.suspicions_deadline(cx.now, may_report))
@@ -379,21 +379,21 @@ impl FailureDetection {
     fn suspicions_deadline(&self, now: Instant, may_report: bool) -> Instant {
         let deadlines = self.suspicions.values().filter(|s| may_report || !s.is_reported());
         let deadlines = deadlines.map(Suspicion::deadline);
-        // With nobody to report to, what is due waits for a session that comes up, and not for time.
+        // While no seed is reachable, overdue work waits for a session instead of a deadline.
         deadlines.filter(|at| may_report || *at > now).min().unwrap_or(Instant::NEVER)
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is broken.
     pub(crate) fn verify(&self, members: &Membership, overlay: &Overlay) {
         let linked: Vec<MemberId> = overlay.links().map(|link| link.id).collect();
-        assert_eq!(linked, self.links.watched(), "links, and their detectors");
+        assert_eq!(linked, self.links.watched(), "every link must have exactly one detector");
         let suspected = self.suspicions.len();
-        assert!(suspected <= SUSPICIONS_MAX.get(), "{suspected} suspicions, {SUSPICIONS_MAX} are the most");
+        assert!(suspected <= SUSPICIONS_MAX.get(), "{suspected} suspicions; the limit is {SUSPICIONS_MAX}");
         for id in self.suspicions.keys() {
-            assert!(members.view().get(*id).is_some(), "{id} is suspected and no member");
+            assert!(members.view().get(*id).is_some(), "suspect {id} is not a member");
         }
         self.probes.verify();
     }

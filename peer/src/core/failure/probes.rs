@@ -1,14 +1,12 @@
-//! Probing a suspect, for oneself and for those who ask for this peer's vote.
+//! Probes suspects, for this peer's own suspicions and for vote requests.
 //!
-//! One probe of a member is under way at most, and serves everybody who wants to know. It is made of some connections
-//! of its own; where there is a link with the suspect, a ping on that counts too.
+//! At most one probe runs per member, and it serves all requesters. As in SWIM, both the suspecting peer and its jurors
+//! ping the suspect. Unlike in SWIM, each opens new connections, because an existing connection may be what is broken.
+//! A `PONG` on an existing link counts too.
 //!
-//! In SWIM the one who suspects and those it asks all ping the suspect. So it is here, with one difference: each
-//! opens connections of its own, for the one that is open may be what is broken.
-//!
-//! The first connection of a probe is free, since it may bring proof. More are drawn from this peer's budget: its
-//! own suspicions may take all of it, other askers together a part, and no single one all of that part. If there
-//! is no room, the asker is told that this peer cannot tell, unless the first connection decides.
+//! A probe's first connection is free, because it may prove a death. Further connections come from this peer's budget.
+//! Its own suspicions may use all of the budget, other requesters together three quarters, and a single requester only
+//! part of that. Without budget, the answer is "undecided" unless the first connection is conclusive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,93 +28,95 @@ use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
 use crate::core::overlay::Overlay;
 
-/// Questions about one suspect that wait for one probe: more than a jury asks (a guess).
+/// The maximum number of requests that wait for one probe. It exceeds the size of a jury (a guess).
 const QUESTIONS_MAX: Knob<usize> = Knob::new("QUESTIONS_MAX", 64);
 
-/// What doubts may cost a peer that is well: so many probes at a time, each with seven connections beyond its first,
-/// and twice as many in a second (starting points).
+/// The probe budget of a healthy peer: concurrent probes of eight connections each, and connections for twice as many
+/// probes per second (initial estimates).
 const ALLOWANCE: Knob<Allowance> = Knob::new("ALLOWANCE", Allowance { probes: 16, connections: 256 });
 
-/// Of one that is not well, that many probes remain.
+/// The number of concurrent probes that even a degraded peer may run.
 const PROBES_MIN: Knob<usize> = Knob::new("peer/probes/PROBES_MIN", 8);
 
-/// Those who ask leave a quarter of the budget to this peer's own suspicions.
+/// The fraction of the budget open to other requesters. The rest is reserved for this peer's own suspicions.
 const ASKED_SHARE: (usize, usize) = (3, 4);
 
-/// Probes of one asker at a time that take from the budget.
+/// The maximum number of concurrent full probes for one requester.
 const PROBES_OF_ASKER_MAX: Knob<usize> = Knob::new("PROBES_OF_ASKER_MAX", 4);
 
-/// How long a broken connection is a reason for a shorter probe: about as long as what follows from it takes.
+/// How long after a broken connection probes use the shorter timeout. It is about the duration of the resulting
+/// removal.
 const BREAK_COUNTS_FOR: Knob<Duration> = Knob::new("BREAK_COUNTS_FOR", Duration::from_secs(2));
 
-/// A frame that came so lately, or within two round trips, says that its sender lives.
+/// A frame within this time, or within two round trips, shows that its sender is alive.
 const HEARD_LATELY: Knob<Duration> = Knob::new("peer/probes/HEARD_LATELY", Duration::from_millis(100));
 
-/// For whom a probe is made.
+/// The party for which a probe runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asker {
-    /// A suspicion of this peer.
+    /// This peer's own suspicion.
     Oneself,
-    /// Another member, who asks for this peer's vote.
+    /// Another member's vote request.
     Other(Address),
-    /// Somebody who is no member: not even one connection is free.
+    /// A non-member. Even the first connection needs budget.
     Stranger,
-    /// Nobody suspects it yet: one connection is to bring proof, or nothing follows.
+    /// A check of a cooling-down member. It uses one connection, and only proof of a death has an effect.
     Proof,
 }
 
-/// A probe under way, and who wants to know.
+/// A running probe and the requests that wait for it.
 #[derive(Clone, Debug)]
 struct RunningProbe {
-    /// Says what a result is still worth when it comes.
+    /// The probe's timing and effort, which determine whether its result is valid.
     probe: UnderWay,
     asker: Asker,
-    /// None where only this peer wants to know.
+    /// Empty if only this peer needs the result.
     questions: Vec<Question>,
-    /// Who wants to know how long it takes.
+    /// The connections that wait for the round-trip time.
     measured_for: Vec<ConnectionId>,
 }
 
-/// The probes under way, and what is known without one.
+/// The running probes, their budget and the recent results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Probes {
-    /// Own ones, and those that others asked for. At most [`PROBES_MAX`].
+    /// Invariant: at most [`PROBES_MAX`] entries.
     running: BTreeMap<MemberId, RunningProbe>,
     budget: Budget,
     findings: Findings,
-    /// Lives whose connection to us broke, and when: a probe of them must open another soon.
-    broke: BTreeMap<MemberId, Instant>,
+    /// The times at which connections to members broke. A recent break shortens a probe's connect timeout.
+    broken_at: BTreeMap<MemberId, Instant>,
 }
 
 impl Probes {
-    // ---- what is known ----
+    // ---- recent evidence ----
 
-    /// The connection to a life broke.
+    /// Records that the connection to `id` broke.
     pub(super) fn broke(&mut self, now: Instant, id: MemberId) {
-        self.broke.insert(id, now);
+        self.broken_at.insert(id, now);
         self.findings.broke(id);
     }
 
-    /// It is connected again.
+    /// Forgets the break and the finding of a member that reconnected.
     pub(super) fn is_back(&mut self, id: MemberId) {
-        self.broke.remove(&id);
+        self.broken_at.remove(&id);
         self.findings.forget(id);
     }
 
-    /// Whether the connection to that life broke lately.
+    /// Returns whether the connection to `id` broke recently.
     pub(super) fn broke_lately(&self, now: Instant, id: MemberId) -> bool {
-        self.broke.get(&id).is_some_and(|at| now.since(*at) < BREAK_COUNTS_FOR.get())
+        self.broken_at.get(&id).is_some_and(|at| now.since(*at) < BREAK_COUNTS_FOR.get())
     }
 
-    /// Forgets what is too old to count.
+    /// Drops the expired breaks and findings.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.broke.retain(|_, at| now.since(*at) < BREAK_COUNTS_FOR.get());
+        self.broken_at.retain(|_, at| now.since(*at) < BREAK_COUNTS_FOR.get());
         self.findings.expire(now);
     }
 
-    /// What is known of a life without probing it: whether it is alive, and how that was found. That it was alive
-    /// counts only where no connection to it broke; a recent frame counts only against mere silence, and only while
-    /// this peer is well: after a standstill it may have waited here.
+    /// Returns whether `id` is alive and on what evidence, if that is known without a probe.
+    ///
+    /// A cached "alive" does not count if the cause is a break. A recent frame counts only if the cause is silence and
+    /// this peer is healthy, because after a stall the frame may be old.
     pub(super) fn known(
         &self,
         now: Instant,
@@ -138,9 +138,8 @@ impl Probes {
 
     // ---- probes ----
 
-    /// Probes a member, which must be in the view, or joins the probe that is under way. What is known of the way
-    /// there decides how long it may take: the round trip, this peer's own health, and whether a connection has just
-    /// broken. False: as many are under way as may be.
+    /// Probes a member of the view, or joins its running probe. Returns false if there is no capacity. The timeouts
+    /// depend on the round trip, local health and any recent break.
     #[must_use]
     pub(super) fn begin(
         &mut self,
@@ -158,7 +157,7 @@ impl Probes {
             return false;
         }
         let member = members.view().get(id);
-        let Some(member) = member else { panic!("{id} is probed, and no member") };
+        let Some(member) = member else { panic!("probe target {id} is not a member") };
         let broke = self.broke_lately(cx.now, id) || cause.is_break();
         let health = links.local_health();
         let loss = health.loss();
@@ -174,7 +173,7 @@ impl Probes {
             effort: Effort::Whole,
         };
         if let Some(round_trip) = links.round_trip(id) {
-            // Enough of its connections must have the time to open.
+            // Leave enough time for the probe's connections to open on a slow path.
             order.patience =
                 order.patience.max(round_trip * 8).min(cx.config.patience.for_probe(loss, unwell));
             order.open_within = order.open_within.max(round_trip * 8).min(order.patience);
@@ -214,14 +213,16 @@ impl Probes {
                 Allowance { probes: own.probes * ASKED_SHARE.0 / ASKED_SHARE.1, ..own }
             }
         };
-        assert!(allowance.probes > 0, "{asker:?} may not probe at all");
+        assert!(allowance.probes > 0, "{asker:?} has no probe allowance");
         self.budget.begin(now, allowance, connections)
     }
 
-    /// Somebody waits for the probe of `id`, which must be under way.
+    /// Queues a vote request on the running probe of `id`. Answers "undecided" if the queue is full.
     pub(super) fn wait(&mut self, cx: &mut Context, id: MemberId, question: Question) {
         let running = self.running.get_mut(&id);
-        let Some(running) = running else { panic!("{} waits for a probe of {id}", question.requester) };
+        let Some(running) = running else {
+            panic!("{} waits for a probe of {id} that is not running", question.requester)
+        };
         if running.questions.len() < QUESTIONS_MAX.get() {
             running.questions.push(question);
         } else {
@@ -230,10 +231,12 @@ impl Probes {
         }
     }
 
-    /// Somebody wants to know how long it takes to `id`, whose probe must be under way.
+    /// Queues a round-trip query on the running probe of `id`. Answers "unknown" if the queue is full.
     pub(super) fn measure(&mut self, cx: &mut Context, id: MemberId, asker: ConnectionId) {
         let running = self.running.get_mut(&id);
-        let Some(running) = running else { panic!("{asker:?} waits for a probe of {id}") };
+        let Some(running) = running else {
+            panic!("{asker:?} waits for a probe of {id} that is not running")
+        };
         if running.measured_for.len() < QUESTIONS_MAX.get() {
             running.measured_for.push(asker);
         } else {
@@ -241,14 +244,14 @@ impl Probes {
         }
     }
 
-    /// Whether a PONG to a ping sent at `asked` answers the probe of `id`. Not if the ping is older than the
-    /// probe: its answer may have waited here for long.
+    /// Returns whether the `PONG` to a ping sent at `sent_at` answers the probe of `id`. A ping from before the probe
+    /// does not, because its answer may be old.
     pub(super) fn is_answered_by(&self, id: MemberId, asked: Instant) -> bool {
         self.running.get(&id).is_some_and(|running| asked >= running.probe.began())
     }
 
-    /// A probe has ended: returns for whom it was and what it is worth; none if it was cancelled too late. Answers
-    /// those who asked, but calls a silent member dead only if `has_seed`: this peer may itself be cut off.
+    /// Finishes a probe and answers its waiting requests. Returns the requester and the validated finding, or `None` if
+    /// the probe was cancelled. Silence yields a dead vote only if `has_seed`, because this peer may be cut off.
     pub(super) fn ended(
         &mut self,
         cx: &mut Context,
@@ -261,7 +264,7 @@ impl Probes {
         self.budget.end(probe.effort());
         let finding = weigh(cx.now, links, probe, finding);
         self.findings.note(probe.found_at(cx.now), target, finding);
-        // Where it was no neighbour that answered, a connection was opened, and then it was asked.
+        // Without a link, the probe took two round trips: the connect and the ping.
         let took = links.round_trip(target).unwrap_or(cx.now.since(probe.began()) / 2);
         let took = Some(took).filter(|_| finding == Finding::Alive);
         measured_for.into_iter().for_each(|asker| answer_round_trip(cx, asker, took));
@@ -279,9 +282,9 @@ impl Probes {
         Some((asker, finding))
     }
 
-    /// The life that may be being probed is over: whoever asked about it is told.
+    /// Cancels any probe of an ended member and answers its waiting requests.
     pub(super) fn life_ended(&mut self, cx: &mut Context, id: MemberId) {
-        self.broke.remove(&id);
+        self.broken_at.remove(&id);
         self.findings.forget(id);
         if let Some(RunningProbe { probe, questions, measured_for, .. }) = self.running.remove(&id) {
             self.budget.end(probe.effort());
@@ -293,41 +296,40 @@ impl Probes {
         }
     }
 
-    /// This peer is somebody else from now on. Who asked gets no answer: the connections of the old life were closed,
-    /// and another is asked in its place.
+    /// Cancels all probes when this peer rejoins. Requesters get no answer, because their connections are closed; they
+    /// ask another juror.
     pub(super) fn begin_anew(&mut self, cx: &mut Context) {
         for id in std::mem::take(self).running.into_keys() {
             cx.want(Effect::CancelProbe(id));
         }
     }
 
-    /// How many probes take from the budget.
+    /// Returns the number of probes that count against the budget.
     pub(super) fn under_way(&self) -> usize {
         self.budget.under_way()
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is broken.
     pub(super) fn verify(&self) {
         for (id, running) in &self.running {
-            let asked = running.questions.len();
+            let waiting = running.questions.len();
             assert!(
-                asked <= QUESTIONS_MAX.get(),
-                "{asked} questions about {id}, {QUESTIONS_MAX} are the most"
+                waiting <= QUESTIONS_MAX.get(),
+                "{waiting} vote requests about {id}; the limit is {QUESTIONS_MAX}"
             );
         }
         let probes = self.running.len();
-        assert!(probes <= PROBES_MAX.get(), "{probes} probes, {PROBES_MAX} are the most");
+        assert!(probes <= PROBES_MAX.get(), "{probes} probes; the limit is {PROBES_MAX}");
         let is_whole = |running: &&RunningProbe| running.probe.effort() == Effort::Whole;
         let whole = self.running.values().filter(is_whole).count();
-        assert_eq!(whole, self.budget.under_way(), "probes with all connections, and what the budget counts");
+        assert_eq!(whole, self.budget.under_way(), "the budget must count every full probe");
     }
 }
 
-/// What a finding is worth: silence none where this peer was late, had not all its connections, or hears hardly anybody
-/// at all.
+/// Downgrades silence to `CannotProbe` if this peer was late, used only one connection, or may be cut off.
 fn weigh(now: Instant, links: &mut LinkWatch, probe: UnderWay, found: Finding) -> Finding {
     let finding = probe.weigh(now, found);
     let was_late = found == Finding::Silent && finding == Finding::CannotProbe;

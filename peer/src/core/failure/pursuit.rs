@@ -1,4 +1,4 @@
-//! How a suspicion is pursued: a jury is asked and filled up, votes are counted, and a seed is told.
+//! Drives a suspicion: fills its jury, counts the votes, and produces the hint and the reports for the seeds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,29 +17,29 @@ use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
 use crate::core::overlay::Overlay;
 
-/// When another is asked in the place of a juror that cannot tell: not at once, for what was lacking there may be
-/// lacking everywhere, and not by all accusers at the same time.
+/// The range of the random delay before an undecided juror is replaced. The overload may be widespread, so reporters
+/// neither retry at once nor all together.
 const ASK_ANOTHER_AFTER: Knob<(Duration, Duration)> =
     Knob::new("ASK_ANOTHER_AFTER", (Duration::from_millis(50), Duration::from_millis(150)));
 
-/// What seeds are to be told of a suspect.
+/// A message for the seeds about a suspect.
 #[derive(Debug)]
 pub(crate) enum ForSeeds {
-    /// All of them: that there is a doubt, and why.
+    /// A hint for all seeds, with the cause of the suspicion.
     Hint(Cause),
-    /// One of them, another one in each turn.
+    /// A report for one seed. The attempt number selects the seed.
     Report { turn: usize, report: DeathReport },
 }
 
 impl FailureDetection {
-    /// Whom it suspects, each to be pursued. What is too old to count is forgotten.
+    /// Drops expired probe evidence and returns the suspects to poll.
     pub(crate) fn suspects(&mut self, now: Instant) -> Vec<MemberId> {
         self.probes.expire(now);
         self.suspicions.keys().copied().collect()
     }
 
-    /// Asks jurors, reports, or gives up, as far as the suspicion has come. Returns what seeds are to be told first;
-    /// there may be more. `may_report`: a seed is there to be told.
+    /// Advances a suspicion: sends vote requests, reports or drops it. Returns the next message for the seeds; call it
+    /// until it returns `None`. `may_report` is true if a seed is reachable.
     #[must_use]
     pub(crate) fn pursue(
         &mut self,
@@ -57,14 +57,13 @@ impl FailureDetection {
             self.fill_jury(cx, members, overlay, id);
             let suspicion = self.suspicion(id);
             if !suspicion.rests(cx.now) && suspicion.begins_to_ask(cx.now) {
-                // After the jury is asked, which takes longer than the seeds do.
+                // Send the hint after the vote requests, because the jury takes longer than the seeds.
                 return Some(ForSeeds::Hint(suspicion.cause));
             }
         }
         let suspicion = self.suspicion(id);
         let is_undecided = match suspicion.result(cx.now) {
-            // What was reported stands: votes that come late stop it no more, only the seeds' answer, a new link or
-            // the end of that life does.
+            // Late votes do not withdraw a report. Only the seeds' answer, a new link or the member's end does.
             _ if suspicion.is_reported() => false,
             JuryResult::Dead => false,
             JuryResult::Undecided => true,
@@ -76,18 +75,18 @@ impl FailureDetection {
                 return None;
             }
         };
-        // With nobody to tell, the report is not counted as made, and is due when a session comes up.
+        // Without a reachable seed, the report stays due until a session opens.
         if may_report { self.due_report(cx, members, id, is_undecided) } else { None }
     }
 
     fn suspicion(&mut self, id: MemberId) -> &mut Suspicion {
         let suspicion = self.suspicions.get_mut(&id);
-        let Some(suspicion) = suspicion else { panic!("{id} is pursued and not suspected") };
+        let Some(suspicion) = suspicion else { panic!("{id} is not suspected") };
         suspicion
     }
 
-    /// A neighbour asks about a member that this peer may suspect as well. Who asks on a connection of its own may name
-    /// anybody.
+    /// Defers this peer's suspicion of `id` to a neighbour that requested a vote on it. Requests without a link are
+    /// ignored, because their sender could be forged.
     pub(super) fn share_suspicion(
         &mut self,
         cx: &Context,
@@ -100,16 +99,16 @@ impl FailureDetection {
         }
     }
 
-    /// Fills the empty seats of a jury: neighbours first, then anybody.
+    /// Sends vote requests for the free jury slots, to neighbours first and then to other members.
     fn fill_jury(&mut self, cx: &mut Context, members: &Membership, overlay: &Overlay, id: MemberId) {
         let mut wanted = self.suspicion(id).wants(cx.now);
-        assert!(wanted < JURY_MAX.get(), "{wanted} jurors are wanted, {JURY_MAX} are a whole jury");
+        assert!(wanted < JURY_MAX.get(), "{wanted} free slots in a jury of at most {JURY_MAX}");
         let suspicion = self.suspicion(id);
         let is_for_neighbours = suspicion.is_for_neighbours(cx.now);
         if wanted == 0 || suspicion.rests(cx.now) || is_for_neighbours && suspicion.has_votes_to_come() {
             return;
         }
-        // Their word about others is worth little, if they can say any.
+        // Suspects make poor jurors, because they may not answer.
         let suspected: BTreeSet<MemberId> = self.suspicions.keys().copied().collect();
         let suspicion = self.suspicion(id);
         let cause = suspicion.cause;
@@ -122,12 +121,10 @@ impl FailureDetection {
             .view()
             .members()
             .filter(|m| is_free(m.id))
-            // False sorts first: neighbours, over open connections. Then chance decides, so that no peer is asked
-            // about all.
+            // Neighbours sort first. The random key spreads the load among the rest.
             .map(|m| (overlay.link_with(m.id.address).is_none(), cx.rng.random(), m.id, m.wire))
             .collect();
-        // In a large cluster to put all of them in order would take longer than the death may. One more than are
-        // wanted stays, for whether there are others is of interest below.
+        // A full sort is too slow in a large cluster. Keep one extra candidate, so the loop can see that others remain.
         if candidates.len() > wanted {
             candidates.select_nth_unstable(wanted);
             candidates.truncate(wanted + 1);
@@ -135,12 +132,13 @@ impl FailureDetection {
         candidates.sort_unstable();
         let has_neighbours = candidates.first().is_some_and(|(is_stranger, ..)| !is_stranger);
         if is_for_neighbours && !has_neighbours {
-            // Each costs a connection. If one of them does not answer, all seats are filled a moment later.
+            // Each juror costs a connection, so ask only the minimum. If one does not answer, all slots are filled
+            // shortly after.
             wanted = wanted.min(suspicion.lacks());
         }
         let broke = cause.is_break();
-        // By then a juror knows if the host is gone; one without a vote is replaced. A host that accepts
-        // connections may take longer to probe: that vote still counts.
+        // Replace a juror once it should have noticed a dead host. A host that accepts connections takes longer to
+        // probe, so a later vote still counts.
         let borne = cx.config.patience;
         let grace = borne.juror_grace();
         let replaced_after = borne.for_opening(broke, 0.0, false) + grace;
@@ -165,12 +163,12 @@ impl FailureDetection {
                 None => cx.want(Effect::Ask { juror: juror.address, wire, message, patience }),
             }
         }
-        // Every member was asked: the result need not wait for the end of the time.
+        // Every eligible member was asked, so the jury need not wait for its timeout.
         suspicion.nobody_left();
     }
 
-    /// The suspicion that a juror's answer is about. None where it comes too late: the suspect is suspected no longer,
-    /// or one of the two lives is over.
+    /// Returns the suspicion that a juror's answer refers to. Returns `None` if the suspicion, the suspect or the juror
+    /// has ended.
     fn answered(
         &mut self,
         members: &Membership,
@@ -182,7 +180,7 @@ impl FailureDetection {
         (!has_ended).then_some(suspicion)
     }
 
-    /// A juror has voted.
+    /// Handles a juror's vote.
     pub(crate) fn voted(
         &mut self,
         cx: &mut Context,
@@ -205,7 +203,7 @@ impl FailureDetection {
         );
     }
 
-    /// A juror cannot tell.
+    /// Handles a juror's answer that it is undecided.
     pub(crate) fn cannot_tell(
         &mut self,
         cx: &mut Context,
@@ -220,7 +218,7 @@ impl FailureDetection {
         suspicion.cannot_tell(juror, cx.now + pause);
     }
 
-    /// The report, the first or a repeated one, if it is due.
+    /// Builds and logs the first or a repeated report, if one is due.
     fn due_report(
         &mut self,
         cx: &mut Context,
@@ -232,13 +230,13 @@ impl FailureDetection {
         if !suspicion.report_is_due(cx.now, &mut cx.rng) {
             return None;
         }
-        // A juror that is no member any more may not vote: the seeds would reject the report, however often it comes.
+        // The seeds reject a report that contains a non-member's vote, so drop such votes.
         let mut votes = suspicion.record(|at| cx.wall(at));
         votes.retain(|vote| members.member_named(vote.juror).is_some());
         let dead_votes = votes.iter().filter(|vote| vote.dead).count();
         let undecided = is_undecided || dead_votes < suspicion.needed();
         let made = suspicion.reports();
-        assert!(made > 0, "a report about {id} is due and counts as not made");
+        assert!(made > 0, "the due report about {id} was not counted");
         let turn = made - 1;
         let report = DeathReport {
             dead: id,

@@ -1,4 +1,4 @@
-//! Another peer's question about a suspect, and what it is answered.
+//! A vote request from another peer, and the answers to it.
 
 use coterie_common::message::LinkMessage;
 use coterie_common::{Address, Line, MemberId, Message};
@@ -6,19 +6,19 @@ use coterie_common::{Address, Line, MemberId, Message};
 use crate::core::context::Context;
 use crate::core::effect::ConnectionId;
 
-/// Somebody asked for this peer's vote.
+/// A request for this peer's vote on a suspect.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
-    /// Where the answer goes.
+    /// The connection for the answer.
     pub(crate) connection: ConnectionId,
-    /// Who asks.
+    /// The requesting peer.
     pub(crate) requester: Address,
-    /// About whom, as it was named.
+    /// The suspect as the request named it, possibly without an incarnation.
     pub(crate) suspect: MemberId,
 }
 
 impl Question {
-    /// Answers it, with what was found. With the name that it was asked by, which need not have an incarnation.
+    /// Logs and sends a vote. `found` describes the evidence. The answer names the suspect exactly as the request did.
     pub(super) fn answer(&self, cx: &mut Context, alive: bool, found: &str) {
         cx.log(
             Line::new("SUSPECT_REQUEST")
@@ -32,7 +32,7 @@ impl Question {
         cx.send(self.connection, Message::Link(message));
     }
 
-    /// This peer cannot tell. The answer lets another be asked in its place before its time is over.
+    /// Answers "undecided", so that the requester can replace this juror before its timeout.
     pub(super) fn answer_undecided(&self, cx: &mut Context) {
         cx.count("votes_undecided");
         let message = LinkMessage::SuspectUndecided { suspect: self.suspect, responder: cx.me };

@@ -1,12 +1,11 @@
-//! How often a suspicion is reported.
+//! The retry schedule of a report.
 
 use std::time::Duration;
 
 use coterie_common::{Backoff, Instant};
 use rand::{Rng, RngExt};
 
-/// A report that was made and stands until the seeds have answered. It is repeated, for a report may be lost with its
-/// session, or with a leader.
+/// The retry state of an unanswered report. A report can be lost with its session or with the leader.
 #[derive(Clone, Debug)]
 pub(super) struct Reporting {
     next: Instant,
@@ -15,37 +14,37 @@ pub(super) struct Reporting {
 }
 
 impl Reporting {
-    /// The first report is due `now`.
+    /// Creates a schedule whose first report is due at `now`.
     pub(super) fn new(now: Instant) -> Self {
-        // The first repetition leaves the seeds time for a ballot on a healthy network (a guess).
+        // The first retry leaves the seeds time for a ballot on a healthy network (a guess).
         let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
         Reporting { next: now, backoff, made: 0 }
     }
 
-    /// Whether one is due; if so, it counts as made, and the next is due later. When, is drawn: many report the same
-    /// death.
+    /// Returns whether a report is due, and if so counts it and schedules the next. The delay has jitter, because many
+    /// peers report the same death.
     pub(super) fn is_due(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
         let due = now >= self.next;
         if due {
             self.next = now + self.backoff.pause_with_jitter(rng.random());
             self.made += 1;
-            assert!(self.next > now, "a report is due again at once");
+            assert!(self.next > now, "the report backoff is zero");
         }
         due
     }
 
-    /// The next is due then, and the others as soon and as often as at first.
+    /// Makes the next report due by `at`, and resets the backoff.
     pub(super) fn again(&mut self, at: Instant) {
         self.next = self.next.min(at);
         self.backoff.reset();
     }
 
-    /// When the next is due.
+    /// Returns when the next report is due.
     pub(super) fn next(&self) -> Instant {
         self.next
     }
 
-    /// How many were made.
+    /// Returns the number of reports sent.
     pub(super) fn made(&self) -> usize {
         self.made
     }

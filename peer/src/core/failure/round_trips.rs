@@ -1,47 +1,49 @@
-//! How long an answer takes, learnt.
+//! Estimates a link's round-trip time and derives its ping timeouts.
 //!
-//! The estimator of TCP's retransmission timer (RFC 6298): a smoothed round trip and its mean deviation, time-out
-//! at the one plus four of the other. A fixed time-out is wrong twice: on loopback it waits four thousand round
-//! trips, between continents it accuses the healthy.
+//! This is TCP's retransmission timer (RFC 6298): the timeout is the smoothed round trip plus four times its mean
+//! deviation. A fixed timeout would wait thousands of round trips on loopback, and still suspect healthy peers between
+//! continents.
 //!
-//! Each ping is numbered, so every answer is a sample, also one that comes when the ping was repeated. An answer that
-//! does not come doubles the time-out, as it does in TCP, until one comes.
+//! Pings have nonces, so every answer is a sample, even after a repeated ping. As in TCP, each missing answer doubles
+//! the timeout.
 
 use std::time::Duration;
 
 use coterie_common::Wire;
 use coterie_common::knob::Knob;
 
-/// The least time-out on native links. Below 20 ms a busy scheduler looks like loss (a guess).
+/// The minimum timeout on native links. Below 20 ms, a busy scheduler looks like packet loss (a guess).
 const LEAST: Knob<Duration> = Knob::new("peer/round_trips/LEAST", Duration::from_millis(20));
 
-/// By so much the timer of an idle neighbour may be late (a guess). If it is later, two pings cross, and no more.
+/// The allowed lateness of an idle neighbour's timer (a guess). If it is later, the only cost is a redundant ping.
 const TIMER_LATE: Duration = Duration::from_millis(5);
 
-/// All time-outs of one silence together, on native links. The least, where packets are lost or this peer is late: TCP
-/// repeats a lost segment after 200 ms, so one loss must not make a suspicion. The most: what a silent death may take
-/// before anybody is asked about it.
+/// The range of the sum of all ping timeouts before a suspicion, on native links.
+///
+/// The minimum applies if packets are lost or this peer is late. TCP retransmits after 200 ms, and one loss must not
+/// raise a suspicion. The maximum bounds the time to suspect a silent peer.
 const TOGETHER: Knob<(Duration, Duration)> =
     Knob::new("peer/round_trips/TOGETHER", (Duration::from_millis(300), Duration::from_secs(2)));
 
-/// The most, where this peer itself is not well.
+/// The maximum sum of the ping timeouts while this peer is degraded.
 const TOGETHER_UNWELL: Knob<Duration> = Knob::new("peer/round_trips/TOGETHER_UNWELL", Duration::from_secs(4));
 
-/// On JSON links: such programs may be busy for a second with a check of their own. They are not doubled.
+/// The timeout range on JSON links, where a member may block for a second on its own probe. These timeouts do not
+/// double.
 const JSON: Knob<(Duration, Duration)> =
     Knob::new("peer/round_trips/JSON", (Duration::from_secs(1), Duration::from_secs(2)));
 
-/// What takes longer was a pause, not a round trip.
+/// The cap on a sample. A longer delay is a stall, not a round trip.
 const SAMPLE_MAX: Knob<Duration> = Knob::new("peer/round_trips/SAMPLE_MAX", Duration::from_secs(1));
 
-/// What the time-outs of all links are held to, by how well this peer is.
+/// The adjustments that local health makes to the timeouts of all links.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bounds {
-    /// They are multiplied by that.
+    /// The factor applied to each timeout.
     pub(super) stretch: f64,
-    /// None is shorter than that.
+    /// The minimum of each timeout.
     pub(super) least: Duration,
-    /// All of one silence may be so short together, where all is well.
+    /// A lower minimum for the sum of the timeouts while this peer is healthy; otherwise `Duration::MAX`.
     pub(super) together: Duration,
 }
 
@@ -51,27 +53,26 @@ impl Default for Bounds {
     }
 }
 
-/// The estimate for one link.
+/// The round-trip estimate of one link.
 #[derive(Clone, Debug)]
 pub(super) struct RoundTrips {
-    /// None before the first sample.
+    /// The smoothed round trip. `None` before the first sample.
     smoothed: Option<Duration>,
-    /// How far samples lie from it, smoothed too.
+    /// The smoothed mean deviation.
     deviation: Duration,
     wire: Wire,
-    /// So many pings are sent in one silence.
+    /// The number of pings before a suspicion.
     pings: u32,
 }
 
 impl RoundTrips {
-    /// Nothing known yet: the time-out is the longest. In one silence so many `pings` are sent.
+    /// Creates an estimate without samples, which uses the longest timeout.
     pub(super) fn new(wire: Wire, pings: u32) -> Self {
-        assert!(pings > 0, "no time-out is needed where no ping is sent");
+        assert!(pings > 0, "pings must be at least 1");
         RoundTrips { smoothed: None, deviation: Duration::ZERO, wire, pings }
     }
 
-    /// One round trip was measured. The first sample, and the weights of an eighth and a quarter, are those of RFC
-    /// 6298.
+    /// Adds a sample. The initial values and the weights 1/8 and 1/4 are those of RFC 6298.
     pub(super) fn learn(&mut self, sample: Duration) {
         let sample = sample.min(SAMPLE_MAX.get());
         match self.smoothed {
@@ -80,19 +81,19 @@ impl RoundTrips {
                 self.deviation = sample / 2;
             }
             Some(smoothed) => {
-                // Before the mean moves: the deviation is from what was expected.
+                // The deviation uses the mean from before this sample.
                 self.deviation = (self.deviation * 3 + smoothed.abs_diff(sample)) / 4;
                 self.smoothed = Some((smoothed * 7 + sample) / 8);
             }
         }
     }
 
-    /// The smoothed round trip, once one was measured. Unbounded: probes space their connections by it.
+    /// Returns the smoothed round trip, without the timeout limits. Probes space their connections by it.
     pub(super) fn smoothed(&self) -> Option<Duration> {
         self.smoothed
     }
 
-    /// How long to wait for the other end's ping when it is due.
+    /// Returns how long to wait for the other end's overdue ping.
     pub(super) fn grace(&self, bounds: Bounds) -> Duration {
         let usual = self.learnt().map_or(Duration::MAX, |learnt| learnt + bounds.least + TIMER_LATE);
         usual.min(self.timeout(0, bounds))
@@ -102,10 +103,10 @@ impl RoundTrips {
         self.smoothed.map(|smoothed| smoothed + self.deviation * 4)
     }
 
-    /// How long to wait for the answer to a ping, after so many `unanswered` ones.
+    /// Returns the timeout of a ping that follows `unanswered` missed pings.
     ///
-    /// The time-out doubles each time, if all of them then fit into one silence. If not, because answers take long
-    /// or many pings are sent, all are equal: a time-out below the round trip would expire before every answer.
+    /// The timeouts double if their sum then fits the limit. Otherwise they are all equal, because doubling would start
+    /// below the round trip and expire before any answer.
     pub(super) fn timeout(&self, unanswered: u32, bounds: Bounds) -> Duration {
         let learnt = self.learnt();
         if self.wire == Wire::Json {
@@ -134,7 +135,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Those of one silence with three pings.
+    /// Returns the sum of the timeouts of three pings.
     fn timeouts(round_trips: &RoundTrips, bounds: Bounds) -> Duration {
         (0..3).map(|unanswered| round_trips.timeout(unanswered, bounds)).sum()
     }
@@ -147,19 +148,19 @@ mod tests {
         assert_eq!(
             timeouts(&loopback, Bounds::default()).as_millis(),
             299,
-            "a lost segment is repeated in that"
+            "long enough for one TCP retransmission"
         );
         let well = Bounds { together: 150 * MS, ..Bounds::default() };
-        assert_eq!(timeouts(&loopback, well).as_millis(), 149, "of a network that loses nothing");
+        assert_eq!(timeouts(&loopback, well).as_millis(), 149, "shorter on a lossless network");
         let mut far = RoundTrips::new(Wire::Native, 3);
         (0..50).for_each(|_| far.learn(100 * MS));
         let first = far.timeout(0, Bounds::default());
         assert!(first >= 100 * MS && first < 110 * MS, "{first:?}");
         far.learn(4000 * MS);
-        assert_eq!(timeouts(&far, Bounds::default()).as_millis(), 1999, "each of three a third");
+        assert_eq!(timeouts(&far, Bounds::default()).as_millis(), 1999, "three equal timeouts");
     }
 
-    /// Where five pings or more are sent, doubled time-outs would begin below the round trip.
+    /// With five or more pings, doubling timeouts would start below the round trip.
     #[test]
     fn no_time_out_is_shorter_than_the_round_trip_however_many_pings_are_sent() {
         for pings in 1..=20 {
@@ -192,10 +193,10 @@ mod tests {
         json.learn(MS);
         assert_eq!(json.timeout(2, Bounds::default()), 1000 * MS);
         let unwell = Bounds { stretch: 8.0, ..Bounds::default() };
-        assert_eq!(json.timeout(0, unwell).as_millis(), 1333, "three of them are four seconds");
+        assert_eq!(json.timeout(0, unwell).as_millis(), 1333, "three timeouts total four seconds");
     }
 
-    /// Probes space their connections by what is smoothed: one pause must not make them wait for seconds.
+    /// Probes space their connections by the smoothed value, so one stall must not delay them by seconds.
     #[test]
     fn a_pause_is_no_round_trip() {
         let mut paused = RoundTrips::new(Wire::Native, 3);

@@ -1,11 +1,11 @@
-//! Keeps the pings of a peer's links apart in time.
+//! Staggers the pings of a peer's links.
 //!
-//! A peer that falls silent is missed at the next ping on any of its links. Links that came up together, or carried the
-//! same gossip, would all be pinged in one moment, and then none for a whole interval. So where all have rested for
-//! long, the quietest is pinged ahead of its time. From then on it keeps its new place by itself: that costs one ping.
+//! A silent peer is noticed at the next ping on any of its links. Links that came up together or carried the same
+//! gossip would be pinged together, leaving a whole interval without pings. So if all links have been idle for long,
+//! the quietest is pinged early. That one extra ping shifts its phase permanently.
 //!
-//! A peer that is cut off would then find its links silent one by one, and accuse the first before it doubts itself. So
-//! when an answer is missed, and nothing has come on any link since, all are pinged at once.
+//! With staggered pings, a peer that is cut off would suspect its first silent link before it noticed its own
+//! isolation. So if a ping is missed and no link has received a frame since, all links are pinged at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use coterie_common::{Instant, MemberId};
 
 use super::detector::{Detector, LinkTraffic};
 
-/// For how many hundredths of the interval all links may rest, where they are two, three, or more. That is more than an
-/// even share: each link has another end that wants its own links apart, and without room they would never settle.
+/// The percentage of the interval for which all links may be idle, with two, three or more links. It exceeds an even
+/// share because each neighbour staggers its own links too. Without slack they would never converge.
 const LONGEST_REST: [u32; 3] = [53, 50, 40];
 
-/// Links that fall due within this part of the interval are in step, as all are after gossip or a jury. They are given
-/// even shares at once.
+/// Links that are due within the interval divided by this number are in step, as after gossip or a jury. They are
+/// spread evenly at once.
 const IN_STEP_PART: u32 = 10;
 
-/// So many shares at most, so that what was set apart is not in step any more.
+/// The maximum number of even shares, so that spread links no longer count as in step.
 const SHARES_MAX: u32 = IN_STEP_PART / 2;
 
-/// Whom to ping next ahead of time, and when, where links are pinged after that `interval` of quiet.
+/// Returns the time and the neighbour of the next early ping. `interval` is the normal ping interval.
 pub(super) fn early_ping(
     detectors: &BTreeMap<MemberId, Detector>,
     interval: Duration,
@@ -61,12 +61,13 @@ pub(super) fn early_ping(
     due.zip(quietest)
 }
 
-/// For how long so many links may all rest, of which the next two fall due so far `apart`.
+/// Returns how long all `links` may be idle, if the next two pings are due `apart` from each other.
 fn longest_rest(links: u32, apart: Duration, interval: Duration) -> Duration {
-    assert!(links > 1, "{links} links have nothing to be kept apart from");
-    match apart < interval / IN_STEP_PART {
-        true => interval / links.min(SHARES_MAX),
-        false => interval * LONGEST_REST[(links as usize - 2).min(LONGEST_REST.len() - 1)] / 100,
+    assert!(links > 1, "staggering needs at least two links, not {links}");
+    if apart < interval / IN_STEP_PART {
+        interval / links.min(SHARES_MAX)
+    } else {
+        interval * LONGEST_REST[(links as usize - 2).min(LONGEST_REST.len() - 1)] / 100
     }
 }
 
@@ -76,7 +77,8 @@ mod tests {
 
     use super::*;
 
-    /// When a link is pinged early, where they were last heard at these times: milliseconds, of an interval of 1,000.
+    /// Returns the time of the early ping for links with these last-frame times. Times are in milliseconds, and the
+    /// interval is 1,000.
     fn due(heard: &[u64]) -> Option<u128> {
         let address = "10.0.0.1:6000".parse().unwrap();
         let interval = Duration::from_secs(1);

@@ -1,14 +1,11 @@
-//! Messages for everybody: said here, heard, passed on, caught up with.
+//! Gossip: sends, receives, forwards and repairs broadcasts.
 //!
-//! What is new floods: to every neighbour but those whose link it has crossed already. A neighbour that is linked
-//! anew is told what was heard lately, and asks for what it missed. (Demers et al., *Epidemic algorithms*, PODC 1987:
-//! the second is their anti-entropy.)
+//! A new rumor floods to every neighbour whose link it has not crossed yet. The ends of a new link exchange the IDs of
+//! their recent rumors and request those they missed. That is the anti-entropy of Demers et al., *Epidemic algorithms*,
+//! PODC 1987.
 //!
-//! *Owns.* What was said and heard, and the numbers of this peer's own messages.
-//!
-//! *May read.* The context, membership (in whose name to speak), and the overlay (whom to pass it on to).
-//!
-//! *Never.* Asks whether anybody lives. A neighbour that is linked is told; who is not, is not.
+//! This module reads the context, membership and the overlay. It does not depend on failure detection: it forwards on
+//! every open link.
 
 mod numbers;
 mod rumors;
@@ -29,43 +26,43 @@ use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
 use crate::core::overlay::{LinkNumber, Overlay};
 
-/// What was said and heard.
+/// The rumors that this peer has seen, and the sequence numbers of its own.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gossip {
-    /// Kept when this peer becomes another incarnation: what it heard it has heard.
+    /// Survives a rejoin, so that no rumor is delivered twice.
     rumors: Rumors,
-    /// The number of the last message of this incarnation. 0 before the first, for 0 on the wire means a message
-    /// without a number.
+    /// The sequence number of this incarnation's last broadcast. Numbers start above 0, because 0 on the wire means
+    /// unnumbered.
     sequence: u64,
     /// The value that `sequence` starts from in each incarnation. 0 until the epochs are reset.
     sequence_base: u64,
-    /// What was heard of somebody who has joined since this peer was told of the members: when, from whom, and on which
-    /// link.
+    /// Rumors whose origin is newer than the view, each with its arrival time, neighbour and link.
     early: VecDeque<(Instant, Rumor, (Address, LinkNumber))>,
 }
 
 impl Gossip {
-    /// This peer is another incarnation from now on: its messages are counted anew. Messages that wait for their
-    /// origin to be known are dropped with the links that they came on. New neighbours offer them again.
+    /// Restarts the sequence numbers for a new incarnation. Drops the early rumors, because their links are closed and
+    /// new neighbours offer them again.
     pub(crate) fn begin_anew(&mut self) {
         self.sequence = self.sequence_base;
         self.early.clear();
     }
 
-    /// This peer is of another cluster from now on: nothing that was said in the former one is told in this.
+    /// Forgets all rumors when this peer moves to another cluster, so that none leaks into it.
     pub(crate) fn forget_everything(&mut self) {
         *self = Gossip::default();
     }
 
-    /// Forgets the messages of a discarded history. This peer may get an incarnation that its address had before, and
-    /// others may remember that incarnation's numbers. So it numbers its messages from a base that its new `life` sets.
+    /// Forgets the rumors of a discarded history. This peer may get an incarnation that its address had before, and
+    /// others may remember that incarnation's sequence numbers. So the new numbers start from a base derived from
+    /// `run_id`.
     pub(crate) fn reset_epochs(&mut self, life: Life) {
         let base = (1 << 40) + (life.0 >> 24);
         *self = Gossip { sequence: base, sequence_base: base, ..Gossip::default() };
     }
 
-    /// Says something to everybody, of its own or on behalf of an observer. It is delivered to everybody but this
-    /// peer. What cannot be said is not kept for later: the operator is told, or it is counted.
+    /// Broadcasts `content` to all other members, on behalf of an observer if `via` names one. A message that cannot be
+    /// sent is dropped, with a warning or a counter.
     pub(crate) fn say(
         &mut self,
         cx: &mut Context,
@@ -83,10 +80,10 @@ impl Gossip {
                 .warn(format!("cannot broadcast {bytes} bytes; the limit is {CONTENT_BYTES_MAX} bytes"));
         }
         if via.as_ref().is_some_and(|via| via.len() > VIA_BYTES_MAX) {
-            // An observer chose the name; no operator could do anything about it.
+            // An observer chose the name, so a warning would not help the operator.
             return cx.count("messages_unfit");
         }
-        // The same words said twice are two messages, by their numbers.
+        // The sequence number distinguishes repeated content.
         self.sequence += 1;
         let origin = me.address;
         let incarnation = me.incarnation;
@@ -96,13 +93,12 @@ impl Gossip {
         let rumor = if cx.config.signs { rumor.signed(members.key()) } else { rumor };
         let line = Line::new("GOSSIP_SENT").content(&rumor.content);
         cx.log(with_via(line.with("origin", origin).with("from", origin), &rumor));
-        // Somebody may have used this number in our name: then it counts as a replay everywhere, and goes to
-        // nobody.
+        // If another peer forged this sequence number, the rumor counts as a replay and is not forwarded.
         self.rumors.hear(cx.now, &rumor, None);
         self.pass_on(cx, overlay, rumor);
     }
 
-    /// A message came over a link. The link is what counts as crossed, whoever said it first.
+    /// Handles a rumor received on a link. If it is valid and new, delivers and forwards it.
     pub(crate) fn heard(
         &mut self,
         cx: &mut Context,
@@ -110,12 +106,12 @@ impl Gossip {
         rumor: Rumor,
         (from, link): (Address, LinkNumber),
     ) {
-        // Mostly it was heard by another way; to look it up costs less than to hash a long one.
+        // Most rumors are duplicates, and a lookup is cheaper than hashing the content.
         if self.rumors.is_known(cx.now, &rumor, link) {
             return cx.count("gossip_duplicates");
         }
         if !rumor.is_sound() || !rumor.fits() {
-            // One whose identity is not that of its words could take the place of the true one.
+            // A rumor whose ID does not match its content could displace the real one.
             return cx.count("gossip_unsound");
         }
         if cx.config.signs {
@@ -124,7 +120,7 @@ impl Gossip {
             if known.is_none() && origin.incarnation.0 > members.view().epoch.0 {
                 return self.keep_early(cx, rumor, (from, link));
             }
-            // Whose life has ended before this peer came, nobody can tell it what that one has said.
+            // If the origin ended before this peer joined, its signature cannot be verified.
             if known.is_none() || rumor.teller() != known {
                 return cx.count("gossip_forged");
             }
@@ -140,7 +136,8 @@ impl Gossip {
         self.pass_on(cx, overlay, rumor);
     }
 
-    /// Only what somebody has signed, for a while, and little of each neighbour: who that is may never be known.
+    /// Holds a signed rumor whose origin is not in the view yet. Time and space per neighbour are bounded, because the
+    /// origin may never appear.
     fn keep_early(&mut self, cx: &mut Context, rumor: Rumor, (from, link): (Address, LinkNumber)) {
         self.early.retain(|(at, ..)| cx.now.since(*at) < HELLO_WAITS.get());
         let of_neighbour = self.early.iter().filter(|(.., (neighbour, _))| *neighbour == from).count();
@@ -152,16 +149,17 @@ impl Gossip {
         self.early.push_back((cx.now, rumor, (from, link)));
     }
 
-    /// The members are others now: who was not known may be.
+    /// Retries the early rumors after the view changed.
     pub(crate) fn look_again(&mut self, cx: &mut Context, rooms: (&Membership, &Overlay)) {
         for (_, rumor, from) in std::mem::take(&mut self.early) {
             self.heard(cx, rooms, rumor, from);
         }
     }
 
-    /// Floods: to every neighbour whose link the message has not crossed. A JSON program can only be told text. It
-    /// counts as having crossed the link when it is sent, though it may be lost with the connection: a link made anew
-    /// has another number, and its ends catch up.
+    /// Sends a rumor on every link that it has not crossed. JSON members receive only UTF-8 content.
+    ///
+    /// A rumor counts as crossed when it is sent. If the connection loses it, the next link has a new number and
+    /// repairs the loss.
     fn pass_on(&mut self, cx: &mut Context, overlay: &Overlay, rumor: Rumor) {
         let is_text = || std::str::from_utf8(&rumor.content).is_ok();
         let mut to: Vec<ConnectionId> = Vec::new();
@@ -175,16 +173,16 @@ impl Gossip {
         }
     }
 
-    // ---- catching up ----
+    // ---- repair ----
 
-    /// Tells a neighbour that is linked anew what was heard lately. Both ends do, so each asks for its own.
+    /// Sends a neighbour the IDs of the recent rumors. Both ends of a new link do this.
     pub(crate) fn tell_recent(&mut self, cx: &mut Context, to: ConnectionId) {
         let recent = self.rumors.recent(cx.now);
         cx.send(to, Message::Link(LinkMessage::Recent(recent)));
     }
 
-    /// A new neighbour tells what it heard lately: it is asked for what is missing here. An identity that was heard
-    /// and forgotten is asked for once more; its number, if it has one, then tells that it is a replay.
+    /// Requests the rumors in a neighbour's list that this peer lacks. A forgotten rumor is requested once more, and
+    /// its sequence number then marks it as a replay.
     pub(crate) fn recent(&self, cx: &mut Context, ids: Vec<RumorId>, to: ConnectionId) {
         let missing = self.rumors.missing(ids);
         if !missing.is_empty() {
@@ -192,7 +190,7 @@ impl Gossip {
         }
     }
 
-    /// A new neighbour asks for what it missed. What has crossed the link by flooding meanwhile is not sent again.
+    /// Sends the rumors that a neighbour requested, except those that have crossed the link since.
     pub(crate) fn want(
         &mut self,
         cx: &mut Context,
@@ -200,7 +198,7 @@ impl Gossip {
         (to, link): (ConnectionId, LinkNumber),
     ) {
         for id in ids {
-            // What the neighbour asks for may be forgotten by now: it was told of it a while ago.
+            // The rumor may have been evicted since it was offered.
             let Some(rumor) = self.rumors.get(cx.now, id).cloned() else { continue };
             if self.rumors.cross(id, link) {
                 cx.count("gossip_repaired");
@@ -209,21 +207,18 @@ impl Gossip {
         }
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is broken.
     pub(crate) fn verify(&self) {
         self.rumors.verify();
         let early = self.early.len();
-        assert!(
-            early <= EARLY_RUMORS_MAX,
-            "{early} messages of nobody known, {EARLY_RUMORS_MAX} are the most"
-        );
+        assert!(early <= EARLY_RUMORS_MAX, "{early} early rumors; the limit is {EARLY_RUMORS_MAX}");
     }
 }
 
-/// On whose behalf it was said, where that is somebody.
+/// Adds the observer's name to a log line, if the rumor has one.
 fn with_via(line: Line, rumor: &Rumor) -> Line {
     match &rumor.via {
         Some(via) => line.with("via", via.as_str()),

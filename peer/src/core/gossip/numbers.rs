@@ -1,29 +1,29 @@
-//! Which numbers of one origin were heard.
+//! The set of sequence numbers received from one origin.
 //!
-//! What was forgotten must not be taken for new, and what comes late must not be taken for old: messages overtake each
-//! other on their ways through the overlay, and one who was cut off hears the latest first and then what it missed. So
-//! all numbers are kept, as the ranges that they make. TCP does the same with what it has received (RFC 2018).
+//! An evicted rumor must not look new, and a late rumor must not look old. Rumors overtake each other in the overlay,
+//! and a peer that was cut off receives the newest before those it missed. So all numbers are kept, as ranges, like
+//! TCP's selective acknowledgements (RFC 2018).
 //!
-//! Left out: a window that moves with the highest number, as IPsec has it. Whoever had missed more than its width
-//! took what it then asked for to be old.
+//! A sliding window as in IPsec would not work. A peer that missed more than its width would reject the repaired rumors
+//! as old.
 
 use std::collections::BTreeMap;
 
-/// Ranges that are kept of one origin: without losses there is one.
+/// The maximum number of ranges per origin. Without losses there is one.
 const RANGES_MAX: usize = 256;
 
-/// The widest gap that is given up where there are too many ranges, in numbers.
+/// The widest gap, in sequence numbers, that is closed when there are too many ranges.
 const GIVEN_UP_MAX: u64 = 1_024;
 
-/// What was heard of one origin.
+/// The sequence numbers received from one origin.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Numbers {
-    /// The last number of each range, by its first. Between two of them at least one is missing.
+    /// Maps the first number of each range to its last. Invariant: ranges are never adjacent.
     ranges: BTreeMap<u64, u64>,
 }
 
 impl Numbers {
-    /// Takes a number; false if it was taken before.
+    /// Inserts a number, and returns whether it is new.
     pub(super) fn take(&mut self, number: u64) -> bool {
         let below = self.ranges.range(..=number).next_back().map(|(first, last)| (*first, *last));
         if below.is_some_and(|(_, last)| number <= last) {
@@ -38,10 +38,11 @@ impl Numbers {
         true
     }
 
-    /// There are too many ranges. Of the lower half, the two that are closest become one: what is missing between them
-    /// counts as heard. The upper half stays, for what was missed lately can still come. Where all are far apart,
-    /// somebody makes up numbers in the origin's name, as anybody can. Then the highest range is forgotten, so that
-    /// nothing that the origin really says looks old.
+    /// Removes one range.
+    ///
+    /// Merges the two closest ranges of the lower half, so their gap counts as received. The upper half stays, because
+    /// recently missed rumors may still arrive. If all gaps are wide, the numbers are probably forged. The highest
+    /// range is then dropped instead, so that the origin's real rumors do not look old.
     fn give_up_some(&mut self) {
         let gaps = self.ranges.iter().zip(self.ranges.keys().skip(1));
         let closest =
@@ -72,7 +73,7 @@ mod tests {
         assert!(!numbers.take(3));
     }
 
-    /// Who was cut off heard the newest first, and took what it then asked for to be old.
+    /// A peer that was cut off receives the newest rumors first, and must still accept the repaired ones.
     #[test]
     fn what_was_missed_is_taken_however_late_it_comes() {
         let mut numbers = Numbers::default();
@@ -81,13 +82,13 @@ mod tests {
         assert!((1..=50_100).all(|number| !numbers.take(number)));
     }
 
-    /// Anybody can claim any number in anybody's name: until there are keys, that must at least not mute the origin.
+    /// In an insecure cluster any peer can forge sequence numbers, but that must not mute the origin.
     #[test]
     fn numbers_out_of_all_proportion_mute_nobody() {
         let mut numbers = Numbers::default();
         assert!((1..=10).all(|number| numbers.take(number)));
         for forged in 0..2 * RANGES_MAX as u64 {
-            assert!(numbers.take((1 << 62) + forged * 1_000_000), "it is heard");
+            assert!(numbers.take((1 << 62) + forged * 1_000_000), "a forged number is accepted");
         }
         assert_eq!(numbers.ranges.len(), RANGES_MAX);
         assert!((11..2_000).all(|number| numbers.take(number) && !numbers.take(number)));
@@ -98,7 +99,7 @@ mod tests {
         let mut numbers = Numbers::default();
         let mut every_tenth = (1..=RANGES_MAX as u64).map(|number| number * 10);
         assert!(every_tenth.all(|number| numbers.take(number)));
-        assert!(numbers.take(2_003), "new, and closer to the number before it than any other");
+        assert!(numbers.take(2_003), "a new number that adds one range too many");
         assert_eq!(numbers.ranges.len(), RANGES_MAX);
         assert!(!numbers.take(15) && numbers.take(2_002) && numbers.take(2_001));
     }

@@ -1,13 +1,11 @@
-//! What has been said, and to whom it was passed on.
+//! The cache of recent rumors, and of the links that each has crossed.
 //!
-//! Flooding: what is new goes to every neighbour but the one it came from. A message crosses a link at most once
-//! in each direction, which the list of crossings ensures also when a new link's exchange of recent identities
-//! overtakes the flood. The list of what was seen is bounded by count, bytes and age; a message older than the
-//! list is told from a new one by its number. The numbers that were heard are kept for each origin, so it takes no
-//! clock to catch a replay.
+//! A rumor crosses a link at most once in each direction, even if a new link's repair exchange overtakes the flood. The
+//! cache is bounded by count, bytes and age. The sequence numbers of each origin outlive the cache, so detecting a
+//! replay needs no clock.
 //!
-//! Plumtree (Leitao, Pereira, Rodrigues 2007) would send each message over fewer links, along a tree that is repaired
-//! when it breaks. There is no such tree here: the flood is all.
+//! Plumtree (Leitao, Pereira, Rodrigues 2007) would use fewer links by maintaining a spanning tree. This implementation
+//! only floods.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,48 +18,48 @@ use coterie_common::{Address, Incarnation, Instant};
 use super::numbers::Numbers;
 use crate::core::overlay::LinkNumber;
 
-/// How long new neighbours are told of a message without a number. Only its words show that it was heard before, so it
-/// must not reach anybody who has forgotten them. Whoever hears it late also remembers it, and tells of it, for longer:
-/// hence only a part of that time.
+/// Returns how long an unnumbered rumor is offered to new neighbours.
+///
+/// Only the cache detects its duplicates, so it must not reach a peer that has evicted it. A late receiver offers it
+/// later too, so this is a fraction of the cache's age limit.
 fn unnumbered_are_told_for() -> Duration {
     RUMOR_AGE_MAX.get() / 8
 }
 
-/// What a message turned out to be.
+/// The classification of a received rumor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Heard {
-    /// Not heard before.
+    /// The rumor was not seen before.
     New,
-    /// Heard before, by another way.
+    /// The rumor, or its twin with or without a sequence number, is in the cache.
     Duplicate,
-    /// Heard so long ago that only its number tells.
+    /// The rumor is not in the cache, but its sequence number was seen.
     Replay,
 }
 
-/// The messages that this peer remembers.
+/// The rumor cache.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rumors {
-    /// By identity: the same message has the same one at every peer.
+    /// The rumors by ID. A rumor has the same ID at every peer.
     known: BTreeMap<RumorId, Known>,
-    /// Each of them, in the order in which they were heard: the first is forgotten first.
+    /// The cached rumors in order of arrival, which is the order of eviction.
     order: VecDeque<(Instant, RumorId)>,
-    /// Of all that are known, names included.
+    /// The total size of the cached rumors, including their `via` names.
     bytes: usize,
-    /// Those that have a number, by who said what. Nothing is hashed for it, and the words are not kept twice.
+    /// An index of the numbered rumors by origin and content. It needs no hashing and shares the content's buffer.
     numbered: BTreeSet<(Address, Bytes, RumorId)>,
-    /// Messages that came without a number, and were not met with one.
+    /// The unnumbered rumors that no numbered twin has claimed.
     unnumbered: BTreeSet<(Address, RumorId)>,
-    /// The numbers that were heard of each origin. They outlast the messages, which is what they are for.
+    /// The sequence numbers seen per origin. They outlive the cached rumors.
     heard: BTreeMap<(Address, Incarnation), Numbers>,
-    /// By their first message: the oldest origin makes room for a new one.
+    /// The origins in order of their first rumor, which is the order of eviction.
     origins: VecDeque<(Address, Incarnation)>,
-    /// What came again after it was forgotten, and the order in which it did: a neighbour that still remembers it is
-    /// not asked for it with each new link.
+    /// The IDs of recent replays. They keep this peer from requesting the same old rumor on every new link.
     replays: BTreeSet<RumorId>,
     replayed: VecDeque<RumorId>,
 }
 
-/// A message, and the links that it has crossed in either direction.
+/// A rumor and the links that it has crossed in either direction.
 #[derive(Clone, Debug)]
 struct Known {
     rumor: Rumor,
@@ -69,8 +67,8 @@ struct Known {
 }
 
 impl Rumors {
-    /// A message was heard on a link, or said here. The order of the checks matters: what is known by its identity
-    /// would be a replay by its number.
+    /// Classifies and caches a rumor from a link or from this peer. The ID is checked before the sequence number,
+    /// because a duplicate would otherwise look like a replay.
     pub(super) fn hear(&mut self, now: Instant, rumor: &Rumor, from: Option<LinkNumber>) -> Heard {
         self.forget_old(now);
         if rumor.sequence == 0
@@ -79,7 +77,6 @@ impl Rumors {
             if let Some(known) = self.known.get_mut(&id) {
                 known.crossed.extend(from);
             }
-            // The link it came by knows it, and is not told.
             return Heard::Duplicate;
         }
         if let Some(known) = self.known.get_mut(&rumor.id) {
@@ -99,16 +96,16 @@ impl Rumors {
         self.bytes += rumor.bytes();
         self.order.push_back((now, rumor.id));
         self.known.insert(rumor.id, Known { rumor: rumor.clone(), crossed: from.into_iter().collect() });
-        // After it was added: the newest is forgotten last.
+        // Evict after inserting, so that the limits cover the new rumor.
         self.forget_overflow();
         if twin { Heard::Duplicate } else { Heard::New }
     }
 
-    /// Whether a message of that identity is remembered; if so, it has crossed `from`, too.
+    /// Returns whether the rumor is cached, and if so records that it crossed `from`.
     #[must_use]
     pub(super) fn is_known(&mut self, now: Instant, rumor: &Rumor, from: LinkNumber) -> bool {
         self.forget_old(now);
-        // Words that claim another's identity are not those.
+        // Compare the content too, because the ID may be forged.
         let known = self.known.get_mut(&rumor.id).filter(|known| known.rumor.content == rumor.content);
         known.is_some_and(|known| {
             known.crossed.insert(from);
@@ -116,8 +113,8 @@ impl Rumors {
         })
     }
 
-    /// A JSON program may pass a message on without its number: it then comes back identified by its content
-    /// alone. The two are recognised as one by origin and content, whichever came first.
+    /// Returns the numbered rumor with the same origin and content. A JSON member may forward a rumor without its
+    /// sequence number, which changes its ID.
     fn numbered_twin(&self, rumor: &Rumor) -> Option<RumorId> {
         let first = (rumor.origin, rumor.content.clone(), RumorId([0; 32]));
         let next = self.numbered.range(first..).next();
@@ -127,20 +124,20 @@ impl Rumors {
         next.filter(is_it).map(|(.., id)| *id)
     }
 
-    /// A number claims words that came without one once only, for the same words may be said again.
+    /// Pairs a numbered rumor with its unnumbered twin, and returns whether there was one. A twin is claimed only once,
+    /// because the origin may send the same content again.
     fn claim_unnumbered_twin(&mut self, rumor: &Rumor) -> bool {
         let first = self.unnumbered.range((rumor.origin, RumorId([0; 32]))..).next();
         first.is_some_and(|(origin, _)| *origin == rumor.origin)
             && self.unnumbered.remove(&(rumor.origin, RumorId::of_content(&rumor.content)))
     }
 
-    /// Whether the message may cross `link`; it counts as having crossed it from then on. False as well for a message
-    /// that is forgotten.
+    /// Records that a rumor crosses `link`. Returns false if it already has, or is not cached.
     pub(super) fn cross(&mut self, id: RumorId, link: LinkNumber) -> bool {
         self.known.get_mut(&id).is_some_and(|known| known.crossed.insert(link))
     }
 
-    /// The identities of the latest messages that new neighbours are told of, newest last.
+    /// Returns the IDs of the rumors to offer to a new neighbour, newest last.
     pub(super) fn recent(&mut self, now: Instant) -> Vec<RumorId> {
         self.forget_old(now);
         let has_number = |id: &RumorId| self.known.get(id).is_some_and(|known| known.rumor.sequence != 0);
@@ -150,20 +147,20 @@ impl Rumors {
         self.order.iter().skip(skip).filter(is_told).map(|(_, id)| *id).collect()
     }
 
-    /// Those of `ids` that were not heard. Of a list that is longer than allowed only the beginning is looked at.
+    /// Returns those of `ids` that this peer has not seen. Ignores entries beyond `RECENT_MAX`.
     pub(super) fn missing(&self, ids: Vec<RumorId>) -> Vec<RumorId> {
         let is_missing = |id: &RumorId| !self.known.contains_key(id) && !self.replays.contains(id);
         ids.into_iter().take(RECENT_MAX.get()).filter(is_missing).collect()
     }
 
-    /// The message of that identity, while it is remembered.
+    /// Returns a cached rumor.
     pub(super) fn get(&mut self, now: Instant, id: RumorId) -> Option<&Rumor> {
         self.forget_old(now);
         self.known.get(&id).map(|known| &known.rumor)
     }
 
-    /// The numbers that were heard of an origin; none, if it is new. A new one may push out the oldest: what that one
-    /// said is then known again by its identity alone.
+    /// Returns an origin's sequence numbers, adding the origin if it is new. That may evict the oldest origin, whose
+    /// duplicates only the cache then detects.
     fn numbers(&mut self, origin: (Address, Incarnation)) -> &mut Numbers {
         if !self.heard.contains_key(&origin) {
             self.origins.push_back(origin);
@@ -187,47 +184,47 @@ impl Rumors {
         }
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is broken.
     pub(super) fn verify(&self) {
-        assert_eq!(self.order.len(), self.known.len(), "each message that is known stands in the order once");
-        // A wrong sum stays wrong, so with thousands of messages it is enough to check it now and then.
+        assert_eq!(self.order.len(), self.known.len(), "the eviction order must list each cached rumor once");
+        // A wrong sum stays wrong, so a large cache needs only occasional checks.
         let is_looked_at = |(_, RumorId(id)): &(Instant, RumorId)| self.order.len() < 64 || id[0] < 4;
         if self.order.back().is_none_or(is_looked_at) {
             let bytes: usize = self.known.values().map(|known| known.rumor.bytes()).sum();
-            assert_eq!(self.bytes, bytes, "bytes of all messages that are known");
+            assert_eq!(self.bytes, bytes, "the byte count must match the cached rumors");
         }
-        assert!(self.numbered.len() <= self.known.len(), "more messages have a number than are known");
-        assert_eq!(self.origins.len(), self.heard.len(), "each origin stands in the order once");
-        assert_eq!(self.replayed.len(), self.replays.len(), "each replay stands in the order once");
+        assert!(self.numbered.len() <= self.known.len(), "the numbered index is larger than the cache");
+        assert_eq!(self.origins.len(), self.heard.len(), "the eviction order must list each origin once");
+        assert_eq!(self.replayed.len(), self.replays.len(), "the eviction order must list each replay once");
     }
 
-    /// Called whenever a message is heard, told of or asked for, so it needs no deadline.
+    /// Evicts the expired rumors. It runs on every access, so it needs no deadline.
     fn forget_old(&mut self, now: Instant) {
         while self.order.front().is_some_and(|(at, _)| now.since(*at) > RUMOR_AGE_MAX.get()) {
             self.forget_first();
         }
     }
 
-    /// A flood of long messages shortens the memory, and never makes it larger.
+    /// Evicts the oldest rumors until the count and byte limits hold.
     fn forget_overflow(&mut self) {
         while self.order.len() > RUMORS_MAX.get() || self.bytes > RUMOR_BYTES_MAX.get() {
             self.forget_first();
         }
     }
 
-    /// The oldest goes from every list but the numbers of its origin.
+    /// Evicts the oldest rumor but keeps its sequence number.
     fn forget_first(&mut self) {
-        let Some((_, id)) = self.order.pop_front() else { panic!("there is nothing left to forget") };
+        let Some((_, id)) = self.order.pop_front() else { panic!("cannot evict from an empty cache") };
         let known = self.known.remove(&id);
-        let Some(known) = known else { panic!("{id:?} stands in the order and is not known") };
+        let Some(known) = known else { panic!("{id:?} is in the eviction order but not in the cache") };
         let Rumor { origin, content, .. } = &known.rumor;
         self.unnumbered.remove(&(*origin, id));
         self.numbered.remove(&(*origin, content.clone(), id));
         let bytes = known.rumor.bytes();
-        assert!(bytes <= self.bytes, "{bytes} bytes are forgotten of {} that are kept", self.bytes);
+        assert!(bytes <= self.bytes, "evicting {bytes} bytes from a cache of {}", self.bytes);
         self.bytes -= bytes;
     }
 }
@@ -257,7 +254,7 @@ mod tests {
         let from = LinkNumber(1);
         let to = LinkNumber(2);
         rumors.hear(Instant::START, &rumor(1, 5), Some(from));
-        assert!(!rumors.cross(rumor(1, 5).id, from), "it came from there");
+        assert!(!rumors.cross(rumor(1, 5).id, from), "the rumor arrived on this link");
         assert!(rumors.cross(rumor(1, 5).id, to));
         assert!(!rumors.cross(rumor(1, 5).id, to));
     }
@@ -279,12 +276,12 @@ mod tests {
         assert_eq!(
             stripped_first.hear(Instant::START, &rumor(1, 5), None),
             Heard::Duplicate,
-            "by another way"
+            "a second numbered copy"
         );
         assert_eq!(
             stripped_first.hear(Instant::START, &rumor(2, 5), None),
             Heard::New,
-            "the same words again"
+            "the same content with a new number"
         );
     }
 
@@ -294,14 +291,13 @@ mod tests {
         rumors.hear(Instant::START, &rumor(1, 5), None);
         let later = Instant::START + RUMOR_AGE_MAX.get() + Duration::from_secs(1);
         assert_eq!(rumors.hear(later, &rumor(2, 5), None), Heard::New);
-        assert!(rumors.get(later, rumor(1, 5).id).is_none(), "too old to be remembered");
-        assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 1, "its identity is forgotten");
+        assert!(rumors.get(later, rumor(1, 5).id).is_none(), "the rumor has expired");
+        assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 1, "its ID was evicted");
         assert_eq!(rumors.hear(later, &rumor(1, 5), None), Heard::Replay);
-        assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 0, "it is not asked for again");
+        assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 0, "a replay is not requested again");
     }
 
-    /// Where nobody had spoken for hours, whoever joined was given the last words as new; and where they had no number,
-    /// everybody heard them a second time.
+    /// In an idle cluster, a new member must not receive old rumors as new, or spread an unnumbered one a second time.
     #[test]
     fn nobody_is_told_of_what_is_old() {
         let mut rumors = Rumors::default();
@@ -345,7 +341,7 @@ mod tests {
         assert_eq!((rumors.heard.len(), rumors.origins.len()), (ORIGINS_MAX.get(), ORIGINS_MAX.get()));
         let recent = rumors.recent(Instant::START);
         assert_eq!(recent.len(), RECENT_MAX.get());
-        assert_eq!(recent.last(), rumors.order.back().map(|(_, id)| id), "the latest are told of");
+        assert_eq!(recent.last(), rumors.order.back().map(|(_, id)| id), "the newest rumors are offered");
         let asked = (0..=RECENT_MAX.get() as u64).map(|n| rumor(n, 7).id).collect();
         assert_eq!(Rumors::default().missing(asked).len(), RECENT_MAX.get());
     }

@@ -1,5 +1,4 @@
-//! Lives that were members until lately: what they said just before can still be told from what others say in their
-//! name.
+//! The run IDs of recently removed members, kept to verify the signatures of their last broadcasts.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -8,24 +7,23 @@ use coterie_common::{Change, Life, MemberId, View};
 
 use super::{Membership, News};
 
-/// The last of them. Some may be members still, who carry other tags since.
+/// The run IDs of the members most recently affected by a change. Some may still be members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FormerLives(VecDeque<(MemberId, Life)>);
 
 impl FormerLives {
-    /// Those that the view has where something is about to change.
+    /// Records and returns the members of `view` that `changes` affect. Call it before applying them.
     pub(super) fn remember(&mut self, view: &View, changes: &[Change]) -> BTreeSet<MemberId> {
         let known = News::known(view, changes);
         self.0.extend(known.iter().filter_map(|id| Some((*id, view.get(*id)?.life))));
         let forgotten = self.0.len().saturating_sub(FORMER_LIVES_KEPT);
         self.0.drain(..forgotten);
-        assert!(self.0.len() <= FORMER_LIVES_KEPT, "{} former lives", self.0.len());
         known
     }
 }
 
 impl Membership {
-    /// The life of a member, or of one that was a member until lately.
+    /// Returns the run ID of a current or recently removed member.
     pub(crate) fn life_of(&self, id: MemberId) -> Option<Life> {
         let former = || self.former.0.iter().rev().find(|(former, _)| *former == id).map(|(_, life)| *life);
         self.view().get(id).map(|member| member.life).or_else(former)

@@ -1,14 +1,10 @@
-//! Being a member: how far this peer has come, which life it goes by, and the view that the seeds gave it.
+//! This peer's own membership: its phase, its run ID and its view.
 //!
-//! Everything here comes from the log, by way of seeds. A peer has no opinion of its own about who is a member: its
-//! suspicions live elsewhere (`peer/core/failure`), and change no view.
+//! The view comes only from the Raft log, through the seeds. Suspicions live in `peer/core/failure` and never change
+//! it. This module also keeps the members' degrees and the rejoin backoff.
 //!
-//! *Owns.* The life that this peer goes by, its phase, its view, the degrees that came with a whole view, and the pause
-//! before a return.
-//!
-//! *May read.* The context.
-//!
-//! *Never.* Talks to a seed or a neighbour; it says JOINED, VIEW, DEAD_CONFIRMED, LEFT and DECLARED_DEAD to the log.
+//! It reads only the context and sends no messages. It logs `JOINED`, `VIEW`, `DEAD_CONFIRMED`, `LEFT` and
+//! `DECLARED_DEAD`.
 
 mod former;
 mod news;
@@ -38,36 +34,36 @@ use wished_tags::WishedTags;
 use crate::core::context::Context;
 use crate::core::effect::Effect;
 
-/// How often a peer that cannot join says so.
+/// The interval between warnings while the peer cannot join.
 const WAITING_SAID_EVERY: Knob<Duration> = Knob::new("WAITING_SAID_EVERY", Duration::from_secs(10));
 
-/// This peer's membership, and the cluster as it was told of it.
+/// This peer's membership state and its view of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Membership {
     me: Address,
-    /// A new one after each removal.
+    /// Replaced after each removal.
     own: OwnLife,
-    /// It alone holds the incarnation, so there is none without a membership.
+    /// Holds the incarnation, so only a member has one.
     phase: Phase,
-    /// The cluster that admitted it; none before. It stays when this peer is removed, for it comes back to the same.
+    /// The cluster that admitted this peer. It survives a removal, because the peer rejoins the same cluster.
     cluster: Option<ClusterId>,
-    /// What the seeds told last. It stays when this peer is removed, to tell afterwards what it missed.
+    /// The latest view. It survives a removal, so that the peer can report the changes that it missed.
     view: View,
     former: FormerLives,
-    /// How many links members had when the view came whole. Only for choosing neighbours: it may be old.
+    /// Each member's link count in the last whole view. It may be stale, and only guides the choice of neighbours.
     degrees: BTreeMap<Address, u32>,
-    /// Outlives the lives that it counts.
+    /// The rejoin backoff, which spans incarnations.
     removals: Removals,
-    /// What it is to carry in the view. It asks until the view says so.
+    /// The tags to publish. The peer requests them until the view shows them.
     tags: WishedTags,
-    /// When it last said that it waits for its seeds.
+    /// When the peer last warned that it is waiting for the seeds.
     said_waiting: Instant,
-    /// Whether it ever was a member: `--join-timeout` is about the first time.
+    /// Whether the peer was ever a member. `--join-timeout` applies only to the first join.
     ever_joined: bool,
 }
 
 impl Membership {
-    /// No member yet, at `me`.
+    /// Creates the state of a joining peer at `me`.
     pub(crate) fn new(me: Address, key: SecretKey, tags: Tags) -> Self {
         Membership {
             me,
@@ -84,79 +80,78 @@ impl Membership {
         }
     }
 
-    /// What always holds between steps: a member finds itself in its view.
+    /// Checks that a member is in its own view and has a cluster.
     pub(crate) fn verify(&self) {
-        let Some(incarnation) = self.incarnation() else { return }; // no member: nothing to find
+        let Some(incarnation) = self.incarnation() else { return };
         let own = MemberId { address: self.me, incarnation };
-        assert!(self.view.get(own).is_some(), "{own} is a member and not in its own view");
-        assert!(self.cluster.is_some(), "{own} is a member of no cluster");
+        assert!(self.view.get(own).is_some(), "member {own} is missing from its own view");
+        assert!(self.cluster.is_some(), "member {own} has no cluster");
     }
 
-    // ---- what is so ----
+    // ---- queries ----
 
-    /// The view. Empty before the first registration.
+    /// Returns the view, which is empty before the first registration.
     pub(crate) fn view(&self) -> &View {
         &self.view
     }
 
-    /// The cluster that this peer belongs to, also while it is no member of it any more.
+    /// Returns the cluster that last admitted this peer, even after a removal.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// Whether somebody is a member of another cluster than this peer. A JSON program does not say; it is taken for one
-    /// of this.
+    /// Returns whether `cluster` differs from this peer's. JSON members name no cluster, so `None` counts as the same.
     pub(crate) fn is_of_another(&self, cluster: Option<ClusterId>) -> bool {
         self.cluster.zip(cluster).is_some_and(|(own, theirs)| own != theirs)
     }
 
-    /// The life that this peer goes by now.
+    /// Returns the current run ID.
     pub(crate) fn life(&self) -> Life {
         self.own.life()
     }
 
-    /// The incarnation, while this peer is a member, which it still is while it leaves.
+    /// Returns the incarnation while this peer is a member, including while it leaves.
     pub(crate) fn incarnation(&self) -> Option<Incarnation> {
         self.phase.incarnation()
     }
 
-    /// This member, while it is one.
+    /// Returns this peer's ID while it is a member.
     pub(crate) fn id(&self) -> Option<MemberId> {
         self.incarnation().map(|incarnation| MemberId { address: self.me, incarnation })
     }
 
-    /// Whether it is a member that does not leave. Who leaves begins nothing new: it dials, suspects and says nothing
-    /// by itself any more.
+    /// Returns whether this peer is a member and is not leaving. A leaving peer starts no dials, suspicions or demo
+    /// messages.
     pub(crate) fn is_member(&self) -> bool {
         matches!(self.phase, Phase::Member { .. })
     }
 
-    /// Whether it ever was one.
+    /// Returns whether this peer was ever a member.
     pub(crate) fn was_member(&self) -> bool {
         self.ever_joined
     }
 
-    /// Whether JOINED was said, and neighbours were chosen.
+    /// Returns whether this member has logged `JOINED` and chosen its neighbours.
     pub(crate) fn is_announced(&self) -> bool {
         matches!(self.phase, Phase::Member { announced: true, .. })
     }
 
-    /// Whether it asks to be registered, for the first time or again.
+    /// Returns whether this peer is joining or rejoining.
     pub(crate) fn is_joining(&self) -> bool {
         matches!(self.phase, Phase::Joining)
     }
 
-    /// Whether it waits for its departure to be in the log.
+    /// Returns whether this peer is waiting for its leave to commit.
     pub(crate) fn is_leaving(&self) -> bool {
         matches!(self.phase, Phase::Leaving { .. })
     }
 
-    /// Whether it is over; no input leads out of that.
+    /// Returns whether this peer has stopped. That phase is final.
     pub(crate) fn is_stopped(&self) -> bool {
         matches!(self.phase, Phase::Stopped)
     }
 
-    /// The moment since which it is a member, while JOINED is still to be said.
+    /// Returns the admission time, if `JOINED` has not been logged yet.
     pub(crate) fn to_be_announced(&self) -> Option<Instant> {
         match self.phase {
             Phase::Member { since, announced: false, .. } => Some(since),
@@ -164,7 +159,7 @@ impl Membership {
         }
     }
 
-    /// The member that is named, as far as is known here. Where a program names no incarnation, it is whoever is there.
+    /// Looks up `id` in the view. An ID without an incarnation matches the current member at its address.
     pub(crate) fn member_named(&self, id: MemberId) -> Option<MemberId> {
         match id.incarnation {
             Incarnation::NONE => self.view.at(id.address).map(|m| m.id),
@@ -172,23 +167,23 @@ impl Membership {
         }
     }
 
-    /// How a member speaks, for who has to speak first; a stranger is taken for one of ours.
+    /// Returns the encoding of the member at `address`, or the native one if there is no such member.
     pub(crate) fn wire_of(&self, address: Address) -> Wire {
         self.view.at(address).map_or(Wire::Native, |m| m.wire)
     }
 
-    /// The degree of a member as far as it is known here. 0 for who joined since the view came whole.
+    /// Returns a member's link count in the last whole view, or 0 if it joined later.
     pub(crate) fn degree(&self, address: Address) -> u32 {
         self.degrees.get(&address).copied().unwrap_or(0)
     }
 
-    /// The key of which its life is the hash.
+    /// Returns the key from which the run ID derives.
     pub(crate) fn key(&self) -> &SecretKey {
         self.own.key()
     }
 
-    /// The answer to a ping: by its life a prober knows whom it has reached. Who joins or leaves answers too, and is
-    /// not `ready`; nor is a member whose seeds can have nothing decided.
+    /// Builds the answer to a ping. The run ID shows the prober which process it reached. The peer is `ready` only if
+    /// it is a member, is not leaving, and `seeds_ready` is true.
     pub(crate) fn pong(&self, nonce: u64, seeds_decide: bool) -> Message {
         Message::Pong {
             nonce,
@@ -201,14 +196,13 @@ impl Membership {
 
     // ---- joining ----
 
-    /// Whether the time is over within which it was to become a member for the first time. The limit, if so; without
-    /// a limit, and after the first time, never.
+    /// Returns the join timeout if it has expired before the first join.
     pub(crate) fn gives_up_joining(&self, cx: &Context) -> Option<Duration> {
         let limit = cx.config.join_timeout.filter(|_| !self.ever_joined)?;
         (cx.now >= Instant::START + limit).then_some(limit)
     }
 
-    /// Whether it is time to say again that it waits for its seeds; counts as said.
+    /// Returns whether a warning about the pending join is due, and if so restarts the interval.
     #[must_use]
     pub(crate) fn says_waiting(&mut self, now: Instant) -> bool {
         let is_due = now >= self.said_waiting + WAITING_SAID_EVERY.get();
@@ -218,27 +212,27 @@ impl Membership {
         is_due
     }
 
-    /// What a seed is told by whoever wants to be a member.
+    /// Builds this peer's registration.
     pub(crate) fn candidate(&self, cx: &Context) -> Candidate {
         let token = cx.config.token.clone().map(Box::new);
         Candidate { tags: self.tags.get().clone(), token, ..Candidate::new(self.me, self.own.life()) }
     }
 
-    /// The log knows that this life has ended: it can only join as another.
+    /// Generates a new key and run ID. An ended run ID can never join again.
     pub(crate) fn take_another_life(&mut self, cx: &mut Context) {
         self.own = OwnLife::new(cx.draw_key(), self.me);
     }
 
-    /// The log has admitted this peer. Its view follows in the same step: between steps, a member stands in its view.
+    /// Records the admission. The caller must apply the view in the same step, so that the member is in its own view.
     pub(crate) fn admitted(&mut self, now: Instant, cluster: ClusterId, incarnation: Incarnation) {
         let is_its_own = self.cluster.is_none_or(|own| own == cluster);
-        assert!(is_its_own, "{incarnation} is admitted by cluster {cluster}, and is of {:?}", self.cluster);
+        assert!(is_its_own, "{incarnation} admitted by cluster {cluster}, but belongs to {:?}", self.cluster);
         self.phase.become_member(now, incarnation);
         self.cluster = Some(cluster);
         self.ever_joined = true;
     }
 
-    /// Says JOINED: sessions with so many seeds know this member.
+    /// Logs `JOINED`. `seeds` is the number of sessions that know this member.
     pub(crate) fn announce(&mut self, cx: &mut Context, seeds: usize) {
         let line = Line::new("JOINED").with("incarnation", self.phase.announce());
         let line = line.with("epoch", self.view.epoch).with("members", self.view.len());
@@ -247,7 +241,7 @@ impl Membership {
 
     // ---- the view ----
 
-    /// Takes the changes that are news; the view is the new one when it returns.
+    /// Applies the changes that are newer than the view, and returns them.
     #[must_use]
     pub(crate) fn take_changes(&mut self, epoch: Epoch, changes: Vec<Change>) -> News {
         let before = self.view.epoch;
@@ -257,7 +251,8 @@ impl Membership {
         News::new(news, known)
     }
 
-    /// Takes a whole view that the seed of that name sent, if it is not older; how it differs, if it is newer.
+    /// Applies a whole view from the seed named `from`, unless it is older. Returns the difference if the view was
+    /// replaced.
     #[must_use]
     pub(crate) fn take_whole(
         &mut self,
@@ -266,18 +261,17 @@ impl Membership {
         roster: Roster,
         ended: &[Ended],
     ) -> Option<News> {
-        // A view without this member is of no epoch that there was: a seed has lied.
+        // A view that lacks this member came from a faulty seed, so replace it whatever its epoch.
         let is_misled = self.id().is_some_and(|me| self.view.get(me).is_none());
         if roster.epoch < self.view.epoch && !is_misled {
-            // A seed that lags behind. To take its view would bring the dead back.
+            // The seed is lagging. Its view would bring back dead members.
             return None;
         }
         let line = Line::new("PEER_LIST").with("epoch", roster.epoch).with("members", roster.members.len());
         cx.log(line.with("from", from));
-        // The degrees are newer even where the view is not: they are no part of it.
+        // Degrees are not part of the view, so they may be newer even at the same epoch.
         self.degrees = roster.members.iter().map(|(m, degree)| (m.id.address, *degree)).collect();
         if roster.epoch == self.view.epoch && !self.view.is_empty() && !is_misled {
-            // The same view again.
             return None;
         }
         let next = View::new(roster.epoch, roster.members.into_iter().map(|(m, _)| m));
@@ -287,11 +281,11 @@ impl Membership {
         Some(News::new(news, known))
     }
 
-    /// A change of the news ends a life: says so, if that life was known here, and forgets its links. To be called
-    /// when the view is the new one: where somebody follows at that address, the degree stays.
+    /// Logs the end of a known member and forgets its degree. Call it after updating the view, so that a successor at
+    /// the same address keeps the degree.
     pub(crate) fn life_ended(&mut self, cx: &mut Context, id: MemberId, change: &Change, news: &News) {
         let said = match &change.event {
-            // A life that was replaced has no line of its own: VIEW counts it.
+            // A replacement has no line of its own. `VIEW` counts it.
             Event::Joined(_) | Event::Replaced { .. } | Event::Updated(_) => None,
             Event::Died(..) => Some(("DEAD_CONFIRMED", "dead")),
             Event::Left(_) => Some(("LEFT", "peer")),
@@ -305,43 +299,44 @@ impl Membership {
         }
     }
 
-    /// Says VIEW, after the lines of the lives that ended. It also counts who came and went since the last one.
+    /// Logs `VIEW` with the counts of the changes. Call it after logging the ended members.
     pub(crate) fn say_view(&self, cx: &mut Context, news: &News) {
         cx.log(self.view.line(Tally::of(news.changes())));
     }
 
     // ---- tags ----
 
-    /// From now on it is to carry these.
+    /// Replaces the desired tags.
     pub(crate) fn carry(&mut self, now: Instant, tags: Tags) {
         self.tags.wish(now, tags);
     }
 
-    /// The seeds say that it cannot carry these tags. Returns whether it still wishes to.
+    /// Handles the seeds' rejection of `tags`. Returns whether they are still desired.
     pub(crate) fn tags_refused(&mut self, now: Instant, tags: &Tags) -> bool {
         self.tags.refused(now, tags)
     }
 
-    /// Whether the view says that it does.
+    /// Returns whether the view shows the desired tags.
     pub(crate) fn carries_its_tags(&self) -> bool {
         self.id().and_then(|id| self.view.get(id)).is_some_and(|own| own.tags == *self.tags.get())
     }
 
-    /// The tag update to ask for now, if the view lacks the wished tags; each turn asks another seed.
+    /// Returns the attempt number and the tag update, if one is due. The attempt number selects the seed.
     #[must_use]
     pub(crate) fn update_due(&mut self, now: Instant) -> Option<(usize, TagUpdate)> {
         let own = self.id().filter(|_| self.is_member()).and_then(|id| self.view.get(id))?;
         self.tags.due(now, own)
     }
 
-    // ---- being removed, leaving ----
+    // ---- removal and leaving ----
 
-    /// Says DECLARED_DEAD: the log has removed this member, which lives.
+    /// Logs `DECLARED_DEAD`: the seeds removed this member while it was running.
     pub(crate) fn say_declared_dead(&self, cx: &mut Context, incarnation: Incarnation, epoch: Epoch) {
         cx.log(Line::new("DECLARED_DEAD").with("incarnation", incarnation).with("epoch", epoch));
     }
 
-    /// Begins anew as another life, after it was removed together with so many; returns how long it is to stay away.
+    /// Returns to joining with a new run ID, and returns the rejoin delay. `removed_count` is the number of members
+    /// removed at once.
     #[must_use]
     pub(crate) fn begin_anew(&mut self, cx: &mut Context, together: usize) -> Duration {
         self.take_another_life(cx);
@@ -350,10 +345,9 @@ impl Membership {
         self.removals.another(membership, together, cx.rng.random())
     }
 
-    /// The seeds are of another cluster now: says so, and forgets all that it was told by the former one. It goes by
-    /// another life from now on. To be called when it is no member any more.
+    /// Moves to a newly bootstrapped cluster, discarding the view and the run ID. The peer must be joining.
     pub(crate) fn follow(&mut self, cx: &mut Context, cluster: ClusterId) {
-        assert!(self.is_joining(), "it follows cluster {cluster} in the phase {:?}", self.phase);
+        assert!(self.is_joining(), "cannot follow cluster {cluster} in phase {:?}", self.phase);
         self.go_on_in(cx, cluster);
         self.forget_view(cx);
         self.take_another_life(cx);
@@ -367,39 +361,40 @@ impl Membership {
         cx.want(Effect::EpochsReset);
     }
 
-    /// The cluster goes on as that one: says so. Nothing else changes, for the numbers of its log go on, too.
+    /// Changes the cluster ID and logs `CLUSTER_CHANGED`. It keeps the view, because a successor cluster continues the
+    /// epochs.
     pub(crate) fn go_on_in(&mut self, cx: &mut Context, cluster: ClusterId) {
         let former = self.cluster.replace(cluster);
-        let Some(former) = former else { panic!("it was of no cluster, and follows {cluster}") };
-        assert_ne!(former, cluster, "it is of that cluster already");
+        let Some(former) = former else { panic!("a peer without a cluster switches to {cluster}") };
+        assert_ne!(former, cluster, "the peer already belongs to this cluster");
         cx.log(Line::new("CLUSTER_CHANGED").show("from", former).show("to", cluster));
     }
 
-    /// The operator wants this peer to stop; returns whether there is nothing to wait for.
+    /// Starts leaving. Returns whether the peer can exit immediately.
     #[must_use]
     pub(crate) fn leave(&mut self, now: Instant) -> bool {
         self.phase.leave(now)
     }
 
-    /// What is to be done about leaving.
+    /// Returns the due step of a leave.
     #[must_use]
     pub(crate) fn leave_due(&mut self, now: Instant) -> LeaveDue {
         self.phase.leave_due(now)
     }
 
-    /// The end. Reached from every phase: in order, refused for good, or after too long a time of joining.
+    /// Stops the peer, from any phase.
     pub(crate) fn stop(&mut self) {
         self.phase = Phase::Stopped;
     }
 
-    /// When something is due. Who joins has nothing due here but words and the end of its patience; the registration
-    /// has a time of its own.
+    /// Returns the next deadline. For a joining peer that is the next warning or the join timeout; the registration has
+    /// its own deadline.
     pub(crate) fn deadline(&self, cx: &Context) -> Instant {
         if !self.is_joining() {
             let own = self.id().filter(|_| self.is_member()).and_then(|id| self.view.get(id));
             return self.phase.deadline().min(own.map_or(Instant::NEVER, |own| self.tags.deadline(own)));
         }
-        // Must agree with `gives_up_joining`: a deadline at which nothing happens would make the shell spin.
+        // This must agree with `expired_join_timeout`, or the shell would spin on a deadline that does nothing.
         let limit = cx.config.join_timeout.filter(|_| !self.ever_joined);
         let given_up = limit.map_or(Instant::NEVER, |limit| Instant::START + limit);
         given_up.min(self.said_waiting + WAITING_SAID_EVERY.get())

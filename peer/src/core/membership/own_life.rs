@@ -1,8 +1,8 @@
-//! Who this peer is by now.
+//! This peer's current key and run ID.
 
 use coterie_common::{Address, Life, SecretKey};
 
-/// The number by which probes tell this run of the process from another, and the key of which it is the hash.
+/// A secret key and the run ID that derives from it. Probes use the run ID to distinguish runs at one address.
 #[derive(Clone, Debug)]
 pub(super) struct OwnLife {
     life: Life,
@@ -18,7 +18,7 @@ impl OwnLife {
         self.life
     }
 
-    /// Signs what this peer asks about itself, and is proven on its connections in a closed cluster.
+    /// Returns the key that signs this peer's requests and authenticates its connections in a secure cluster.
     pub(super) fn key(&self) -> &SecretKey {
         &self.key
     }

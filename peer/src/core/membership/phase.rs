@@ -1,7 +1,7 @@
-//! How far this peer has come with its cluster, and how soon it may come back after it was removed.
+//! The membership phase and the rejoin backoff.
 //!
-//! One value, so that nobody leaves who never joined, and no incarnation outlives its membership. Transitions that
-//! the log cannot bring about are asserted against.
+//! The phase holds the incarnation, so only a member can leave and no incarnation outlives its membership. Transitions
+//! that the Raft log cannot cause panic.
 
 use std::time::Duration;
 
@@ -9,101 +9,100 @@ use coterie_common::knob::Knob;
 use coterie_common::limits::{JOIN_SETTLES, LEAVE_TIME_MAX};
 use coterie_common::{Backoff, Incarnation, Instant};
 
-/// A removed life rejoins without a pause the first time, then after this, doubling: a peer that is cut off every few
-/// seconds is not to keep the seeds busy with its returns.
+/// The initial and maximum rejoin backoff. The first rejoin has none. The backoff keeps a flapping peer from
+/// overloading the seeds.
 const REJOIN: Knob<(Duration, Duration)> =
     Knob::new("REJOIN", (Duration::from_secs(1), Duration::from_secs(60)));
 
-/// A random delay on top of [`REJOIN`]: up to the first of these, or the second if more than [`CROWD`] lives ended
-/// together. Those removed together must not all return at once.
+/// The maximum jitter added to [`REJOIN`]. The second value applies if more than [`MASS_REMOVAL`] members ended
+/// together, so that they do not all rejoin at once.
 const RETURN_SPREAD: Knob<(Duration, Duration)> =
     Knob::new("RETURN_SPREAD", (Duration::from_millis(200), Duration::from_secs(2)));
 
-/// Lives that end together and are no crowd yet (a guess).
+/// The largest number of simultaneous removals that uses the short jitter (a guess).
 const CROWD: usize = 20;
 
-/// So long a membership makes the next removal the first again (a guess).
+/// A membership of this length resets the rejoin backoff (a guess).
 const REJOIN_RESET: Knob<Duration> = Knob::new("REJOIN_RESET", Duration::from_secs(300));
 
-/// A LEAVE that is not in the log by then is sent again, to another seed. Four tries fit into the time that a
-/// departure may take (a guess).
+/// The time after which an uncommitted leave is resent to another seed. Four attempts fit into `LEAVE_TIME_MAX` (a
+/// guess).
 const LEAVE_AGAIN: Knob<Duration> = Knob::new("LEAVE_AGAIN", Duration::from_millis(500));
 
-/// How far it has come.
+/// The lifecycle of a peer.
 ///
 /// ```text
-/// Joining --admitted--> Member --asked to stop--> Leaving --in the log, or too late--> Stopped
+/// Joining --admitted--> Member --stop requested--> Leaving --committed or timed out--> Stopped
 ///    ^                     |
-///    +---declared dead-----+            (asked to stop while Joining: Stopped at once)
+///    +---declared dead-----+            (a stop while Joining leads directly to Stopped)
 /// ```
 #[derive(Clone, Debug)]
 pub(super) enum Phase {
-    /// No member, or no longer: it asks to be registered.
+    /// The peer is not a member and is trying to register.
     Joining,
-    /// In the log. `announced`: JOINED was said and neighbours were chosen, which waits for sessions.
+    /// The peer is admitted. `announced` becomes true once it has enough sessions, logs `JOINED` and chooses
+    /// neighbours.
     Member { incarnation: Incarnation, since: Instant, announced: bool },
-    /// It wants its departure in the log before it ends.
+    /// The peer waits for its leave to commit.
     Leaving { incarnation: Incarnation, until: Instant, again: Instant, tries: usize },
-    /// The end, in order or refused for good.
+    /// The peer has left or failed permanently.
     Stopped,
 }
 
-/// What a peer that leaves has to do now.
+/// The next step of a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaveDue {
     Nothing,
-    /// Ask a seed, another one at each turn.
+    /// Send the leave request. The attempt number selects the seed.
     Ask {
         turn: usize,
     },
-    /// No seed could be told in time: it ends all the same, and will be found dead.
+    /// The leave did not commit in time. The peer exits anyway and will be declared dead.
     GiveUp,
 }
 
 impl Phase {
-    /// The log has admitted this peer.
+    /// Moves from `Joining` to `Member`.
     pub(super) fn become_member(&mut self, now: Instant, incarnation: Incarnation) {
-        assert!(matches!(self, Phase::Joining), "{incarnation} is admitted in the phase {self:?}");
+        assert!(matches!(self, Phase::Joining), "{incarnation} admitted in phase {self:?}");
         *self = Phase::Member { incarnation, since: now, announced: false };
     }
 
-    /// JOINED is said, of this incarnation. Once in each membership.
+    /// Marks the membership as announced and returns its incarnation. Call it once per membership.
     pub(super) fn announce(&mut self) -> Incarnation {
         let Phase::Member { announced, incarnation, .. } = self else {
-            panic!("JOINED is said in the phase {self:?}");
+            panic!("JOINED logged in phase {self:?}");
         };
-        assert!(!*announced, "JOINED is said a second time of {incarnation}");
+        assert!(!*announced, "JOINED logged twice for {incarnation}");
         *announced = true;
         *incarnation
     }
 
-    /// The log has removed this member, which lives; returns how long it was one.
+    /// Moves from `Member` back to `Joining`, and returns the length of the membership.
     pub(super) fn become_removed(&mut self, now: Instant) -> Duration {
-        let Phase::Member { since, .. } = *self else { panic!("it is removed in the phase {self:?}") };
+        let Phase::Member { since, .. } = *self else { panic!("removed in phase {self:?}") };
         *self = Phase::Joining;
         now.since(since)
     }
 
-    /// The operator wants it to stop; returns whether there is nothing to wait for.
+    /// Starts leaving. Returns whether the peer can exit immediately.
     pub(super) fn leave(&mut self, now: Instant) -> bool {
         match *self {
             Phase::Member { incarnation, .. } => {
-                // Due at once: `again` is now.
                 *self =
                     Phase::Leaving { incarnation, until: now + LEAVE_TIME_MAX.get(), again: now, tries: 0 };
                 false
             }
-            // Nothing stands in the log that would have to be taken out.
+            // There is no membership to remove.
             Phase::Joining => true,
-            // It is on its way out already.
             Phase::Leaving { .. } | Phase::Stopped => false,
         }
     }
 
-    /// What is to be done about leaving; another attempt is due half a second after this one.
+    /// Returns the due step of a leave, and schedules the next attempt.
     pub(super) fn leave_due(&mut self, now: Instant) -> LeaveDue {
         match self {
-            // The end of its time comes before another try.
+            // The timeout takes precedence over a retry.
             Phase::Leaving { until, .. } if now >= *until => LeaveDue::GiveUp,
             Phase::Leaving { again, tries, .. } if now >= *again => {
                 let turn = *tries;
@@ -117,7 +116,7 @@ impl Phase {
         }
     }
 
-    /// Who leaves is a member until the log says otherwise.
+    /// Returns the incarnation. A leaving peer keeps it until the leave commits.
     pub(super) fn incarnation(&self) -> Option<Incarnation> {
         match self {
             Phase::Member { incarnation, .. } | Phase::Leaving { incarnation, .. } => Some(*incarnation),
@@ -125,7 +124,7 @@ impl Phase {
         }
     }
 
-    /// When the phase itself has something to do.
+    /// Returns the phase's next deadline.
     pub(super) fn deadline(&self) -> Instant {
         match self {
             Phase::Member { since, announced: false, .. } => *since + JOIN_SETTLES.get(),
@@ -135,30 +134,30 @@ impl Phase {
     }
 }
 
-/// How often this peer was declared dead lately, which says how long it stays away.
+/// The delay before a rejoin, which grows with repeated removals.
 #[derive(Clone, Debug)]
 pub(super) struct Removals {
-    /// Whether there was a removal since the last long membership: the first return needs no pause.
+    /// Whether the peer was removed since its last long membership. The first rejoin has no backoff.
     any: bool,
-    /// The pauses of the returns after that.
+    /// The backoff for later rejoins.
     backoff: Backoff,
 }
 
 impl Removals {
-    /// It was never removed.
+    /// Creates the state of a peer that was never removed.
     pub(super) fn none() -> Self {
         Removals { any: false, backoff: Backoff::new(REJOIN.get().0, REJOIN.get().1) }
     }
 
-    /// Removed again, after such a `membership` and `together` with so many: how long to stay away. `chance` is
-    /// between 0 and 1.
+    /// Records a removal and returns the rejoin delay. `membership` is the length of the ended membership, and `jitter`
+    /// is between 0 and 1.
     pub(super) fn another(&mut self, membership: Duration, together: usize, chance: f64) -> Duration {
         if membership >= REJOIN_RESET.get() {
             self.any = false;
             self.backoff.reset();
         }
-        let again = std::mem::replace(&mut self.any, true);
-        let pause = if again { self.backoff.pause() } else { Duration::ZERO };
+        let is_repeat = std::mem::replace(&mut self.any, true);
+        let pause = if is_repeat { self.backoff.pause() } else { Duration::ZERO };
         let (few, many) = RETURN_SPREAD.get();
         pause + if together > CROWD { many } else { few }.mul_f64(chance)
     }
@@ -199,6 +198,6 @@ mod tests {
         assert_eq!(phase.leave_due(at(499)), LeaveDue::Nothing);
         assert_eq!(phase.leave_due(at(500)), LeaveDue::Ask { turn: 1 });
         assert_eq!(phase.leave_due(Instant::START + LEAVE_TIME_MAX.get()), LeaveDue::GiveUp);
-        assert!(Phase::Joining.leave(at(0)), "who is no member has nothing to wait for");
+        assert!(Phase::Joining.leave(at(0)), "a joining peer exits immediately");
     }
 }

@@ -1,7 +1,7 @@
-//! The tags that this peer is to carry, and those that the view says it carries.
+//! Reconciles this peer's desired tags with those in the view.
 //!
-//! It asks until the two are the same, and asks again when they come apart: so nothing has to be answered, and a
-//! request that is lost with a seed is made good.
+//! The peer requests an update whenever the two differ. Requests therefore need no acknowledgement, and a lost request
+//! is repeated.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use coterie_common::knob::Knob;
 use coterie_common::message::TagUpdate;
 use coterie_common::{Instant, Member, Tags};
 
-/// An update that is not in the view by then is asked for again, of another seed (a guess).
+/// The time after which an update that is not in the view is resent to another seed (a guess).
 const UPDATE_AGAIN: Knob<Duration> = Knob::new("UPDATE_AGAIN", Duration::from_secs(1));
 
-/// One that was refused for want of room is asked for again after so long (a guess).
+/// The retry delay after the seeds rejected an update for lack of capacity (a guess).
 const REFUSED_AGAIN: Knob<Duration> = Knob::new("REFUSED_AGAIN", Duration::from_secs(60));
 
-/// What it is to carry, and when it asks for that again.
+/// The tags that this peer wants to publish, and the retry state of its request.
 #[derive(Clone, Debug)]
 pub(super) struct WishedTags {
     tags: Tags,
@@ -32,14 +32,14 @@ impl WishedTags {
         &self.tags
     }
 
-    /// It is to carry these, and asks at once.
+    /// Replaces the desired tags and makes an update due immediately.
     pub(super) fn wish(&mut self, now: Instant, tags: Tags) {
         self.tags = tags;
         self.again = now;
     }
 
-    /// There is no room for these among the tags of all members. There may be later. Returns whether they are still
-    /// wished for.
+    /// Delays the next attempt if `tags` are still desired, and returns whether they are. The cluster may have capacity
+    /// for them later.
     #[must_use]
     pub(super) fn refused(&mut self, now: Instant, tags: &Tags) -> bool {
         let is_it = self.tags == *tags;
@@ -49,7 +49,7 @@ impl WishedTags {
         is_it
     }
 
-    /// What is to be asked now of a seed by the member that the view has as `own`.
+    /// Returns the attempt number and the update, if one is due. `own` is this member's entry in the view.
     pub(super) fn due(&mut self, now: Instant, own: &Member) -> Option<(usize, TagUpdate)> {
         if now < self.deadline(own) {
             return None;
@@ -60,7 +60,7 @@ impl WishedTags {
         Some((turn, TagUpdate { member: own.id, after: own.updated, tags: self.tags.clone() }))
     }
 
-    /// When that is. Never, where the view says what it should.
+    /// Returns when the next update is due, or `Instant::NEVER` if the view has the desired tags.
     pub(super) fn deadline(&self, own: &Member) -> Instant {
         if own.tags == self.tags { Instant::NEVER } else { self.again }
     }

@@ -1,8 +1,8 @@
-//! Those who said HELLO before the view tells of them.
+//! Holds the `HELLO`s of peers that are not in the view yet.
 //!
-//! A view may be a moment behind, so they wait, and are listened to meanwhile. Anybody can say that he is newer than
-//! the view, and thousands may: they wait for a short time and may say little, and nobody goes through them before
-//! something has changed that concerns them.
+//! The view may lag, so such a handshake waits and its rumors are buffered. Any client can claim to be newer than the
+//! view, and thousands may do so. The wait and the buffers are therefore bounded, and the entries are rechecked only
+//! when the view or this peer's membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,62 +15,62 @@ use coterie_common::{Epoch, Instant, MemberId};
 use super::link::Hello;
 use crate::core::effect::ConnectionId;
 
-/// After so long a HELLO that waits for the view has a seed asked for news, and then every so often. Seeds with few
-/// sessions push a join within a few milliseconds, those with thousands tell it with the answer to the next ping.
+/// The delay before a held `HELLO` triggers a request for changes, and the interval between such requests. A seed with
+/// few sessions pushes a join within milliseconds. One with thousands sends it with the next `PONG`.
 const ASKS_FOR_NEWS: Knob<(Duration, Duration)> =
     Knob::new("ASKS_FOR_NEWS", (Duration::from_millis(100), Duration::from_millis(500)));
 
-/// A HELLO from somebody of whom the view does not tell yet.
+/// A `HELLO` from a peer that is not in the view yet.
 #[derive(Clone, Debug)]
 pub(super) struct HeldHello {
-    /// What it says it is.
+    /// The sender's claimed identity.
     pub(super) hello: Hello,
-    /// When it came.
+    /// The arrival time.
     since: Instant,
-    /// What it has said meanwhile, in that order.
+    /// The rumors received since, in order.
     pub(super) rumors: Vec<Rumor>,
 }
 
 impl HeldHello {
-    /// When it is given up.
+    /// Returns when the handshake times out.
     pub(super) fn until(&self) -> Instant {
         self.since + HELLO_WAITS.get()
     }
 }
 
-/// By what a HELLO is judged: the cluster of this peer, its view, and who it is.
+/// The state against which a `HELLO` is checked: this peer's cluster, epoch and member ID.
 pub(super) type Standpoint = (Option<ClusterId>, Epoch, Option<MemberId>);
 
-/// All of them.
+/// The handshakes that wait for the view.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Greeters {
     waiting: BTreeMap<ConnectionId, HeldHello>,
-    /// The same, by when they came.
+    /// An index of `waiting` by arrival time.
     by_age: BTreeSet<(Instant, ConnectionId)>,
-    /// Of all that they have said, names included.
+    /// The total size of the held rumors, including their `via` names.
     bytes: usize,
-    /// From where they were judged last.
+    /// The state at the last check.
     judged_from: Option<Standpoint>,
-    /// Somebody said that this peer's life has ended: only the seeds can tell.
+    /// Whether another peer claimed that this member has ended. Only the seeds can confirm that.
     is_said_to_have_ended: bool,
-    /// Seeds were asked for news, and are not before then.
+    /// The earliest time of the next request for changes.
     news_asked_until: Instant,
 }
 
 impl Greeters {
-    /// One more waits.
+    /// Holds a `HELLO`.
     pub(super) fn add(&mut self, now: Instant, connection: ConnectionId, hello: Hello) {
         let before = self.waiting.insert(connection, HeldHello { hello, since: now, rumors: Vec::new() });
-        assert!(before.is_none(), "{connection:?} waits already: {before:?}");
+        assert!(before.is_none(), "{connection:?} already has a held HELLO: {before:?}");
         self.by_age.insert((now, connection));
     }
 
-    /// Who waits on a connection.
+    /// Returns the `HELLO` held for a connection.
     pub(super) fn get(&self, connection: ConnectionId) -> Option<&HeldHello> {
         self.waiting.get(&connection)
     }
 
-    /// It waits no more.
+    /// Removes and returns the `HELLO` held for a connection.
     pub(super) fn remove(&mut self, connection: ConnectionId) -> Option<HeldHello> {
         let held = self.waiting.remove(&connection)?;
         self.by_age.remove(&(held.since, connection));
@@ -78,12 +78,12 @@ impl Greeters {
         Some(held)
     }
 
-    /// The connections of all, in the order of their numbers.
+    /// Returns the waiting connections in ID order.
     pub(super) fn connections(&self) -> impl Iterator<Item = ConnectionId> + '_ {
         self.waiting.keys().copied()
     }
 
-    /// Whom to judge again: all if the standpoint has changed, otherwise those whose time is over.
+    /// Returns the connections to recheck: all if `stamp` has changed, and otherwise those that timed out.
     pub(super) fn judge_again(&mut self, now: Instant, from: Standpoint) -> Vec<ConnectionId> {
         if self.judged_from.replace(from) != Some(from) {
             return self.connections().collect();
@@ -92,8 +92,8 @@ impl Greeters {
         self.by_age.iter().take_while(is_over).map(|(_, connection)| *connection).collect()
     }
 
-    /// A greeter talks on: what it says is heard when it has become a neighbour. Otherwise returns the name under which
-    /// that is counted.
+    /// Buffers a rumor until its sender becomes a neighbour. If the rumor is dropped, returns the name of the counter
+    /// to increment.
     pub(super) fn hear(&mut self, connection: ConnectionId, rumor: Rumor) -> Result<(), &'static str> {
         let bytes = self.bytes + rumor.bytes();
         let held = self.waiting.get_mut(&connection).ok_or("frames_out_of_place")?;
@@ -105,14 +105,14 @@ impl Greeters {
         Ok(())
     }
 
-    /// Somebody says that this peer's life has ended. Anybody can say so, as often as they like: it is one more reason
-    /// to ask a seed, and no more questions.
+    /// Records a claim that this member has ended. Any client can repeat that claim, so it shares the rate limit of the
+    /// requests for changes.
     pub(super) fn said_to_have_ended(&mut self) {
         self.is_said_to_have_ended = true;
     }
 
-    /// Whether a seed is to be asked for news now, for the sake of those that wait. One question is for all of them,
-    /// also for those that come soon after it: a seed answers only so many.
+    /// Returns whether a request for changes is due, and if so records it. One request covers all current and imminent
+    /// handshakes, because seeds rate-limit requests.
     #[must_use]
     pub(super) fn ask_for_news(&mut self, now: Instant) -> bool {
         let is_due = now >= self.asks_at();
@@ -123,27 +123,28 @@ impl Greeters {
         is_due
     }
 
-    /// When that is: some time after the first of them came, and at once if this peer may have ended.
+    /// Returns when to request changes: shortly after the oldest `HELLO`, or as soon as allowed if this member may have
+    /// ended.
     fn asks_at(&self) -> Instant {
         let first = self.by_age.first().map(|(since, _)| *since + ASKS_FOR_NEWS.get().0);
         let wanted = if self.is_said_to_have_ended { Some(Instant::START) } else { first };
         wanted.map_or(Instant::NEVER, |at| at.max(self.news_asked_until))
     }
 
-    /// When the first of them is given up, or a seed is asked about it.
+    /// Returns the time of the next handshake timeout or request for changes.
     pub(super) fn deadline(&self) -> Instant {
         let first = self.by_age.first().map(|(since, _)| *since + HELLO_WAITS.get());
         first.unwrap_or(Instant::NEVER).min(self.asks_at())
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is broken.
     pub(super) fn verify(&self) {
         let by_age: BTreeSet<_> = self.waiting.iter().map(|(it, held)| (held.since, *it)).collect();
-        assert_eq!(self.by_age, by_age, "those that wait, and when they came");
+        assert_eq!(self.by_age, by_age, "the age index must match the held HELLOs");
         let bytes: usize = self.waiting.values().flat_map(|held| &held.rumors).map(Rumor::bytes).sum();
-        assert_eq!(self.bytes, bytes, "bytes of what they have said");
+        assert_eq!(self.bytes, bytes, "the byte count must match the held rumors");
     }
 }

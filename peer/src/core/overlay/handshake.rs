@@ -1,16 +1,17 @@
-//! The handshake: two ends that dialled each other, or one that dialled the other, agree on one link.
+//! The handshake by which two peers agree on one link.
 //!
 //! ```text
-//! dialling end                         accepting end
-//!    HELLO(me, life, incarnation) -->  judges it by its view: welcome, full, of an ended life, or not known yet
-//!                                 <--  HELLO(me, ..)          its own, and the link is up at that end
+//! dialling end                                accepting end
+//!    HELLO(address, run ID, incarnation) -->  checks it against its view: accept, reject or hold
+//!                                        <--  HELLO(address, ..); the link is up at this end
 //!    the link is up at this end
 //! ```
 //!
-//! A JSON program says HELLO and awaits none. Where both have dialled, both ends keep the same connection of the two.
+//! A JSON member sends `HELLO` and expects no answer. If two native peers dial each other, both keep the same
+//! connection.
 //!
-//! A HELLO is judged by the view and nothing else. A view may be behind: who is newer than it is held for a while,
-//! and who is older has ended.
+//! A `HELLO` is checked only against the view, which may lag. An unknown incarnation that is newer than the view is
+//! held for a while. An older one has ended.
 
 use coterie_common::limits::LINKS_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, Rumor};
@@ -23,28 +24,28 @@ use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
 
-/// What becomes of somebody who says HELLO.
+/// The result of checking a `HELLO` against the view.
 #[derive(Debug, PartialEq)]
 enum Judgement {
-    /// It may be linked with. The HELLO names the member that the view has there.
+    /// The sender is a member. The `Hello` carries its identity from the view.
     Welcome(Hello),
-    /// The view does not tell of it yet. It may come with the next changes: the HELLO waits.
+    /// The view does not have the sender yet, but the next changes may add it.
     NotYet,
-    /// Not at all. To wait would change nothing.
+    /// The sender is rejected, and waiting would not change that.
     Refused(CloseReason),
 }
 
-/// What became of a HELLO that was held.
+/// The outcome of a held `HELLO` that passed its recheck.
 #[derive(Debug)]
 pub(crate) struct Released {
-    /// The link that it made, if it made one.
+    /// The resulting link, if any.
     pub(crate) linked: Option<Linked>,
-    /// What was said meanwhile, to be heard now. In the order in which it was said.
+    /// The rumors buffered during the wait, in order. The caller must handle them now.
     pub(crate) rumors: Vec<Rumor>,
 }
 
 impl Overlay {
-    /// A dial has led to a connection: says HELLO on it. With a JSON program, which answers none, the link is up.
+    /// Sends `HELLO` on a dialled connection. A link with a JSON member is up immediately, because it sends no answer.
     #[must_use]
     pub(crate) fn dialled(
         &mut self,
@@ -56,7 +57,7 @@ impl Overlay {
         let is_repair = self.dials.is_repair(address);
         let member = members.view().at(address).cloned();
         let (Some(member), Some(me), true) = (member, members.id(), self.dials.is_under_way(address)) else {
-            // Meanwhile that member has ended, or this peer, or the dial took too long.
+            // The member or this peer has ended since the dial began, or the dial timed out.
             self.dials.end(address);
             cx.want(Effect::Close(to));
             return None;
@@ -76,7 +77,7 @@ impl Overlay {
         }
     }
 
-    /// HELLO came on a connection: the answer to our own, or somebody who dialled us.
+    /// Handles a `HELLO`, which either answers this peer's or opens an inbound handshake.
     #[must_use]
     pub(crate) fn hello(
         &mut self,
@@ -110,26 +111,26 @@ impl Overlay {
         }
     }
 
-    /// A question came on a connection: if nothing else is known of it, that is what it is for.
+    /// Records that a connection without another purpose carries requests.
     pub(crate) fn note_question(&mut self, connection: ConnectionId) {
         if self.is_new(connection) {
             self.asked_on.insert(connection);
         }
     }
 
-    /// A connection that this peer dialled is there; the shell numbers each once.
+    /// Records the purpose of a dialled connection.
     fn open_for(&mut self, connection: ConnectionId, purpose: Purpose) {
         let before = self.connections.insert(connection, purpose);
-        assert!(before.is_none(), "the shell gave {connection:?} twice; it was for {before:?}");
+        assert!(before.is_none(), "the shell reused {connection:?}, whose purpose was {before:?}");
     }
 
-    /// Whether nothing was said on a connection that would say what it is for.
+    /// Returns whether a connection has no known purpose yet.
     fn is_new(&self, connection: ConnectionId) -> bool {
         let is_known = self.connections.contains_key(&connection) || self.asked_on.contains(&connection);
         !is_known && self.greeters.get(connection).is_none()
     }
 
-    /// The other end answered our HELLO, which went out to `id` at that time.
+    /// Handles the answer to the `HELLO` that this peer sent to `id`.
     fn hello_answered(
         &mut self,
         cx: &mut Context,
@@ -142,14 +143,14 @@ impl Overlay {
         self.dials.end(id.address);
         let epoch = members.view().epoch;
         if members.view().get(id).is_none() {
-            // That life has ended while its answer was on its way.
+            // The member ended while its answer was in flight.
             self.close(cx, connection, CloseReason::Ended(epoch));
         } else if members.is_of_another(hello.cluster) {
-            // Its seeds have begun anew, and it follows them sooner than this peer.
+            // The seeds bootstrapped again, and the other peer followed them first.
             self.dials.refused(cx.now, id.address);
             self.close(cx, connection, other_cluster(members));
         } else if id != hello.id {
-            // One of the two views is behind. To dial again at once would meet the same.
+            // One of the two views is stale, so an immediate redial would get the same answer.
             cx.count("dials_met_another_life");
             self.dials.refused(cx.now, id.address);
             let is_newer = hello.id.incarnation.0 > epoch.0;
@@ -159,19 +160,19 @@ impl Overlay {
                 if is_newer { CloseReason::Unknown } else { CloseReason::Ended(epoch) },
             );
         } else if !is_repair && !self.has_room_for(cx, id.address) {
-            // Others have dialled this peer while it was dialling.
+            // Inbound links filled the capacity during the dial.
             cx.count("dials_superfluous");
             self.close(cx, connection, CloseReason::Full);
         } else {
-            // A repair goes over the cap: one that refuses it would keep the overlay in pieces.
+            // A repair may exceed `max_neighbours`, because rejecting it would leave the overlay split.
             let linked = self.link_up(cx, hello, connection, true)?;
-            // HELLO and its answer are a round trip too: the first that this link teaches.
+            // The handshake is the link's first round-trip sample.
             return Some(Linked { greeted: Some(greeted), is_answered: true, ..linked });
         }
         None
     }
 
-    /// Lets in who said HELLO, if there is room.
+    /// Accepts an inbound handshake if there is capacity.
     fn accept(
         &mut self,
         cx: &mut Context,
@@ -180,13 +181,13 @@ impl Overlay {
         hello: Hello,
     ) -> Option<Linked> {
         let Some(me) = members.id() else {
-            // No member yet: there is no name in which to answer.
+            // This peer has no incarnation to answer with yet.
             self.hold_hello(cx, connection, hello);
             return None;
         };
         let is_linked = self.links.contains_key(&hello.id.address);
-        // JSON programs dial as they like, and a repair is not to fail: for both the larger limit counts. One more
-        // connection of a link is no further link.
+        // JSON members dial freely and repairs must not fail, so only `LINKS_MAX` limits them. Another connection of an
+        // existing link needs no capacity.
         let is_welcome = match hello.wire {
             Wire::Native if !hello.is_repair => self.has_room_for(cx, hello.id.address),
             Wire::Native | Wire::Json => is_linked || !self.is_full(),
@@ -198,27 +199,27 @@ impl Overlay {
         }
         let is_native = hello.wire == Wire::Native;
         if is_native {
-            // Before anything else is said on the link: HELLO is its first frame.
+            // `HELLO` must be the first frame on the link.
             cx.send(connection, self::hello(members, me, false));
         }
         let linked = self.link_up(cx, hello, connection, false)?;
-        // The other end answers our HELLO with what it heard lately.
+        // The other end answers this `HELLO` with its recent rumor IDs.
         Some(Linked { greeted: is_native.then_some(cx.now), ..linked })
     }
 
-    /// Whether there are as many links as a peer can hold, for whatever reason each was made.
+    /// Returns whether the hard limit on links of any kind is reached.
     fn is_full(&self) -> bool {
         self.links.len() >= LINKS_MAX
     }
 
-    /// Whether there is a link with `address` already, or room for one more. It bounds the links that others can
-    /// force on a peer.
+    /// Returns whether `address` is already linked or fits within `max_neighbours`. This bounds the links that others
+    /// can impose on a peer.
     fn has_room_for(&self, cx: &Context, address: Address) -> bool {
         self.links.contains_key(&address) || self.links.len() < cx.config.max_neighbours
     }
 
-    /// The connection is that of a link from now on, unless both ends keep another one. None if nothing is to be said
-    /// on it: it is one more of a JSON program, or was closed as a duplicate.
+    /// Attaches a connection to a new or existing link. Returns `None` if the connection was closed, or is an
+    /// additional connection of a JSON member.
     fn link_up(
         &mut self,
         cx: &mut Context,
@@ -230,7 +231,7 @@ impl Overlay {
         self.dials.end(id.address);
         let linked = Linked { id, wire, connection, is_new: false, greeted: None, is_answered: false };
         let Some(old) = self.links.get_mut(&id.address) else {
-            // Whoever dialled, and for whatever reason: while a dial is under way others may have dialled this peer.
+            // Check the hard limit here too, because inbound links may have arrived during a dial.
             if self.is_full() {
                 cx.count("links_refused_full");
                 self.close(cx, connection, CloseReason::Full);
@@ -245,24 +246,23 @@ impl Overlay {
             cx.log(Line::new("LINK_UP").with("peer", id.address));
             return Some(Linked { is_new: true, ..linked });
         };
-        // Such a program does not know which one to close, so all are kept.
+        // A JSON member would not know which connection to close, so keep all of them.
         if wire == Wire::Json {
             old.add(connection);
             self.connections.insert(connection, Purpose::Link(id.address));
             return None;
         }
-        assert_eq!(old.id, id, "a link is there with another life of {}", id.address);
-        // Both ends must keep the same one of two: that dialled by the lower address; of two dialled from one side the
-        // newer, for the older can only be one that broke unnoticed.
+        assert_eq!(old.id, id, "the existing link is with another incarnation of {}", id.address);
+        // Both ends must keep the same connection: the one that the lower address dialled. If one side dialled both,
+        // keep the newer, because the older must have broken unnoticed.
         let keep_new = dialled_by_us == old.dialled_by_us || dialled_by_us == (cx.me < id.address);
         cx.count("links_duplicate");
         if !keep_new {
-            // The other end keeps the same one, by the same rule.
             self.close(cx, connection, CloseReason::Duplicate);
             return None;
         }
         let previous = std::mem::replace(&mut old.connection, connection);
-        // What was said on the other one may not have been heard: this is a new link.
+        // Gossip on the old connection may have been lost, so the link gets a new number.
         self.links_made += 1;
         old.number = LinkNumber(self.links_made);
         old.dialled_by_us = dialled_by_us;
@@ -271,27 +271,27 @@ impl Overlay {
         Some(linked)
     }
 
-    // ---- HELLOs that wait for the view ----
+    // ---- held HELLOs ----
 
-    /// It is not answered meanwhile. The time bounds how many wait, together with the limit of connections.
+    /// Holds a `HELLO` without answering it. The timeout and the connection limit bound the number of held `HELLO`s.
     fn hold_hello(&mut self, cx: &mut Context, connection: ConnectionId, hello: Hello) {
         cx.count("hellos_waited");
         self.greeters.add(cx.now, connection, hello);
     }
 
-    /// A greeter that is not known yet may talk on: what it says is heard when it has become a neighbour.
+    /// Buffers a rumor from a held handshake until its sender becomes a neighbour.
     pub(crate) fn hold_rumor(&mut self, cx: &mut Context, connection: ConnectionId, rumor: Rumor) {
         if let Err(counted_as) = self.greeters.hear(connection, rumor) {
             cx.count(counted_as);
         }
     }
 
-    /// The connections on which a HELLO waits that is to be judged again.
+    /// Returns the connections whose held `HELLO` needs a recheck.
     pub(crate) fn hellos_to_judge(&mut self, now: Instant, members: &Membership) -> Vec<ConnectionId> {
         self.greeters.judge_again(now, (members.cluster(), members.view().epoch, members.id()))
     }
 
-    /// Looks again at a HELLO that waits: lets it in, or gives it up, or lets it wait on.
+    /// Rechecks a held `HELLO`, and accepts it, rejects it or keeps holding it.
     #[must_use]
     pub(crate) fn settle_hello(
         &mut self,
@@ -299,7 +299,7 @@ impl Overlay {
         members: &Membership,
         connection: ConnectionId,
     ) -> Option<Released> {
-        // Letting another one in may have ended this one: both were of one neighbour.
+        // Accepting another connection of the same neighbour may have closed this one.
         let held = self.greeters.get(connection)?;
         let hello = held.hello;
         let until = held.until();
@@ -309,7 +309,7 @@ impl Overlay {
                 let linked = self.accept(cx, members, connection, hello);
                 Some(Released { linked, rumors })
             }
-            // It waits on: for the view, or until this peer is a member itself and has a name in which to answer.
+            // Keep waiting for the view, or for this peer's own admission.
             Judgement::Welcome(_) | Judgement::NotYet if cx.now < until => None,
             Judgement::Welcome(_) | Judgement::NotYet => {
                 self.close(cx, connection, CloseReason::Unknown);
@@ -322,26 +322,26 @@ impl Overlay {
         }
     }
 
-    /// Somebody says that this peer's life has ended.
+    /// Records another peer's claim that this member has ended.
     pub(crate) fn said_to_have_ended(&mut self) {
         self.greeters.said_to_have_ended();
     }
 
-    /// Whether a seed is to be asked for news now, for the sake of those that wait.
+    /// Returns whether a request for changes is due, and if so records it.
     #[must_use]
     pub(crate) fn asks_for_news(&mut self, now: Instant) -> bool {
         self.greeters.ask_for_news(now)
     }
 }
 
-/// A link has one HELLO from each end: another could only take somebody else's name.
+/// Ignores a second `HELLO` on a connection, which could only be an impersonation.
 fn hello_out_of_place(cx: &mut Context) -> Option<Linked> {
     cx.count("hellos_out_of_place");
     None
 }
 
-/// Whether somebody who says HELLO may be linked with, by this peer's view. An incarnation is the index of an entry,
-/// and an epoch too: one above the view's epoch cannot be known yet, one below it that is not there has ended.
+/// Checks a `HELLO` against the view. Incarnations and epochs are both Raft log indexes. So an unknown incarnation
+/// above the view's epoch may be new, and any other has ended.
 fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
     let view = members.view();
     let present = members.view().at(hello.id.address);
@@ -350,11 +350,11 @@ fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
         _ if members.is_of_another(hello.cluster) => Judgement::Refused(other_cluster(members)),
         _ if hello.id.address == me => protocol("HELLO names the receiver's own address"),
         Wire::Json => match present {
-            // In a closed cluster its key tells.
+            // In a secure cluster, the run ID comes from the connection's key.
             Some(member) if hello.life != Life::NONE && hello.life != member.life => {
                 protocol("HELLO names a member with another run ID")
             }
-            // It names no incarnation, and no life but there: both are taken from the view.
+            // A JSON `HELLO` has no incarnation and may lack a run ID, so take both from the view.
             Some(member) if member.wire == Wire::Json => {
                 Judgement::Welcome(Hello { id: member.id, life: member.life, ..hello })
             }
@@ -373,7 +373,7 @@ fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
     }
 }
 
-/// Our own HELLO. `mending`: the seeds have told this peer to dial.
+/// Builds this peer's `HELLO`. `is_repair` is true if the seeds ordered the dial.
 fn hello(members: &Membership, me: MemberId, mending: bool) -> Message {
     let MemberId { address, incarnation } = me;
     let life = members.life();
@@ -381,7 +381,7 @@ fn hello(members: &Membership, me: MemberId, mending: bool) -> Message {
     Message::Link(LinkMessage::Hello { address, life, incarnation, mending, cluster })
 }
 
-/// Why somebody of another cluster is turned away.
+/// Returns the close reason for a peer of another cluster.
 fn other_cluster(members: &Membership) -> CloseReason {
     members.cluster().map_or(CloseReason::Unknown, CloseReason::OtherCluster)
 }
@@ -393,7 +393,7 @@ mod tests {
     use super::*;
     use crate::core::config::Config;
 
-    /// Thousands come, ask whether this peer lives, and go.
+    /// Thousands of clients may probe this peer and disconnect.
     #[test]
     fn nothing_is_kept_of_a_stranger_that_has_gone() {
         let address = |port| Address::new([127, 0, 0, 1].into(), port);
@@ -407,8 +407,8 @@ mod tests {
         for connection in [2, 3, 3] {
             assert!(overlay.hello(&mut cx, &members, ConnectionId(connection), hello).is_none());
         }
-        assert_eq!(overlay.greeters.connections().count(), 2, "who has asked may still greet");
-        assert_eq!(cx.counters.get("hellos_out_of_place"), Some(&1), "and once");
+        assert_eq!(overlay.greeters.connections().count(), 2, "a HELLO may follow a request");
+        assert_eq!(cx.counters.get("hellos_out_of_place"), Some(&1), "a second HELLO is ignored");
         overlay.verify();
         for connection in [ConnectionId(1), ConnectionId(3)] {
             assert_eq!(overlay.connection_ended(&mut cx, connection), None);

@@ -1,47 +1,50 @@
-//! A link with a neighbour, and what each connection is for.
+//! Links, and the purposes of connections.
 //!
-//! A connection is for one thing at a time, and what it is for decides what its frames and its end mean. Connections
-//! of which nothing is known are in no list: a stranger costs no memory here until it speaks.
+//! A connection has one purpose at a time, which determines the meaning of its frames and of its end. The core keeps no
+//! state for an inbound connection until its first frame.
 
 use coterie_common::message::ClusterId;
 use coterie_common::{Address, Instant, Life, MemberId, Wire};
 
 use crate::core::effect::ConnectionId;
 
-/// One link of one pair, from its coming up to its going down: what has crossed it is remembered under its number, so a
-/// link that was made anew is another one.
+/// The unique number of one instance of a link. Gossip records the rumors that crossed a link under this number, so a
+/// reconnected link gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LinkNumber(pub u64);
 
-/// A link. A native neighbour has one connection. A JSON program may have dialled us while we dialled it: both are
-/// read, the newest is written to, and the link is lost when all have ended.
+/// A link with a neighbour.
+///
+/// A native link has one connection. A JSON link may have several if both ends dialled. The peer then reads all, writes
+/// to the newest, and loses the link when the last one ends.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
-    /// With whom.
+    /// The neighbour.
     pub(crate) id: MemberId,
-    /// The life that must answer on it. A PONG of another one is no answer to a probe.
+    /// The neighbour's run ID. A `PONG` with another run ID does not answer a probe.
     pub(crate) life: Life,
-    /// How it speaks.
+    /// The neighbour's encoding.
     pub(crate) wire: Wire,
-    /// Which link of this peer it is.
+    /// The link's number.
     pub(crate) number: LinkNumber,
-    /// The connection to write to: the newest.
+    /// The newest connection, to which this peer writes.
     pub(crate) connection: ConnectionId,
-    /// Older ones, which only a JSON program has.
+    /// The older connections. Only a JSON link has any.
     pub(super) older: Vec<ConnectionId>,
-    /// Whether this peer dialled it. Of two connections, this and the addresses say which one both ends keep.
+    /// Whether this peer dialled the connection. With the addresses, this decides which of two duplicates both ends
+    /// keep.
     pub(super) dialled_by_us: bool,
 }
 
 impl Link {
-    /// Another connection, which is written to from now on. Only a JSON link has more than one.
+    /// Adds a connection to a JSON link and makes it the one to write to.
     pub(super) fn add(&mut self, connection: ConnectionId) {
         let is_new = self.connections().all(|known| known != connection);
-        assert!(is_new, "{connection:?} is a connection of the link with {} already", self.id);
+        assert!(is_new, "{connection:?} already belongs to the link with {}", self.id);
         self.older.push(std::mem::replace(&mut self.connection, connection));
     }
 
-    /// A connection has ended: whether there is another one, to which the link falls back.
+    /// Removes an ended connection, and returns whether the link has another one.
     pub(super) fn has_other_than(&mut self, ended: ConnectionId) -> bool {
         self.older.retain(|older| *older != ended);
         if self.connection == ended {
@@ -53,32 +56,32 @@ impl Link {
         true
     }
 
-    /// All its connections, the newest last.
+    /// Returns all connections, the newest last.
     pub(super) fn connections(&self) -> impl Iterator<Item = ConnectionId> + use<> {
         self.older.clone().into_iter().chain([self.connection])
     }
 }
 
-/// What a connection is for, until it has ended.
+/// The purpose of a connection.
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
-    /// Dialled, HELLO said then, the answer is awaited.
+    /// This peer dialled the member, sent `HELLO` at this time, and awaits the answer.
     Greeting(MemberId, Instant),
-    /// Belongs to the link with that neighbour.
+    /// The connection belongs to the link with this neighbour.
     Link(Address),
 }
 
-/// What a HELLO says.
+/// The content of a received `HELLO`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
-    /// Who. A JSON program names no incarnation; the view supplies it.
+    /// The sender. For a JSON member, the view supplies the incarnation.
     pub(crate) id: MemberId,
-    /// Its life.
+    /// The sender's run ID.
     pub(crate) life: Life,
-    /// How it spoke.
+    /// The sender's encoding.
     pub(crate) wire: Wire,
-    /// Whether it was told to dial us by the seeds. Then the usual cap does not apply.
+    /// Whether the seeds ordered the dial. If so, `max_neighbours` does not apply.
     pub(crate) is_repair: bool,
-    /// Of which cluster it is; a JSON program does not say.
+    /// The sender's cluster. A JSON member names none.
     pub(crate) cluster: Option<ClusterId>,
 }

@@ -1,12 +1,8 @@
-//! Connections and the links that they make: how many, with whom, and what the seeds were told of them.
+//! The overlay: this peer's connections, links and dials, and its link reports to the seeds.
 //!
-//! *Owns.* What each connection is for, the links, the dials under way, how many links this life wants, and the links
-//! as the seeds were last told.
-//!
-//! *May read.* The context, and membership: only members are linked with.
-//!
-//! *Never.* Judges anybody. That a connection ended is returned; what that means is for others to say. Whom to leave
-//! alone it is told by whoever asks it to dial.
+//! This module reads the context and membership, because only members are linked. It never suspects a member. It
+//! returns the neighbour whose link ended, and the caller decides what that means. The caller also names the members
+//! that must not be dialled.
 
 mod dials;
 mod greeters;
@@ -32,73 +28,72 @@ use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
 
-/// The links of this peer, and what is to become one.
+/// This peer's links, and the connections and dials that may become links.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overlay {
-    /// How many links this life wants. 0 before it is admitted.
+    /// The target number of links for this incarnation. 0 before admission.
     wanted: usize,
-    /// One with an address at most, whichever life is there.
+    /// The links. There is at most one per address.
     links: BTreeMap<Address, Link>,
-    /// Invariant: those for links are the connections of all links, each once.
+    /// Invariant: the `Purpose::Link` entries are exactly the connections of all links.
     connections: BTreeMap<ConnectionId, Purpose>,
-    /// Others that may become links.
+    /// The inbound handshakes that wait for the view.
     greeters: Greeters,
-    /// And others, on which nothing but questions came so far. Thousands may ask, and nobody looks through them.
+    /// The connections that have carried only requests. There may be thousands, so no routine step scans them.
     asked_on: BTreeSet<ConnectionId>,
     dials: Dials,
-    /// How many links were ever made: the number of the last one.
+    /// The last link number assigned.
     links_made: u64,
     told: LinksTold,
 }
 
-/// A connection has become that of a link.
+/// The result of attaching a connection to a link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Linked {
-    /// With whom.
+    /// The neighbour.
     pub(crate) id: MemberId,
-    /// How it speaks.
+    /// The neighbour's encoding.
     pub(crate) wire: Wire,
     pub(crate) connection: ConnectionId,
-    /// Whether there was no link with it before.
+    /// Whether the link is new, as opposed to a changed connection.
     pub(crate) is_new: bool,
-    /// When our HELLO went out on it, if the other end's next frame, or its HELLO, answers that.
+    /// When this peer sent its `HELLO`, if the other end's `HELLO` or next frame answers it.
     pub(crate) greeted: Option<Instant>,
-    /// Whether it has just been answered.
+    /// Whether that answer has just arrived.
     pub(crate) is_answered: bool,
 }
 
 impl Overlay {
-    // ---- what is so ----
+    // ---- queries ----
 
-    /// How many links are wanted.
+    /// Returns the target number of links.
     pub(crate) fn wanted(&self) -> usize {
         self.wanted
     }
 
-    /// The links, in the order of their addresses.
+    /// Returns the links in address order.
     pub(crate) fn links(&self) -> impl ExactSizeIterator<Item = &Link> + '_ {
         self.links.values()
     }
 
-    /// Notes where this peer stands alone.
+    /// Sets or clears the health warning that this peer has no links.
     pub(crate) fn note_troubles(&self, cx: &mut Context, members: &Membership) {
         let others = members.view().len() > 1 && self.links.is_empty();
         let why = others.then(|| format!("the view has {} members", members.view().len()));
         cx.trouble("no link to any other peer", why);
     }
 
-    /// The link with whoever is at `address`.
+    /// Returns the link with the member at `address`.
     pub(crate) fn link_with(&self, address: Address) -> Option<&Link> {
         self.links.get(&address)
     }
 
-    /// The link that a connection belongs to, if it is a link's. None for strangers, and for those who are still
-    /// agreeing on a link.
+    /// Returns the link that owns `connection`, or `None` for any other connection, including a pending handshake.
     pub(crate) fn link_on(&self, connection: ConnectionId) -> Option<&Link> {
         match self.connections.get(&connection)? {
             Purpose::Link(address) => {
                 let link = self.links.get(address);
-                assert!(link.is_some(), "{connection:?} is for a link with {address}, which is not there");
+                assert!(link.is_some(), "{connection:?} belongs to a missing link with {address}");
                 link
             }
             Purpose::Greeting(..) => None,
@@ -107,12 +102,12 @@ impl Overlay {
 
     // ---- dialling ----
 
-    /// A new life begins: draws how many links it wants.
+    /// Samples the target number of links for a new incarnation.
     pub(crate) fn draw_wanted(&mut self, cx: &mut Context) {
         self.wanted = topology::wanted(cx.config.overlay, cx.config.max_neighbours, &mut cx.rng);
     }
 
-    /// Dials the first neighbours of a life, and says whom.
+    /// Dials the first neighbours of an incarnation and logs `NEIGHBOURS`.
     pub(crate) fn choose(
         &mut self,
         cx: &mut Context,
@@ -123,7 +118,7 @@ impl Overlay {
         cx.log(Line::new("NEIGHBOURS").with("wanted", self.wanted).list("chosen", chosen));
     }
 
-    /// Dials as many as are missing, but none that is to be left alone; returns whom.
+    /// Dials enough members to reach the link target, skipping the excluded ones. Returns the dialled addresses.
     pub(crate) fn dial_missing(
         &mut self,
         cx: &mut Context,
@@ -132,7 +127,7 @@ impl Overlay {
     ) -> Vec<Address> {
         let mut chosen = Vec::new();
         let missing = self.wanted.saturating_sub(self.links.len() + self.dials.len());
-        // In most steps nothing is: the members are gone through only where it matters.
+        // Usually no link is missing, so avoid scanning the view.
         if missing == 0 || self.dials.rests(cx.now, &mut cx.rng) {
             return chosen;
         }
@@ -154,8 +149,8 @@ impl Overlay {
         chosen
     }
 
-    /// The seeds found that the overlay has come apart, and whom to dial to join it again. Whom it does not know, or
-    /// is linked with already, it leaves: the order is repeated while the overlay is apart.
+    /// Dials `address` on the seeds' order, to repair a split overlay. Ignores an unknown, linked or already dialled
+    /// address, because the seeds repeat the order while the split lasts.
     pub(crate) fn repair(&mut self, cx: &mut Context, members: &Membership, address: Address) {
         let is_known = members.view().at(address).is_some() && address != cx.me;
         let is_busy = self.links.contains_key(&address) || self.dials.is_under_way(address);
@@ -165,23 +160,23 @@ impl Overlay {
     }
 
     fn dial(&mut self, cx: &mut Context, members: &Membership, address: Address, is_repair: bool) {
-        assert!(address != cx.me, "a peer dials itself, at {address}");
-        assert!(!self.links.contains_key(&address), "{address} is dialled and linked with already");
+        assert!(address != cx.me, "the peer dials its own address {address}");
+        assert!(!self.links.contains_key(&address), "dialled {address}, which is already linked");
         self.dials.begin(cx.now, address, is_repair);
         cx.want(Effect::Dial { address, wire: members.wire_of(address) });
     }
 
-    /// A dial has led to no connection. It is not dialled again at once: another member may take its place.
+    /// Blocks an address after a failed dial, so that another member can take its place.
     pub(crate) fn dial_failed(&mut self, now: Instant, address: Address) {
         self.dials.refused(now, address);
     }
 
-    /// Somebody new is at `address`: what the last one there did counts no longer.
+    /// Unblocks an address at which a new member has joined.
     pub(crate) fn forgive(&mut self, address: Address) {
         self.dials.forgive(address);
     }
 
-    /// Gives up the dials that took too long, and the connections on which a HELLO of ours was not answered.
+    /// Abandons the dials that timed out, and closes their unanswered handshakes.
     pub(crate) fn expire_dials(&mut self, cx: &mut Context) {
         for address in self.dials.expire(cx.now) {
             let greets =
@@ -195,8 +190,8 @@ impl Overlay {
 
     // ---- connections ----
 
-    /// A connection ended without a word, which is how the dead leave. Says LINK_DOWN and returns whose last
-    /// connection it was.
+    /// Handles a connection that ended without a `Close`, as a crashed peer's does. If it was a link's last connection,
+    /// logs `LINK_DOWN` and returns the neighbour.
     #[must_use]
     pub(crate) fn connection_ended(&mut self, cx: &mut Context, ended: ConnectionId) -> Option<MemberId> {
         match self.forget(ended)? {
@@ -214,8 +209,8 @@ impl Overlay {
         }
     }
 
-    /// The other end closed a connection on purpose. Returns whose last connection it was. Nobody is to be suspected
-    /// by that.
+    /// Handles a deliberate close by the other end. Returns the neighbour if that ended a link. The caller must not
+    /// suspect it.
     #[must_use]
     pub(crate) fn connection_closed(
         &mut self,
@@ -233,21 +228,19 @@ impl Overlay {
         }
     }
 
-    /// Some gossip was not sent on a link: it gets a new number, as if nothing had crossed it yet. Returns whether
+    /// Gives a link a new number after gossip was dropped on it, so that any rumor may cross it again. Returns whether
     /// it is a native link.
     #[must_use]
     pub(crate) fn count_anew(&mut self, connection: ConnectionId) -> bool {
         let Some(Purpose::Link(address)) = self.connections.get(&connection) else { return false };
         let link = self.links.get_mut(address);
-        let Some(link) = link else {
-            panic!("{connection:?} is for a link with {address}, which is not there")
-        };
+        let Some(link) = link else { panic!("{connection:?} belongs to a missing link with {address}") };
         self.links_made += 1;
         link.number = LinkNumber(self.links_made);
         link.wire == Wire::Native
     }
 
-    /// What came on a connection has no place between peers: it is closed. Returns whose last connection it was.
+    /// Closes a connection that broke the protocol. Returns the neighbour if that ended a link.
     #[must_use]
     pub(crate) fn turn_away(
         &mut self,
@@ -263,8 +256,8 @@ impl Overlay {
         }
     }
 
-    /// A connection of a link was closed by one of the two ends. Where it was the last one, the neighbour may be
-    /// leaving: to dial it again at once would be to suspect it.
+    /// Removes a deliberately closed connection from its link. If it was the last one, blocks the address: the
+    /// neighbour may be leaving, and a refused redial would raise a suspicion.
     fn link_closed(
         &mut self,
         cx: &mut Context,
@@ -278,42 +271,42 @@ impl Overlay {
         Some(id)
     }
 
-    /// A link has lost a connection; if it was the last one, the link goes, and whose it was is returned.
+    /// Removes a connection from its link. If it was the last one, removes the link and returns the neighbour.
     fn lose_connection(&mut self, address: Address, lost: ConnectionId) -> Option<MemberId> {
         let link = self.links.get_mut(&address);
-        let Some(link) = link else { panic!("{lost:?} was for a link with {address}, which is not there") };
+        let Some(link) = link else { panic!("{lost:?} belonged to a missing link with {address}") };
         if link.has_other_than(lost) {
             return None;
         }
         self.links.remove(&address).map(|link| link.id)
     }
 
-    /// The purpose is forgotten at once, for no end of that connection will be reported.
+    /// Closes a connection and forgets it immediately, because the shell does not report its end.
     fn close(&mut self, cx: &mut Context, connection: ConnectionId, reason: CloseReason) {
         self.forget(connection);
         cx.close(connection, reason);
     }
 
-    /// A connection is over; returns what it was for, if it was a link's or was to be.
+    /// Forgets a connection. Returns its purpose if it belonged to a link or an outbound handshake.
     fn forget(&mut self, connection: ConnectionId) -> Option<Purpose> {
         self.asked_on.remove(&connection);
         self.greeters.remove(connection);
         self.connections.remove(&connection)
     }
 
-    // ---- links that end by our own doing ----
+    // ---- closing links ----
 
-    /// This end gives a link up, and tells the other one why on all its connections.
+    /// Removes a link and closes all its connections with `reason`.
     fn unlink(&mut self, cx: &mut Context, address: Address, reason: &CloseReason) {
         let link = self.links.remove(&address);
-        let Some(link) = link else { panic!("there is no link with {address} to be given up: {reason}") };
+        let Some(link) = link else { panic!("cannot close the missing link with {address}: {reason}") };
         for connection in link.connections() {
             self.close(cx, connection, reason.clone());
         }
         cx.log(Line::new("LINK_DOWN").with("peer", address).show("cause", reason));
     }
 
-    /// A life is over: so is the link with it, and nobody is dialled where nobody is any more.
+    /// Closes the link with an ended member. Also ends any dial to its address, unless a successor is there.
     pub(crate) fn life_ended(&mut self, cx: &mut Context, members: &Membership, id: MemberId, epoch: Epoch) {
         if self.links.get(&id.address).is_some_and(|link| link.id == id) {
             self.unlink(cx, id.address, &CloseReason::Ended(epoch));
@@ -323,8 +316,8 @@ impl Overlay {
         }
     }
 
-    /// This peer is going, or is somebody else from now on: nothing stays but the count of links, for a number names a
-    /// link for ever.
+    /// Closes all connections when this peer stops or rejoins. Keeps only the link counter, because link numbers are
+    /// never reused.
     pub(crate) fn drop_everything(&mut self, cx: &mut Context, reason: &CloseReason) {
         for address in self.links.keys().copied().collect::<Vec<_>>() {
             self.unlink(cx, address, reason);
@@ -337,14 +330,14 @@ impl Overlay {
         *self = Overlay { links_made: self.links_made, ..Overlay::default() };
     }
 
-    // ---- what the seeds are told ----
+    // ---- link reports ----
 
-    /// The links, to be told to a seed that does not know them.
+    /// Builds a link report for a newly introduced seed.
     pub(crate) fn tale(&mut self) -> Links {
         self.told.tale(self.links.keys().copied())
     }
 
-    /// The links, if all seeds are to be told them now; they count as told.
+    /// Returns a link report for all seeds if one is due, and records it as sent.
     #[must_use]
     pub(crate) fn tale_due(&mut self, now: Instant) -> Option<Links> {
         self.told.due(self.links.keys()).filter(|at| now >= *at)?;
@@ -355,17 +348,17 @@ impl Overlay {
 
     // ---- time ----
 
-    /// When something is due, for a member or somebody who is none.
+    /// Returns the next deadline. Only a member sends link reports.
     pub(crate) fn deadline(&self, is_member: bool) -> Instant {
-        // What is told for the first time is told in the step that makes it news.
+        // The first report needs no deadline, because the step that changes the links sends it.
         let told = self.told.due(self.links.keys()).filter(|at| is_member && *at != Instant::START);
         self.greeters.deadline().min(self.dials.deadline()).min(told.unwrap_or(Instant::NEVER))
     }
 
-    /// Checks what must hold between steps.
+    /// Checks the invariants that hold between steps.
     ///
     /// # Panics
-    /// If it does not.
+    /// Panics if an invariant is broken.
     pub(crate) fn verify(&self) {
         let mut of_links: Vec<(ConnectionId, Address)> = self
             .links
@@ -381,19 +374,22 @@ impl Overlay {
                 Purpose::Greeting(..) => None,
             })
             .collect();
-        assert_eq!(of_links, for_links, "connections of links, and connections that are for links");
+        assert_eq!(of_links, for_links, "the links and the connection purposes must agree");
         let links = self.links.len();
-        assert!(links <= LINKS_MAX, "{links} links, {LINKS_MAX} are the most");
+        assert!(links <= LINKS_MAX, "{links} links; the limit is {LINKS_MAX}");
         for (address, link) in &self.links {
-            assert_eq!(link.id.address, *address, "the link of {address} is with another");
+            assert_eq!(link.id.address, *address, "the link stored under {address} has another address");
             let older = link.older.len();
-            assert!(link.wire == Wire::Json || older == 0, "native {address} has {older} connections more");
+            assert!(
+                link.wire == Wire::Json || older == 0,
+                "native link {address} has {older} extra connections"
+            );
         }
         let is_greeters = |asked: &ConnectionId| self.greeters.get(*asked).is_some();
         let mut of_others = self.greeters.connections().chain(self.asked_on.iter().copied());
         let is_both = of_others.any(|other| self.connections.contains_key(&other))
             || self.asked_on.iter().any(is_greeters);
-        assert!(!is_both, "a connection is for two things: {self:?}");
+        assert!(!is_both, "a connection has two purposes: {self:?}");
         self.greeters.verify();
         self.dials.verify();
     }

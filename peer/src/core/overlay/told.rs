@@ -1,26 +1,27 @@
-//! What the seeds were told of this peer's links.
+//! Schedules the reports of this peer's links to the seeds.
 
 use coterie_common::limits::SOFT_STATE_EVERY;
 use coterie_common::message::Links;
 use coterie_common::{Address, Instant};
 
-/// The links as the seeds were last told.
+/// The links last reported to all seeds, and the schedule of the next report.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LinksTold {
-    /// The number of that tale: what is told late, by way of another seed, does not undo what is newer.
+    /// The latest report's sequence number. It keeps a delayed report from overwriting a newer one.
     number: u64,
     links: Vec<Address>,
-    /// A seed was told others since, and would keep them: the next tale goes to all, even if it is as the last one.
+    /// Whether one seed has since received different links. The next report then goes to all seeds even if it is
+    /// unchanged.
     is_one_ahead: bool,
-    /// Not before then; the first links are told at once.
+    /// The earliest time of the next report. The first report is due immediately.
     next: Instant,
-    /// Whether a broken link has put the next tale off. Once: one after the other would put it off for ever.
+    /// Whether a broken link has postponed the next report. That happens once, so that repeated breaks cannot postpone
+    /// it forever.
     is_put_off: bool,
 }
 
 impl LinksTold {
-    /// These links, to be told to a seed: under a number of their own. Not counted as told: it goes to one seed, and
-    /// the others may know less.
+    /// Builds a report with a new sequence number. It does not count as sent, because it may go to only one seed.
     pub(super) fn tale(&mut self, links: impl Iterator<Item = Address>) -> Links {
         self.number += 1;
         let to: Vec<Address> = links.collect();
@@ -28,22 +29,21 @@ impl LinksTold {
         Links { number: self.number, to }
     }
 
-    /// When to tell all seeds these links, if they differ from those last told: at once the first time, later not
-    /// too often.
+    /// Returns when a report to all seeds is due, or `None` if they already have these links.
     pub(super) fn due<'a>(&self, links: impl Iterator<Item = &'a Address>) -> Option<Instant> {
         let is_news = self.is_one_ahead || !self.links.iter().eq(links);
         is_news.then_some(self.next)
     }
 
-    /// A link broke. The seeds may have a death to decide now, and hear of the link together with the one that replaces
-    /// it.
+    /// Postpones the next report after a link broke. The seeds may be busy with a death, and the report can then
+    /// include the replacement link.
     pub(super) fn link_broke(&mut self, now: Instant) {
         if now >= self.next && !std::mem::replace(&mut self.is_put_off, true) {
             self.next = now + SOFT_STATE_EVERY.get();
         }
     }
 
-    /// All seeds are told these.
+    /// Records that all seeds were sent `links`.
     pub(super) fn told(&mut self, now: Instant, links: &Links) {
         self.links = links.to.clone();
         self.is_one_ahead = false;
@@ -56,7 +56,7 @@ impl LinksTold {
 mod tests {
     use super::*;
 
-    /// A link came up and was closed a round trip later; between the two a seed was told of it, and kept it.
+    /// A link lasted one round trip, and one seed received a report of it in that time.
     #[test]
     fn what_one_seed_was_told_meanwhile_is_corrected() {
         let at = |port| Address::new([127, 0, 0, 1].into(), port);

@@ -1,27 +1,26 @@
-//! Whom to be linked with, and with how many: the sums.
+//! The distributions that determine how many neighbours a peer wants, and which.
 //!
-//! The number of neighbours a peer wants follows a power law, and whom it dials follows preferential attachment:
-//! together they make a scale-free overlay (Barabasi, Albert 1999), of small diameter and hard to break by
-//! random failures. Both sums stand alone here; the overlay only asks them.
+//! The link target follows a power law, and neighbours are chosen by preferential attachment. The result is a
+//! scale-free overlay (Barabasi, Albert 1999), which has a small diameter and tolerates random failures.
 //!
-//! Weighed and left out: an active view that is shuffled all the time (HyParView). It keeps the overlay random while
-//! members come and go; here seeds know every member, tell who is gone, and see when the overlay comes apart.
+//! There is no shuffled active view as in HyParView, which keeps an overlay random under churn. Here the seeds know
+//! every member, announce removals and detect a split overlay.
 
 use coterie_common::Address;
 use rand::{Rng, RngExt};
 
 use crate::core::config::OverlayKind;
 
-/// Shape of the Pareto distribution of wanted degrees. P(degree >= k) = k^-2.5, so degrees follow a power law of
-/// exponent 3.5; preferential attachment flattens that of the resulting degrees to between 2 and 3, where real
-/// networks lie. About one peer in sixteen wants three links or more.
+/// The shape of the Pareto distribution of link targets. P(degree >= k) = k^-2.5, which is a power law with exponent
+/// 3.5. Preferential attachment lowers the exponent of the resulting degrees to between 2 and 3, as in real networks.
+/// About one peer in sixteen wants three or more links.
 pub(super) const PARETO_SHAPE: f64 = 2.5;
 
-/// Fewest links that a peer wants by a power law, if it may have as many: with one, every second death would cut
-/// somebody off. With [`OverlayKind::Random`] a peer may want only one.
+/// The minimum link target under a power law, if `max_neighbours` allows it. With one link, every second death would
+/// isolate a peer. [`OverlayKind::Random`] may choose one.
 pub(super) const WANTED_MIN: usize = 2;
 
-/// How many neighbours a peer wants that may have `most`. Drawn once in a life.
+/// Samples a link target of at most `most`. A peer does this once per incarnation.
 pub(super) fn wanted(kind: OverlayKind, most: usize, rng: &mut impl Rng) -> usize {
     let drawn = match kind {
         OverlayKind::Pareto => pareto(PARETO_SHAPE, rng).max(WANTED_MIN as f64) as usize,
@@ -31,17 +30,16 @@ pub(super) fn wanted(kind: OverlayKind, most: usize, rng: &mut impl Rng) -> usiz
     drawn.min(most.max(1))
 }
 
-/// A sample of the Pareto distribution of scale 1, by inversion. The uniform number is above 0, so the power is
-/// finite.
+/// Samples the Pareto distribution of scale 1 by inversion. The uniform value is above 0, so the result is finite.
 fn pareto(shape: f64, rng: &mut impl Rng) -> f64 {
     let uniform: f64 = 1.0 - rng.random::<f64>();
     uniform.powf(-1.0 / shape)
 }
 
-/// A rank from 1 to `most`, rank k with weight 1/k.
+/// Samples a rank from 1 to `most`, where rank k has weight 1/k.
 fn zipf_rank(most: usize, rng: &mut impl Rng) -> usize {
     let harmonic: f64 = (1..=most).map(|k| 1.0 / k as f64).sum();
-    // The last rank takes what rounding leaves over.
+    // The last rank absorbs any rounding error.
     let mut left = rng.random::<f64>() * harmonic;
     let mut rank = 1;
     while rank < most && left >= 1.0 / rank as f64 {
@@ -51,8 +49,8 @@ fn zipf_rank(most: usize, rng: &mut impl Rng) -> usize {
     rank
 }
 
-/// One of `candidates`, each with its degree in the overlay. None if there is nobody to choose from. Degrees may be
-/// old: they move the odds, and exclude nobody.
+/// Chooses one of `candidates`, given with their degrees. Degrees may be stale, so they only weight the choice and
+/// exclude no candidate.
 pub(super) fn choose(
     kind: OverlayKind,
     candidates: &[(Address, u32)],
@@ -66,7 +64,7 @@ pub(super) fn choose(
         OverlayKind::Pareto => by_weight(candidates, rng),
         OverlayKind::Zipf => {
             let mut ranked: Vec<usize> = (0..candidates.len()).collect();
-            // The address decides between equals, so that one seed fixes the choice.
+            // Break ties by address, so that the RNG seed determines the choice.
             ranked.sort_by_key(|&i| (std::cmp::Reverse(candidates[i].1), candidates[i].0));
             ranked[zipf_rank(ranked.len(), rng) - 1]
         }
@@ -74,7 +72,7 @@ pub(super) fn choose(
     Some(candidates[index].0)
 }
 
-/// Preferential attachment: weight degree + 1, so that a newcomer without links can be chosen too.
+/// Samples an index by preferential attachment. The weight is degree + 1, so a peer without links can be chosen too.
 fn by_weight(candidates: &[(Address, u32)], rng: &mut impl Rng) -> usize {
     let total: u64 = candidates.iter().map(|(_, degree)| u64::from(*degree) + 1).sum();
     let mut left = rng.random_range(0..total);
@@ -97,22 +95,23 @@ mod tests {
     const PEERS: usize = 5_000;
     const CAP: usize = 1_000;
 
-    /// The exponent that makes `samples` likeliest, by golden-section search over the log-likelihood.
+    /// Returns the maximum-likelihood exponent of `samples`, by ternary search.
     fn likeliest(samples: &[usize], log_p: impl Fn(f64, usize) -> f64) -> f64 {
         let likelihood = |a: f64| samples.iter().map(|&k| log_p(a, k)).sum::<f64>();
         let mut low = 1.2_f64;
         let mut high = 6.0_f64;
         for _ in 0..60 {
             let third = (high - low) / 3.0;
-            match likelihood(low + third) < likelihood(high - third) {
-                true => low += third,
-                false => high -= third,
+            if likelihood(low + third) < likelihood(high - third) {
+                low += third;
+            } else {
+                high -= third;
             }
         }
         (low + high) / 2.0
     }
 
-    /// The Hurwitz zeta function, by Euler and Maclaurin's summation after 20 terms.
+    /// Approximates the Hurwitz zeta function by Euler-Maclaurin summation after 20 terms.
     fn hurwitz(a: f64, from: usize) -> f64 {
         let n = (from + 20) as f64;
         let head: f64 = (from..from + 20).map(|k| (k as f64).powf(-a)).sum();

@@ -1,4 +1,4 @@
-//! What a peer does when its seeds turn out to have another history than its view. `seeds/history` explains the check.
+//! Recovery when the seeds have a different history from this peer's view. `seeds/history` explains the check.
 
 use coterie_common::message::Roster;
 use coterie_common::{Ended, Epoch, Incarnation, Line, MemberId};
@@ -60,7 +60,7 @@ impl Peer {
         }
     }
 
-    /// Whether `seed` says that this member ended at an epoch at which the view still has it.
+    /// Returns whether `seed` reports that this member ended at an epoch at which the view still has it.
     pub(super) fn end_contradicts_view(&self, seed: SeedSlot, ended_at: Epoch) -> bool {
         self.membership.is_member()
             && ended_at <= self.membership.view().epoch
@@ -68,14 +68,14 @@ impl Peer {
             && self.seeds.is_newer_than_admission(seed)
     }
 
-    /// Whether a committed view contradicts this peer's. That needs no linearizable read: an old view of the same
-    /// history never does.
+    /// Returns whether a committed view contradicts this peer's. This needs no linearizable read, because an old view
+    /// of the same history never does.
     fn contradicts_view(&self, seed: SeedSlot, roster: &Roster, ended: &[Ended]) -> bool {
         let view = self.membership.view();
         !view.is_empty() && !self.seeds.is_verified(seed) && !view.is_consistent_with(&roster.view(), ended)
     }
 
-    /// Takes a whole view, and reports that changes were skipped if it replaces an earlier one.
+    /// Applies a whole view, and reports that changes were skipped if it replaces an earlier one.
     pub(super) fn take_whole(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
         let had_view = self.membership.view().epoch != Epoch(0);
         let from = self.seeds.name_of(seed);
@@ -102,7 +102,7 @@ impl Peer {
         ));
         if self.membership.is_member() {
             self.leave_links();
-            // All members rejoin at about the same time, so the pause is that of a crowd.
+            // All members rejoin at about the same time, so use the delay for a mass removal.
             let pause = self.membership.begin_anew(&mut self.cx, members);
             self.seeds.begin_anew(&mut self.cx);
             self.seeds.ask_after(self.cx.now + pause);

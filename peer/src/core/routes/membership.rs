@@ -1,4 +1,4 @@
-//! What this peer does to be a member, to be known as one by its seeds, and to be none any more.
+//! Joining the cluster, identifying this member to seeds, and leaving.
 
 use coterie_common::message::{CloseReason, OwnRequest, OwnWish, Pass, Registration, SessionMessage};
 use coterie_common::{Message, Refusal, Why};
@@ -8,8 +8,8 @@ use crate::core::effect::{Effect, SeedSlot};
 use crate::core::membership::LeaveDue;
 
 impl Peer {
-    /// The answer to a registration. A refusal of one that was given up meanwhile is passed over, for another may be
-    /// under way; and so is any answer to a peer that is a member already, or that was told to stop meanwhile.
+    /// Handles the answer to a registration. Ignores a rejection of an abandoned attempt, because another may be in
+    /// flight. Ignores any answer unless this peer is joining.
     pub(super) fn on_registered(&mut self, seed: SeedSlot, answer: Registration) {
         let admits = matches!(answer, Registration::Admitted { .. });
         if !self.seeds.registration_answered(seed, admits) || !self.membership.is_joining() {
@@ -24,13 +24,13 @@ impl Peer {
             }
             Registration::Admitted { incarnation, roster } => {
                 let cluster = self.seeds.cluster_of(seed);
-                let Some(cluster) = cluster else { panic!("it registered with a seed of no cluster") };
+                let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
                 self.check_admission(seed, incarnation, &roster);
                 self.membership.admitted(self.cx.now, cluster, incarnation);
                 let took_view = roster.epoch >= self.membership.view().epoch;
                 self.seeds.admitted(self.cx.now, seed, took_view);
                 self.seeds.note_own(&self.cx, cluster, seed);
-                // Each life draws anew; dialling waits until JOINED is said.
+                // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
                 self.overlay.draw_wanted(&mut self.cx);
                 self.take_whole(seed, roster.into_inner(), &[]);
             }
@@ -38,8 +38,8 @@ impl Peer {
         }
     }
 
-    /// Some refusals are for good, and end the process with their reason; for the others it asks again after a pause.
-    /// Who was a member is not ended by the word of one seed.
+    /// Exits if the rejection is final, and otherwise schedules a retry. A former member exits only after final
+    /// rejections from a majority of the seeds.
     fn on_refused(&mut self, seed: SeedSlot, refusal: &Refusal) {
         let is_final = !refusal.why.may_retry();
         if is_final && (!self.membership.was_member() || self.seeds.is_turned_away(seed)) {
@@ -48,18 +48,18 @@ impl Peer {
             return self.cx.want(Effect::Exit(Err(reason)));
         }
         if refusal.why == Why::Ended {
-            // Nothing can bring that life back, so asking again for it would be refused for ever.
+            // The seeds would reject an ended run ID forever.
             self.membership.take_another_life(&mut self.cx);
         }
         if refusal.why == Why::NoQuorum || is_final {
-            // A seed that reaches no majority cannot have anything decided; another one may.
+            // Another seed may have a quorum or a different answer.
             self.seeds.prefer_others(seed);
         }
         self.cx.warn(format!("not registered yet: {refusal}; retrying"));
         self.seeds.ask_later(&mut self.cx);
     }
 
-    /// What is due with the seeds and with this peer's own membership.
+    /// Does the due work for the sessions and for this peer's own membership.
     pub(super) fn settle_membership(&mut self) {
         if self.membership.is_stopped() {
             return;
@@ -74,7 +74,7 @@ impl Peer {
         if self.membership.is_joining() {
             self.settle_joining();
         } else {
-            // A member: sessions that were opened since the last step do not know it yet.
+            // New sessions do not know this member yet.
             self.introduce();
             self.seeds.note_troubles(&mut self.cx);
             self.overlay.note_troubles(&mut self.cx, &self.membership);
@@ -94,7 +94,7 @@ impl Peer {
         match self.membership.leave_due(self.cx.now) {
             LeaveDue::Nothing => {}
             LeaveDue::Ask { turn } => {
-                let Some(member) = self.membership.id() else { panic!("who is no member leaves") };
+                let Some(member) = self.membership.id() else { panic!("a leaving peer has no member ID") };
                 self.ask_for_itself(turn, OwnWish::Leave(member));
             }
             LeaveDue::GiveUp => self.finish(),
@@ -105,8 +105,7 @@ impl Peer {
         self.seeds.settle(&mut self.cx, self.membership.incarnation(), unwell);
     }
 
-    /// Asks to be registered, where a session is open and it is time; and says from time to time that it waits, for a
-    /// peer that cannot join looks like one that hangs.
+    /// Sends a registration when one is due. Also warns periodically, because a peer that cannot join appears to hang.
     fn settle_joining(&mut self) {
         if let Some(limit) = self.membership.gives_up_joining(&self.cx) {
             self.membership.stop();
@@ -125,7 +124,7 @@ impl Peer {
         if let Some(seed) = self.seeds.registration_due(&self.cx, self.membership.cluster()) {
             let view = self.membership.view();
             if !view.is_empty() {
-                // A life that was removed first learns how everything ended that it had in its view.
+                // A rejoining peer first learns how the members of its old view ended.
                 let missed = SessionMessage::ChangesSince(view.epoch);
                 self.show_pass(seed);
                 self.seeds.tell(&mut self.cx, seed, Message::Session(missed));
@@ -135,16 +134,16 @@ impl Peer {
         }
     }
 
-    /// `text`, and why the seeds are of no use, as far as that is known.
+    /// Appends to `text` the known reasons that the seeds are unavailable.
     fn with_reasons(&self, text: String) -> String {
         let reasons = self.seeds.reasons();
         if reasons.is_empty() { text } else { format!("{text}: {reasons}") }
     }
 
-    /// Tells the seeds that do not know it which member this is, and with whom it is linked. Links are told along
-    /// with the name, in full: what was told to others this seed may not have heard.
+    /// Sends this member's ID to each seed that does not know it. Includes all links, because that seed may have missed
+    /// earlier link reports.
     fn introduce(&mut self) {
-        let Some(member) = self.membership.id() else { panic!("who is no member introduces itself") };
+        let Some(member) = self.membership.id() else { panic!("a non-member introduces itself to a seed") };
         for seed in self.seeds.strangers() {
             let life = self.membership.life();
             let epoch = self.membership.view().epoch;
@@ -157,7 +156,8 @@ impl Peer {
         }
     }
 
-    /// A seed of a closed cluster tells strangers nothing, and may lag behind the log that has this peer in it.
+    /// Sends this peer's credentials in a secure cluster. A seed there answers only members, and may not have applied
+    /// this peer's join yet.
     fn show_pass(&mut self, seed: SeedSlot) {
         if self.cx.config.signs {
             let pass = Pass { member: Some(self.cx.me), token: self.cx.config.token.clone() };
@@ -165,9 +165,8 @@ impl Peer {
         }
     }
 
-    /// Two seeds are asked at once, where there are two: one may just have gone, or hang. The leader makes one entry of
-    /// it. With no session open nobody is asked, and the turn is spent: the next try, or the end of its time, follows
-    /// anyway.
+    /// Sends a leave or tag request to two seeds, because one may have just failed or hung. The leader merges the
+    /// duplicates. If no session is open, this attempt is lost and the caller retries or times out.
     fn ask_for_itself(&mut self, turn: usize, wish: OwnWish) {
         let open: Vec<SeedSlot> = self.seeds.open().collect();
         let request = SessionMessage::Own(OwnRequest::new(self.membership.key(), wish));
@@ -176,8 +175,7 @@ impl Peer {
         }
     }
 
-    /// The end, in order. Neighbours are told before the process ends, so that none of them takes the broken
-    /// connection for a death.
+    /// Shuts down gracefully. Closes each link with a reason first, so that no neighbour suspects this peer.
     pub(super) fn finish(&mut self) {
         self.overlay.drop_everything(&mut self.cx, &CloseReason::ShuttingDown);
         self.failure.all_links_gone();

@@ -1,11 +1,10 @@
-//! Which input goes where, and what follows from what.
+//! Dispatches inputs and connects the peer's modules.
 //!
-//! A peer's rooms do not know of each other's consequences: that a broken link becomes a suspicion, that a new view
-//! ends links, that a neighbour is told what it missed. All of that stands here, and nowhere else, in the order in
-//! which it happens; and only here are two of them changed in one breath.
+//! The modules do not know each other's consequences: a broken link raises a suspicion, a new view closes links, and a
+//! new link triggers gossip repair. Only this module applies those consequences and changes more than one module.
 //!
-//! Weighed and left out: events between rooms. They would hide who hears of what, and in which order; the order
-//! of effects is what the scripts compare.
+//! It uses direct calls instead of events, so the order of effects is visible in the code. The golden scripts compare
+//! that order.
 
 mod history;
 mod membership;
@@ -24,11 +23,11 @@ use super::effect::{Effect, Input};
 use super::failure::{Asker, ForSeeds, Raised};
 
 impl Peer {
-    /// Hands one input to those whom it concerns. What falls due by it is left to [`settle`](Self::settle), so that
-    /// it is done once, however it came about.
+    /// Dispatches one input. Work that becomes due is left to [`poll`](Self::poll), so that it runs once whatever
+    /// caused it.
     pub(super) fn take(&mut self, input: Input) {
         match input {
-            // What is due is done in every step.
+            // Every step polls, so these need no handler.
             Input::Start | Input::Wake => {}
             Input::Dialled { address, connection } => {
                 let linked = self.overlay.dialled(&mut self.cx, &self.membership, address, connection);
@@ -38,8 +37,7 @@ impl Peer {
             Input::Frame { connection, wire, message } => self.on_frame(connection, wire, message),
             Input::Ended { connection } => {
                 if let Some(id) = self.overlay.connection_ended(&mut self.cx, connection) {
-                    // Before the suspicion: its probe is to know that a connection broke, and give another one less
-                    // time to open.
+                    // Record the break first, because it shortens the connect timeout of the suspicion's probe.
                     self.failure.link_broke(self.cx.now, id);
                     self.suspect(id, Cause::ConnectionLost);
                 }
@@ -64,7 +62,7 @@ impl Peer {
                 let has_seed = self.seeds.may_report(self.cx.now);
                 let found = (finding, host);
                 if self.failure.probed(&mut self.cx, &self.membership, has_seed, target, found) {
-                    // It was left alone, for others reached it; now it is proved dead.
+                    // The member was cooling down, but this probe proves that it is dead.
                     self.suspect(target, Cause::ConnectRefused);
                 }
             }
@@ -82,8 +80,8 @@ impl Peer {
             }
             Input::Carry(tags) => self.membership.carry(self.cx.now, tags),
             Input::Stop => {
-                // Who is no member has nobody to ask. A registration that is under way may still be decided; then the
-                // seeds find that member absent.
+                // A joining peer exits immediately. If its registration still commits, the seeds later find the member
+                // absent.
                 if self.membership.leave(self.cx.now) {
                     self.finish();
                 }
@@ -91,15 +89,13 @@ impl Peer {
         }
     }
 
-    /// Does everything that has fallen due. It stands behind each input. Membership comes first, for it says whether
-    /// there is anything left to do for the others.
+    /// Does all due work. Runs after every input. Membership goes first because it may stop the peer.
     pub(super) fn settle(&mut self) {
         self.settle_membership();
         if self.membership.is_stopped() {
-            // Everything else belongs to somebody who takes part.
             return;
         }
-        // A suspicion that is dropped may leave a link to be replaced; a link that is silent starts a suspicion.
+        // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
         self.settle_suspicions();
         self.settle_links();
         self.settle_suspicions();
@@ -110,20 +106,20 @@ impl Peer {
         }
     }
 
-    // ---- suspects ----
+    // ---- suspicions ----
 
-    /// All ways to a suspicion lead through here: a broken connection, a refused dial, pings that were missed.
+    /// Raises a suspicion and starts this peer's probe. Every cause of a suspicion passes through here.
     fn suspect(&mut self, id: MemberId, cause: Cause) {
         let asker = match self.failure.suspect(&mut self.cx, &self.membership, id, cause) {
             Raised::Nothing => return,
             Raised::Suspicion => Asker::Oneself,
             Raised::Question => Asker::Proof,
         };
-        // Where it cannot begin, a suspicion tries again by itself.
+        // If the probe cannot start, the suspicion retries it.
         let _ = self.failure.probe(&mut self.cx, &self.membership, &self.overlay, (id, cause), asker);
     }
 
-    /// Whether a seed can be told is checked only once: no suspicion changes that.
+    /// Advances every suspicion and sends its hints and reports to the seeds.
     fn settle_suspicions(&mut self) {
         let may_report = self.seeds.may_report(self.cx.now);
         for id in self.failure.suspects(self.cx.now) {
@@ -142,9 +138,9 @@ impl Peer {
         }
     }
 
-    // ---- words ----
+    // ---- broadcasts ----
 
-    /// On behalf of an observer, if `via` names one.
+    /// Broadcasts `content`, on behalf of an observer if `via` names one.
     fn say(&mut self, content: Bytes, via: Option<String>) {
         self.gossip.say(&mut self.cx, &self.membership, &self.overlay, content, via);
     }

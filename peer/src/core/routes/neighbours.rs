@@ -1,7 +1,6 @@
-//! From neighbours and strangers: connections, frames, links.
+//! Handles connections, frames and links from other peers and from non-members.
 //!
-//! A connection belongs to a link only after a HELLO that the view bears out, and a vote counts only if it was asked
-//! for.
+//! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
 
 use coterie_common::message::{Cause, CloseReason, LinkMessage, SessionMessage};
 use coterie_common::{Address, Epoch, MemberId, Message, Wire};
@@ -12,16 +11,16 @@ use crate::core::effect::{ConnectionId, DialFailure, SeedSlot};
 use crate::core::failure::Question;
 use crate::core::overlay::{Hello, Linked};
 
-/// By which way something about a suspect came.
+/// The connection on which a link message arrived.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Channel {
-    /// On a connection that somebody opened to be linked, or to ask.
+    /// A link's connection or any inbound connection.
     Connection(ConnectionId),
-    /// On one that this peer opened to ask this juror one question.
+    /// A connection that this peer opened to send one vote request to this juror.
     Asked(Address),
 }
 
-/// Who answers is told by the connection. The responder that the message names could be anybody.
+/// Identifies a juror by its connection, because the responder named in a message could be forged.
 fn asked_juror<N>(channel: Channel, link: Option<(Address, N, ConnectionId)>) -> Option<Address> {
     match channel {
         Channel::Asked(juror) => Some(juror),
@@ -30,11 +29,11 @@ fn asked_juror<N>(channel: Channel, link: Option<(Address, N, ConnectionId)>) ->
 }
 
 impl Peer {
-    /// A frame of a connection, be it of a link, of a stranger, or of one that is still agreeing on a link.
+    /// Handles a frame on any connection other than a session.
     pub(super) fn on_frame(&mut self, connection: ConnectionId, wire: Wire, message: Message) {
-        // Any frame is a sign of life.
+        // Any frame shows that the neighbour is alive.
         if let Some(link) = self.overlay.link_on(connection) {
-            // A PONG says more than any other frame: which life it is that speaks.
+            // Only a `PONG` also proves which run ID is answering.
             let pong = match &message {
                 Message::Pong { nonce, life, .. } => Some((*nonce, *life)),
                 Message::Ping { .. }
@@ -50,11 +49,11 @@ impl Peer {
         }
         match message {
             Message::Ping { nonce } => {
-                // Strangers are answered too, for so a seed or a juror probes this peer.
+                // Answer non-members too, because seeds and jurors probe this way.
                 self.overlay.note_question(connection);
                 self.cx.send(connection, self.membership.pong(nonce, self.takes_part()));
             }
-            // All that it says was heard above.
+            // Already handled above.
             Message::Pong { .. } => {}
             Message::Close(reason) => self.on_close(connection, &reason),
             Message::Link(LinkMessage::Hello { address, life, incarnation, mending, cluster }) => {
@@ -74,7 +73,7 @@ impl Peer {
             Message::Session(_) | Message::Mesh(_) | Message::Log(_) => {
                 self.cx.count("frames_out_of_place");
                 let reason = CloseReason::Protocol("this is a peer, not a seed".to_owned());
-                // It was closed on purpose, so that neighbour is not suspected.
+                // This peer closes the connection deliberately, so it raises no suspicion.
                 if let Some(id) = self.overlay.turn_away(&mut self.cx, connection, &reason) {
                     self.failure.link_gone(id);
                 }
@@ -82,22 +81,22 @@ impl Peer {
         }
     }
 
-    /// A link came up, or has another connection: it is watched, and told what was said lately.
+    /// Starts monitoring a new or reconnected link, and offers it the recent rumors.
     pub(super) fn on_linked(&mut self, linked: Option<Linked>) {
         let Some(linked) = linked else {
-            // The connection made no link: it waits, or was turned away with a reason.
+            // The handshake is pending or was rejected.
             return;
         };
-        // First, so that there is a detector before anything can be heard on the link.
+        // Create the detector before any frame can arrive on the link.
         self.failure.linked(&mut self.cx, &linked);
         if linked.wire == Wire::Native {
-            // A JSON program has no word for it.
+            // The JSON protocol has no gossip repair.
             self.gossip.tell_recent(&mut self.cx, linked.connection);
         }
     }
 
-    /// A dial came to nothing. Only a refusal speaks against the member: whoever cannot be reached may be cut off
-    /// from this peer alone, and is dialled again later.
+    /// Handles a failed dial. Only a refused connection raises a suspicion. An unreachable member may be cut off from
+    /// this peer alone, and is redialled later.
     pub(super) fn on_dial_failed(&mut self, address: Address, failure: DialFailure) {
         self.overlay.dial_failed(self.cx.now, address);
         let member = self.membership.view().at(address).map(|m| m.id);
@@ -106,7 +105,7 @@ impl Peer {
         }
     }
 
-    /// The other end closed a connection and says why. That is no sign of death, so nobody is suspected by it.
+    /// Handles a deliberate close by the other end. It raises no suspicion.
     fn on_close(&mut self, connection: ConnectionId, reason: &CloseReason) {
         if let Some(id) = self.overlay.connection_closed(&mut self.cx, connection, reason) {
             self.failure.link_gone(id);
@@ -116,18 +115,19 @@ impl Peer {
         }
     }
 
-    /// Somebody says this life is over. Only the seeds are believed; they are asked for what we missed.
+    /// Handles another peer's claim that this member has ended. Only seeds are trusted, so this schedules a request for
+    /// missed changes.
     fn check_own_end(&mut self, epoch: Epoch, me: MemberId) {
-        // Otherwise the view has taken that end in already, or it was of the incarnation before this one.
+        // Otherwise the view already covers that epoch, or the claim is about an earlier incarnation.
         if epoch > self.membership.view().epoch && epoch.0 > me.incarnation.0 {
             self.overlay.said_to_have_ended();
         }
     }
 
-    /// Asks a seed for what this peer was not told. There may be none that knows it: then the next one tells.
+    /// Requests missed changes from one seed. If no seed knows this member, the next session delivers them.
     fn ask_for_news(&mut self) {
         let ask = SessionMessage::ChangesSince(self.membership.view().epoch);
-        // Any of them: the one that was asked last may be gone, or behind.
+        // Choose at random, because the previous seed may be down or lagging.
         let seeds: Vec<SeedSlot> = self.seeds.introduced().collect();
         let seed = seeds.choose(&mut self.cx.rng).copied();
         if let Some(seed) = seed {
@@ -135,22 +135,22 @@ impl Peer {
         }
     }
 
-    /// Everything between peers that is not about the connection itself.
+    /// Handles a vote request, vote, round-trip query or gossip message.
     pub(super) fn on_link_message(&mut self, channel: Channel, message: LinkMessage) {
         let connection = match channel {
             Channel::Connection(connection) => Some(connection),
             Channel::Asked(_) => None,
         };
         let link = connection.and_then(|c| self.overlay.link_on(c));
-        // Copied out, so that the overlay may be changed below.
+        // Copy the fields to release the borrow of the overlay.
         let link = link.map(|link| (link.id.address, link.number, link.connection));
         match (message, link) {
-            // Neither yes nor no: the incarnation is one of another log.
+            // Do not vote, because the incarnation refers to another cluster's Raft log.
             (LinkMessage::SuspectRequest { cluster, .. }, _) if self.membership.is_of_another(cluster) => {
                 self.cx.count("requests_of_other_clusters");
             }
             (LinkMessage::SuspectRequest { suspect, cause, requester, .. }, _) => {
-                // There is nowhere to answer on a connection that this peer opened to ask: it is passed over.
+                // A connection opened for this peer's own vote request cannot carry an answer.
                 if let Some(connection) = connection {
                     self.overlay.note_question(connection);
                     let question = Question { connection, requester, suspect };
@@ -194,14 +194,14 @@ impl Peer {
         }
     }
 
-    /// What waits for time on links and connections, in this order: who is to be let in, who was silent, what was
-    /// dialled in vain. Only then is it known how many links are missing.
+    /// Polls pending handshakes, silent links and expired dials, then dials replacements. The number of missing links
+    /// is known only after the first three.
     pub(super) fn settle_links(&mut self) {
         for connection in self.overlay.hellos_to_judge(self.cx.now, &self.membership) {
             let released = self.overlay.settle_hello(&mut self.cx, &self.membership, connection);
             if let Some(released) = released {
                 self.on_linked(released.linked);
-                // Of one that was turned away they belong to no link any more, and are counted as out of place.
+                // If the handshake was rejected, these rumors have no link and count as out of place.
                 for rumor in released.rumors {
                     self.on_link_message(Channel::Connection(connection), LinkMessage::Gossip(rumor));
                 }
@@ -212,8 +212,8 @@ impl Peer {
         }
         for (id, cause) in self.failure.silent_links(&mut self.cx, &self.overlay) {
             self.suspect(id, cause);
-            // There may be too many suspicions, or it is in its cool-down. A detector that has said so does nothing
-            // more until a frame comes: it is made to look again.
+            // A cool-down or the suspicion limit may have suppressed the suspicion. Restart the detector, because it
+            // would otherwise stay idle until the next frame.
             if !self.failure.is_suspected(id) {
                 self.failure.look_again(self.cx.now, id);
             }
@@ -222,14 +222,14 @@ impl Peer {
         if !self.membership.is_member() {
             return;
         }
-        // Before that, the first neighbours are chosen all at once.
+        // The first neighbours are chosen together when `JOINED` is logged.
         if self.membership.is_announced() {
             let now = self.cx.now;
             let leave_alone = |id| self.failure.leaves_alone(now, id);
             self.overlay.dial_missing(&mut self.cx, &self.membership, leave_alone);
         }
         if let Some(links) = self.overlay.tale_due(self.cx.now) {
-            // Whoever is introduced later is told all links then, so none can miss this.
+            // A seed that is introduced later receives all links then, so none misses this report.
             self.seeds.tell_all(&mut self.cx, &SessionMessage::Neighbours(links));
         }
     }

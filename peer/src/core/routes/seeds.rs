@@ -1,7 +1,7 @@
-//! From seeds: the view, and what it changes.
+//! Handles messages from seeds, and applies view changes to the other modules.
 //!
-//! A seed's word about the cluster is taken as the log's: it tells nothing before it is committed. What two seeds say
-//! may overlap or come late, so everything is held against the epoch that is known already.
+//! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
+//! arrive late, so each is compared with the view's epoch.
 
 use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
@@ -12,13 +12,13 @@ use crate::core::membership::{News, begun_by, ended_by};
 use crate::core::seeds::Followed;
 
 impl Peer {
-    /// Any frame but a close shows that the seed is there, before it is asked what it says.
+    /// Handles a frame on a session. Any frame except a close shows that the seed is alive.
     pub(super) fn on_session(&mut self, seed: SeedSlot, message: Message) {
         if !matches!(message, Message::Close(_)) {
-            // A seed that does nothing but close is dialled less and less often.
+            // A close must not reset the backoff, or a seed that only closes would be redialled rapidly.
             self.seeds.heard(&self.cx, seed);
         }
-        // Only a ready PONG shows that a seed can have something decided: other frames come from any seed.
+        // Only a ready `PONG` shows that the seed has a quorum.
         let was_served = self.seeds.is_served(self.cx.now);
         if let (Some(own), Message::Pong { ready: true, .. }) = (self.membership.cluster(), &message) {
             self.seeds.note_own(&self.cx, own, seed);
@@ -46,8 +46,8 @@ impl Peer {
         }
     }
 
-    /// A seed has closed the session. The reason matters in two cases: this member has ended, or the seed is of another
-    /// cluster.
+    /// Handles a seed's close. The reason may show that this member has ended, that the seed belongs to another
+    /// cluster, or that it is at capacity.
     fn on_session_closed(&mut self, seed: SeedSlot, reason: &CloseReason) {
         if let CloseReason::OtherCluster(cluster) | CloseReason::Succeeded(cluster) = reason {
             return self.on_greeted_by(seed, (*cluster, matches!(reason, CloseReason::Succeeded(_))));
@@ -71,16 +71,14 @@ impl Peer {
         }
     }
 
-    /// A seed has said of which cluster it is. One of another cluster is not listened to: no number of its log means
-    /// anything here.
+    /// Records a seed's cluster ID. Closes the session if it is another cluster, because its epochs are not comparable.
     fn on_greeted_by(&mut self, seed: SeedSlot, (cluster, goes_on): (ClusterId, bool)) {
         if self.seeds.greeted_by(&mut self.cx, self.membership.cluster(), seed, (cluster, goes_on)) {
             self.seeds.close(&mut self.cx, seed, &format!("belongs to another cluster, {cluster}"));
         }
     }
 
-    /// What a seed may say to a peer. All other messages of sessions are named too, so that a new one cannot be
-    /// forgotten here.
+    /// Dispatches a session message. The match has no wildcard, so a new message cannot be overlooked.
     fn on_session_message(&mut self, seed: SeedSlot, message: SessionMessage) {
         match message {
             SessionMessage::Cluster(Some(cluster)) => self.on_greeted_by(seed, (cluster, false)),
@@ -106,7 +104,7 @@ impl Peer {
             SessionMessage::Seeds { since, seeds, .. } => self.seeds.follow_list(&mut self.cx, since, &seeds),
             SessionMessage::SilenceMax(limit) => self.seeds.bears(&mut self.cx, seed, limit),
             SessionMessage::TagsRefused { tags, refusal } => {
-                // It may wish for others by now.
+                // The desired tags may have changed since the request.
                 if self.membership.tags_refused(self.cx.now, &tags) {
                     self.cx.want(Effect::TagsRefused { tags, why: refusal.to_string() });
                 }
@@ -147,11 +145,11 @@ impl Peer {
         }
     }
 
-    /// Changes that follow on what this peer knows are taken; where some are missing between, they are asked for.
+    /// Applies changes that continue the view. If there is a gap, requests the missing changes instead.
     fn on_changes(&mut self, seed: SeedSlot, previous: Epoch, epoch: Epoch, changes: Vec<Change>) {
         let known = self.membership.view().epoch;
         if previous > known {
-            // Nothing is taken out of order: a life could seem to be there that ended in between.
+            // Applying them out of order could keep a member that ended in the gap.
             self.cx.count("session_gaps");
             let ask = SessionMessage::ChangesSince(known);
             return self.seeds.tell(&mut self.cx, seed, Message::Session(ask));
@@ -162,15 +160,15 @@ impl Peer {
 
     // ---- the view ----
 
-    /// What a newer view ends and begins, in the order of the log. The view itself is the new one already.
+    /// Propagates view changes to the other modules, in log order. The view itself is already updated.
     pub(super) fn on_news(&mut self, news: Option<News>) {
-        let Some(news) = news.filter(|news| !news.changes().is_empty()) else { return }; // a view that is not newer
+        let Some(news) = news.filter(|news| !news.changes().is_empty()) else { return };
         for change in news.changes() {
             if let Some(id) = ended_by(change) {
                 self.purge(id, change, &news);
             }
             if let Some(new) = begun_by(change) {
-                // Somebody new may be dialled at once, whatever the one before it refused.
+                // A new member does not inherit the dial backoff of its address.
                 self.overlay.forgive(new.address);
             }
         }
@@ -181,14 +179,14 @@ impl Peer {
             Some((end.epoch, me.incarnation, news.ended()))
         });
         self.cx.want(Effect::Changed { epoch: self.membership.view().epoch, changes: news.into_changes() });
-        // Last: the ends of others are told by the life that knew them.
+        // Do this last, so that the old incarnation still reports the other removals.
         if let Some((epoch, incarnation, together)) = removal {
             self.on_removed(epoch, incarnation, together);
         }
     }
 
-    /// A life is over: it goes from every table. The overlay goes before the failure detector, for a detector lasts
-    /// as long as its link.
+    /// Removes an ended member from every module. The overlay goes before failure detection, because a detector must
+    /// exist as long as its link.
     fn purge(&mut self, id: MemberId, change: &Change, news: &News) {
         if let Event::Died(..) = change.event {
             self.cx.note_death(id);
@@ -198,8 +196,8 @@ impl Peer {
         self.failure.life_ended(&mut self.cx, id);
     }
 
-    /// This peer, alive, has been removed: it comes back as another life; unless it was about to leave anyway. Nobody
-    /// is argued with: what the log says is so, though it was wrong about this peer.
+    /// Handles this peer's own removal. It rejoins with a new run ID, or exits if it was leaving. It accepts the
+    /// committed removal even if that was a false positive.
     pub(super) fn on_removed(&mut self, epoch: Epoch, incarnation: Incarnation, together: usize) {
         if self.membership.is_leaving() {
             return self.finish();
@@ -207,22 +205,21 @@ impl Peer {
         self.membership.say_declared_dead(&mut self.cx, incarnation, epoch);
         self.leave_links();
         let pause = self.membership.begin_anew(&mut self.cx, together);
-        // Sessions stay open. Only what they know of this peer is over.
+        // The sessions stay open, but the seeds must learn the new member ID.
         self.seeds.forget_introductions(&mut self.cx);
         self.seeds.ask_after(self.cx.now + pause);
         self.gossip.begin_anew();
     }
 
-    /// Links first, then what was watched on them.
+    /// Closes all links, then resets failure detection.
     pub(super) fn leave_links(&mut self) {
         self.overlay.drop_everything(&mut self.cx, &CloseReason::Rejoining);
         self.failure.all_links_gone();
         self.failure.begin_anew(&mut self.cx);
     }
 
-    /// The seeds have begun anew, without the log that admitted this peer: it joins their cluster, as somebody else. Or
-    /// their cluster goes on for its own: then it stays who it is, with its links and its view, until they tell
-    /// otherwise.
+    /// Moves to another cluster. If that cluster is the successor of this peer's, the peer keeps its incarnation, links
+    /// and view. Otherwise the seeds bootstrapped again, and the peer joins as a new member.
     pub(super) fn follow(&mut self, Followed { cluster, goes_on, .. }: Followed) {
         if goes_on {
             self.membership.go_on_in(&mut self.cx, cluster);
@@ -230,7 +227,7 @@ impl Peer {
         }
         if self.membership.is_member() {
             self.leave_links();
-            // It comes at once: nobody was wrong about it.
+            // Skip the rejoin delay, because this was not a false removal.
             let _ = self.membership.begin_anew(&mut self.cx, 0);
         }
         self.membership.follow(&mut self.cx, cluster);

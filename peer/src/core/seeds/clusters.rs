@@ -1,9 +1,9 @@
-//! Of which cluster each seed is, and which of them this peer belongs to.
+//! Tracks each seed's cluster ID, and decides which cluster this peer joins or follows.
 //!
-//! A seed list may be wrong, and seeds may begin anew with empty disks. So a peer holds no number of one cluster's log
-//! against another's: each seed names its cluster before anything else. A line of the list that is of another cluster
-//! is reported and not used; where a majority of the list names another one, and nobody is left of this peer's own who
-//! can have anything decided, it follows them.
+//! A seed list may be wrong, and seeds may bootstrap again with empty disks. Epochs of different clusters must never be
+//! compared, so each seed names its cluster first. A seed of another cluster causes a warning and is not used. If a
+//! majority of the list names another cluster and this peer's own has no reachable quorum, the peer follows that
+//! majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,77 +14,77 @@ use coterie_common::{Instant, majority};
 
 use crate::core::effect::SeedSlot;
 
-/// So long after the first seed has named its cluster, whoever wants to join waits for a majority of the list to name
-/// the same: the first to answer may be in the list by mistake, and the others may be starting. A guess.
+/// How long after the first answer a joining peer waits for a majority of the list to name one cluster. The first seed
+/// may be listed by mistake while the others are still starting (a guess).
 const OTHERS_ANSWER: Knob<Duration> = Knob::new("OTHERS_ANSWER", Duration::from_secs(3));
 
-/// What the seeds said of their clusters.
+/// The cluster IDs that the seeds have named.
 #[derive(Clone, Debug)]
 pub(super) struct Clusters {
-    /// What each said last. It stays when the session ends.
-    named: BTreeMap<SeedSlot, Named>,
-    /// Those of another cluster that the operator was told of.
+    /// Each seed's latest claim. It outlives the session.
+    claims: BTreeMap<SeedSlot, Named>,
+    /// The seeds of other clusters that the operator was warned about.
     reported: BTreeSet<(SeedSlot, ClusterId)>,
-    /// When the first of those that are there named its cluster.
+    /// When the first of the connected seeds named its cluster.
     first: Option<Instant>,
-    /// When a seed of this peer's own cluster was last heard that can have something decided.
-    own_heard: Instant,
-    /// If `own_heard` is this long ago, the peer follows others: as long as a session may be silent, longer than
-    /// an election.
+    /// When a seed of this peer's cluster last showed that it has a quorum.
+    last_own_quorum: Instant,
+    /// How long after `last_own_quorum` the peer may follow another cluster. It equals the session timeout, which is
+    /// longer than an election.
     own_unheard: Duration,
 }
 
-/// What a seed said of its cluster.
+/// A seed's statement of its cluster.
 #[derive(Clone, Copy, Debug)]
 struct Named {
     cluster: ClusterId,
-    /// The cluster of this peer, if the seed's goes on for that one, by an operator's word.
+    /// This peer's cluster, if an operator recovered it as the seed's cluster.
     goes_on_for: Option<ClusterId>,
     at: Instant,
 }
 
-/// Another cluster that this peer follows.
+/// A pending move to another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Followed {
-    /// Which.
+    /// The new cluster.
     pub(crate) cluster: ClusterId,
-    /// Whether it goes on for the former one, and has its members.
+    /// Whether the new cluster was recovered from the old one and keeps its members.
     pub(crate) goes_on: bool,
-    /// From when on.
+    /// The earliest time of the move.
     from: Instant,
 }
 
 impl Followed {
-    /// Whether it is time.
+    /// Returns whether the move is due.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         now >= self.from
     }
 
-    /// When it is time.
+    /// Returns when the move is due.
     pub(crate) fn due(&self) -> Instant {
         self.from
     }
 }
 
 impl Clusters {
-    /// Nobody has said anything.
+    /// Creates a table without claims.
     pub(super) fn new(own_unheard: Duration) -> Self {
-        let named = BTreeMap::new();
+        let claims = BTreeMap::new();
         let reported = BTreeSet::new();
-        Clusters { named, reported, first: None, own_heard: Instant::START, own_unheard }
+        Clusters { claims, reported, first: None, last_own_quorum: Instant::START, own_unheard }
     }
 
-    /// Seeds may be silent for so long from now on.
+    /// Sets how long the peer waits for its own cluster before it follows another.
     pub(super) fn bear(&mut self, silence: Duration) {
         self.own_unheard = silence;
     }
 
-    /// What a seed said last.
+    /// Returns the cluster that a seed last named.
     pub(super) fn of(&self, seed: SeedSlot) -> Option<ClusterId> {
-        self.named.get(&seed).map(|named| named.cluster)
+        self.claims.get(&seed).map(|named| named.cluster)
     }
 
-    /// A seed has named its cluster.
+    /// Records the cluster that a seed named.
     pub(super) fn name(
         &mut self,
         at: Instant,
@@ -92,34 +92,34 @@ impl Clusters {
         cluster: ClusterId,
         goes_on_for: Option<ClusterId>,
     ) {
-        assert_ne!(goes_on_for, Some(cluster), "{seed:?} is of a cluster that goes on for itself");
+        assert_ne!(goes_on_for, Some(cluster), "the cluster of {seed:?} is its own successor");
         self.first.get_or_insert(at);
-        self.named.insert(seed, Named { cluster, goes_on_for, at });
+        self.claims.insert(seed, Named { cluster, goes_on_for, at });
     }
 
-    /// Whether the operator is still to be told that a seed is of that cluster, and not of this peer's; counts as told.
+    /// Records a warning that `seed` belongs to another cluster. Returns whether it is the first for this pair.
     #[must_use]
     pub(super) fn report(&mut self, seed: SeedSlot, cluster: ClusterId) -> bool {
         self.reported.insert((seed, cluster))
     }
 
-    /// Somebody of this peer's own cluster was heard, or the peer has another one from now on.
+    /// Records that this peer's cluster has a quorum, or that the peer has just changed clusters.
     pub(super) fn own_heard(&mut self, now: Instant) {
-        self.own_heard = now;
+        self.last_own_quorum = now;
     }
 
-    /// Whether somebody of this peer's own cluster was heard lately that can have something decided.
+    /// Returns whether a seed of this peer's cluster recently showed that it has a quorum.
     pub(super) fn can_decide(&self, now: Instant) -> bool {
-        now < self.own_heard + self.own_unheard
+        now < self.last_own_quorum + self.own_unheard
     }
 
-    /// No seed is there any more: whoever comes next is the first again.
+    /// Restarts the wait for a majority after the last session was lost.
     pub(super) fn nobody_is_there(&mut self) {
         self.first = None;
     }
 
-    /// The cluster to join, for a peer without one: the one that a majority of all `seeds` names or, some time
-    /// after the first answer, the one that most connected seeds name. None while two have equally many.
+    /// Returns the cluster for a new peer to join: the one that a majority of all `seeds` names or, after
+    /// `MAJORITY_WAIT`, the one that most connected seeds name. Returns `None` on a tie.
     pub(super) fn to_join(
         &self,
         now: Instant,
@@ -144,33 +144,33 @@ impl Clusters {
         counts
     }
 
-    /// When the wait for other seeds ends, if it has not yet.
+    /// Returns when the wait for a majority ends, or `Instant::NEVER` if none is running.
     pub(super) fn settles(&self, now: Instant) -> Instant {
         let at = self.first.map(|first| first + OTHERS_ANSWER.get()).filter(|at| now < *at);
         at.unwrap_or(Instant::NEVER)
     }
 
-    /// Whether these are of more than one.
+    /// Returns whether `seeds` name more than one cluster.
     pub(super) fn are_several(&self, seeds: impl Iterator<Item = SeedSlot>) -> bool {
         let mut clusters = seeds.filter_map(|seed| self.of(seed));
         clusters.next().is_some_and(|first| clusters.any(|other| other != first))
     }
 
-    /// Whether no seed has named another one: so it is in nearly every step of every peer.
+    /// Returns whether every claim names `own`, which is the usual case.
     pub(super) fn are_all(&self, own: ClusterId) -> bool {
-        self.named.values().all(|named| named.cluster == own)
+        self.claims.values().all(|named| named.cluster == own)
     }
 
-    /// The other cluster that a peer of `own` follows, by what these seeds named lately: that which a majority names,
-    /// or that which goes on for its own. The latter may have one seed alone, and it is no mistake in a list.
+    /// Returns the cluster that a member of `own` should follow: a successor of `own`, or one that a majority of
+    /// `seeds` recently named. One seed is enough for a successor, because that claim cannot come from a wrong list.
     pub(super) fn to_follow(&self, now: Instant, own: ClusterId, seeds: &[SeedSlot]) -> Option<Followed> {
-        // Seeds that turn a peer away are tried again every two seconds: what was said long before is not so any more.
+        // The peer redials such seeds every two seconds, so an old claim is no longer true.
         let lately = |seed: &SeedSlot| {
-            let named = self.named.get(seed)?;
+            let named = self.claims.get(seed)?;
             (named.cluster != own && now.since(named.at) < 3 * self.own_unheard).then_some((*seed, *named))
         };
         let others: BTreeMap<SeedSlot, Named> = seeds.iter().filter_map(lately).collect();
-        let from = self.own_heard + self.own_unheard;
+        let from = self.last_own_quorum + self.own_unheard;
         if let Some(heir) = others.values().find(|named| named.goes_on_for == Some(own)) {
             return Some(Followed { cluster: heir.cluster, goes_on: true, from });
         }
@@ -180,11 +180,12 @@ impl Clusters {
     }
 }
 
-/// What the operator is told of a seed of another cluster.
+/// Formats the warning about a seed of another cluster.
 pub(super) fn report(seed: &str, own: ClusterId, (cluster, goes_on): (ClusterId, bool)) -> String {
-    match goes_on {
-        true => format!("seed {seed}: an operator recovered cluster {own} as cluster {cluster}"),
-        false => format!("seed {seed} belongs to another cluster, {cluster}; this peer belongs to {own}"),
+    if goes_on {
+        format!("seed {seed}: an operator recovered cluster {own} as cluster {cluster}")
+    } else {
+        format!("seed {seed} belongs to another cluster, {cluster}; this peer belongs to {own}")
     }
 }
 
@@ -214,10 +215,10 @@ mod tests {
             |clusters: &Clusters, ms, there: &[usize]| clusters.to_join(at(ms), slots(there).into_iter(), 3);
         assert_eq!(to_join(&clusters, 0, &[]), None);
         clusters.name(at(0), SeedSlot(0), OTHERS, None);
-        assert_eq!(to_join(&clusters, 2_999, &[0]), None, "one of three may be in the list by mistake");
-        assert_eq!(to_join(&clusters, 3_000, &[0]), Some(OTHERS), "nobody else answers");
+        assert_eq!(to_join(&clusters, 2_999, &[0]), None, "one seed of three may be listed by mistake");
+        assert_eq!(to_join(&clusters, 3_000, &[0]), Some(OTHERS), "no other seed answered in time");
         clusters.name(at(1), SeedSlot(1), OURS, None);
-        assert_eq!(to_join(&clusters, 3_000, &[0, 1]), None, "one each");
+        assert_eq!(to_join(&clusters, 3_000, &[0, 1]), None, "a tie");
         clusters.name(at(2), SeedSlot(2), OURS, None);
         assert_eq!(to_join(&clusters, 2, &[0, 1, 2]), Some(OURS));
     }
@@ -228,15 +229,15 @@ mod tests {
         clusters.own_heard(at(1_000));
         clusters.name(at(900), SeedSlot(0), OTHERS, None);
         let to_follow = |clusters: &Clusters, ms| clusters.to_follow(at(ms), OURS, &slots(&[0, 1, 2]));
-        assert_eq!(to_follow(&clusters, 1_000), None, "one line that is wrong");
+        assert_eq!(to_follow(&clusters, 1_000), None, "one wrong entry in the list");
         clusters.name(at(900), SeedSlot(1), ClusterId([3; 16]), None);
-        assert_eq!(to_follow(&clusters, 1_000), None, "two that disagree");
+        assert_eq!(to_follow(&clusters, 1_000), None, "two seeds that disagree");
         clusters.name(at(1_000), SeedSlot(1), OTHERS, None);
         assert_eq!(
             to_follow(&clusters, 1_000),
             Some(Followed { cluster: OTHERS, goes_on: false, from: at(4_000) })
         );
-        assert_eq!(to_follow(&clusters, 9_900), None, "what was said long ago");
+        assert_eq!(to_follow(&clusters, 9_900), None, "the claims have expired");
     }
 
     #[test]
@@ -245,7 +246,7 @@ mod tests {
         clusters.own_heard(at(1_000));
         let to_follow = |clusters: &Clusters| clusters.to_follow(at(1_000), OURS, &slots(&[0, 1, 2]));
         clusters.name(at(900), SeedSlot(0), OTHERS, Some(ClusterId([3; 16])));
-        assert_eq!(to_follow(&clusters), None, "it goes on for another");
+        assert_eq!(to_follow(&clusters), None, "the successor of a different cluster");
         clusters.name(at(900), SeedSlot(0), OTHERS, Some(OURS));
         assert_eq!(to_follow(&clusters), Some(Followed { cluster: OTHERS, goes_on: true, from: at(4_000) }));
     }

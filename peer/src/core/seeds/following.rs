@@ -1,4 +1,4 @@
-//! Of which cluster each seed is, and which of them this peer follows.
+//! Exchanges cluster IDs with the seeds, and follows them to another cluster.
 
 use coterie_common::message::{ClusterId, SessionMessage};
 use coterie_common::{Instant, Message};
@@ -10,7 +10,7 @@ use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
 
 impl SeedSessions {
-    /// Tells every seed that was not told it of which cluster this peer is; none, of who is no member yet.
+    /// Sends this peer's cluster ID on every session that does not have it yet. `own` is `None` before the first join.
     pub(crate) fn greet(&mut self, cx: &mut Context, own: Option<ClusterId>) {
         for seed in self.open().collect::<Vec<_>>() {
             if let SessionState::Up { claimed, .. } = &mut self.slots.get_mut(seed).state
@@ -22,7 +22,7 @@ impl SeedSessions {
         }
     }
 
-    /// A seed has said of which cluster it is; returns whether that is not this peer's `own`.
+    /// Records a seed's cluster ID. Returns whether it differs from this peer's `own`.
     #[must_use]
     pub(crate) fn greeted_by(
         &mut self,
@@ -42,7 +42,7 @@ impl SeedSessions {
         true
     }
 
-    /// A seed spoke on its session: whether that was one of this peer's own cluster is kept.
+    /// Records that `seed` has a quorum, if it belongs to this peer's cluster.
     pub(crate) fn note_own(&mut self, cx: &Context, own: ClusterId, seed: SeedSlot) {
         let is_greeted = matches!(self.slots.get(seed).state, SessionState::Up { greeted: true, .. });
         if is_greeted && self.clusters.of(seed) == Some(own) {
@@ -50,32 +50,32 @@ impl SeedSessions {
         }
     }
 
-    /// Of which cluster a seed said that it is.
+    /// Returns the cluster that a seed last named.
     pub(crate) fn cluster_of(&self, seed: SeedSlot) -> Option<ClusterId> {
         self.clusters.of(seed)
     }
 
-    /// The seeds that are there and have said of which cluster they are.
+    /// Returns the connected seeds that have named their cluster.
     pub(super) fn greeted(&self) -> impl Iterator<Item = SeedSlot> + '_ {
         self.slots.that_are(|state| matches!(state, SessionState::Up { greeted: true, .. }))
     }
 
-    /// The seed to register with: of this peer's own cluster, or, for who is of none, of that which most are of.
+    /// Returns the seed to register with. It belongs to this peer's cluster or, before the first join, to the cluster
+    /// that most seeds name.
     pub(super) fn to_register_with(&self, now: Instant, own: Option<ClusterId>) -> Option<SeedSlot> {
         let to_join = || self.clusters.to_join(now, self.greeted(), self.slots.in_use().count());
         let cluster = own.or_else(to_join)?;
         self.greeted().find(|seed| self.clusters.of(*seed) == Some(cluster))
     }
 
-    /// The cluster that this peer follows from now on: a majority of the seeds is of it, or it goes on for its `own`,
-    /// of which nobody was heard for a while.
+    /// Returns the cluster to move to, if there is one and `own` has shown no quorum for the timeout.
     #[must_use]
     pub(crate) fn to_follow(&self, now: Instant, own: ClusterId) -> Option<Followed> {
         self.other_cluster(now, own).filter(|other| other.is_due(now))
     }
 
-    /// The cluster to follow, by the seeds in force or else those of this peer's own list: a new cluster may have
-    /// none of the former seeds.
+    /// Returns the cluster that the current seeds, or else those of the initial list, lead to. A new cluster may have
+    /// none of the current seeds.
     pub(super) fn other_cluster(&self, now: Instant, own: ClusterId) -> Option<Followed> {
         if self.clusters.are_all(own) {
             return None;
@@ -85,10 +85,10 @@ impl SeedSessions {
         by(&in_force).or_else(|| by(&self.slots.listed()))
     }
 
-    /// This peer follows the seeds to another cluster: what was said in the former one's name is over. Sessions are
-    /// opened anew, so that nothing comes on them any more that was said before.
+    /// Closes all sessions and returns to the initial seed list after a change of cluster. New sessions ensure that no
+    /// message about the old cluster arrives later.
     pub(crate) fn begin_anew(&mut self, cx: &mut Context) {
-        // All sessions end with it.
+        // The seeds that may still answer need no handling, because all sessions close below.
         self.registration.end();
         for seed in self.open().collect::<Vec<_>>() {
             self.part_with(cx, seed);

@@ -76,7 +76,7 @@ enum Step {
     },
 }
 
-/// What a seed's answer says about its history.
+/// The result of comparing a seed's answer with the view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     /// The answer agrees with the view, or was not asked for.
@@ -112,12 +112,12 @@ impl HistoryCheck {
     }
 }
 
-/// A random delay before a read, for a cluster of `members`.
+/// Returns a random delay before a read, for a cluster of `members`.
 fn read_delay(cx: &mut Context, members: usize) -> Duration {
     Duration::from_secs_f64(members as f64 / f64::from(READS_PER_SECOND.get()) * cx.rng.random::<f64>())
 }
 
-/// A random delay before a list request, for a cluster of `members`.
+/// Returns a random delay before a list request, for a cluster of `members`.
 fn list_delay(cx: &mut Context, members: usize) -> Duration {
     Duration::from_secs_f64(
         (members as f64).powi(2) / f64::from(LISTED_PER_SECOND.get()) * cx.rng.random::<f64>(),
@@ -125,7 +125,7 @@ fn list_delay(cx: &mut Context, members: usize) -> Duration {
 }
 
 impl SeedSessions {
-    /// Whether the seed is known to have the history of this peer's view.
+    /// Returns whether the seed is known to have the history of this peer's view.
     pub(crate) fn is_verified(&self, seed: SeedSlot) -> bool {
         let slot = self.slots.get(seed);
         slot.is_verified && matches!(slot.state, SessionState::Up { .. })
@@ -137,13 +137,14 @@ impl SeedSessions {
         self.history.admitted = now;
     }
 
-    /// Whether an `Ended` on this session may be about a former incarnation from a discarded history. Restored seeds
-    /// report their present epoch for such an incarnation, so the epoch does not tell which one has ended.
+    /// Returns whether an `Ended` on this session may be about a former incarnation from a discarded history. Restored
+    /// seeds report their present epoch for such an incarnation, so the epoch does not show which one has ended.
     pub(crate) fn may_end_former_incarnation(&self, seed: SeedSlot) -> bool {
         self.slots.get(seed).names_unverified_incarnation
     }
 
-    /// Whether the session was opened after the last admission, so that the seed knows no earlier incarnation on it.
+    /// Returns whether the session was opened after the last admission, so that the seed knows no earlier incarnation
+    /// on it.
     pub(crate) fn is_newer_than_admission(&self, seed: SeedSlot) -> bool {
         matches!(self.slots.get(seed).state, SessionState::Up { since, .. } if since > self.history.admitted)
     }
@@ -189,7 +190,7 @@ impl SeedSessions {
                 self.history.step = Step::Reading { seed, epoch: view.epoch, until };
             }
             (Step::ListDue { seed, .. }, _) => {
-                // The seed leaves the asker out of the list. No member has this address, so the list is complete.
+                // The seed omits the requester from the list. No member has this address, so the list is complete.
                 let asker = Some(Address::new([0, 0, 0, 0].into(), 1));
                 self.tell(cx, seed, Message::Session(SessionMessage::ListRequest { asker }));
                 self.history.step = Step::Listing { seed, until };
@@ -216,7 +217,7 @@ impl SeedSessions {
         if seed != from {
             return Comparison::Consistent;
         }
-        // Another seed may have pushed newer changes since the read was sent, so the view's present epoch proves nothing.
+        // Compare with the epoch at the time of the read, because another seed may have pushed changes since.
         if read_epoch < epoch || (!is_member && read_epoch <= view.epoch) {
             return Comparison::Diverged;
         }
@@ -227,7 +228,7 @@ impl SeedSessions {
         Comparison::Consistent
     }
 
-    /// Compares the seed's list with the view. The seed sends its pending changes first, so the epochs are usually equal.
+    /// Compares the seed's list with the view. The seed sends pending changes first, so the epochs usually match.
     #[must_use]
     pub(crate) fn handle_list(
         &mut self,

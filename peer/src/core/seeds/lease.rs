@@ -1,4 +1,4 @@
-//! For how long this peer may take itself for a member: what the seeds have promised it.
+//! Tracks the seeds' lease grants, and derives from them until when this peer is active.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +10,16 @@ use coterie_common::{Incarnation, Instant, Line, majority};
 use crate::core::context::Context;
 use crate::core::effect::{Activity, Effect, SeedSlot};
 
-/// By so much of a lease, in percent, it ends sooner here: so far apart two clocks may go meanwhile. Two of them that
-/// are each off by 2 %, which is a hundred times what clocks are.
+/// The percentage by which the peer shortens each lease, to allow for clock drift. It covers two clocks that are each
+/// off by 2%, about 100 times the usual error.
 const CLOCKS_DIFFER: Knob<u32> = Knob::new("CLOCKS_DIFFER", 5).at_least(5);
 
-/// What the seeds have promised this peer.
+/// The lease grants that this peer holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HeldLeases {
-    /// By the session on which it came.
+    /// The latest grant on each session.
     held: BTreeMap<SeedSlot, HeldLease>,
-    /// Until when this peer may take itself for a member, as was said last.
+    /// The activity last passed to the shell.
     told: Option<Activity>,
 }
 
@@ -27,36 +27,36 @@ pub(super) struct HeldLeases {
 struct HeldLease {
     by: SeedId,
     activity: Activity,
-    /// Whose votes count, as that seed says.
+    /// The voter sets that the granting seed knows.
     voters: Vec<BTreeSet<SeedId>>,
 }
 
 impl HeldLeases {
-    /// A seed has answered a ping. It counts from when that was sent: so it says itself, by its nonce.
+    /// Records a grant. The lease runs from the send time of the ping, which the nonce encodes.
     pub(super) fn take(&mut self, now: Instant, slot: SeedSlot, lease: Lease, own: Incarnation) {
         let asked = Instant::from_nanos(lease.nonce);
-        // Nobody promises what is no lease; a seed may say anything.
+        // Remote input: check the incarnation, the time and the length.
         if lease.promised != Some(own) || asked > now || !LEASES.contains(&lease.time) {
             return;
         }
         let time = lease.time * (100 - CLOCKS_DIFFER.get()) / 100;
-        assert!(time < lease.time, "a lease of {:?} is counted as {time:?}", lease.time);
+        assert!(time < lease.time, "the lease of {:?} was not shortened: {time:?}", lease.time);
         let activity = Activity { incarnation: own, asked, until: asked + time };
         self.held.insert(slot, HeldLease { by: lease.by, activity, voters: lease.voters });
     }
 
-    /// That session is over, and what was promised on it.
+    /// Drops the grant of an ended session.
     pub(super) fn end(&mut self, slot: SeedSlot) {
         self.held.remove(&slot);
     }
 
-    /// This peer has another life.
+    /// Drops all grants when this peer rejoins.
     pub(super) fn clear(&mut self) {
         self.held.clear();
     }
 
-    /// Until when a majority has promised, if it is not over. Of every set that a seed names which has promised: while
-    /// the seeds are being changed some know of the new ones, and some do not yet.
+    /// Returns the period that a majority of grants covers, if it has not ended. It needs a majority of every voter set
+    /// that a grant names, because seeds may know different sets during a seed change.
     pub(super) fn activity(&self, now: Instant) -> Option<Activity> {
         let valid: Vec<&HeldLease> =
             self.held.values().filter(|promise| now < promise.activity.until).collect();
@@ -73,19 +73,18 @@ impl HeldLeases {
         sets.collect::<Option<Vec<_>>>()?.into_iter().reduce(both)
     }
 
-    /// How many seeds have a promise that is not over.
+    /// Returns the number of unexpired grants.
     pub(super) fn count(&self, now: Instant) -> usize {
         self.held.values().filter(|promise| now < promise.activity.until).count()
     }
 
-    /// Says until when this peer, which is this member, may take itself for one of a cluster with so many seeds;
-    /// whenever that has changed.
+    /// Publishes the activity if it has changed, and logs `ACTIVE` or `INACTIVE` on a transition.
     pub(super) fn settle(&mut self, cx: &mut Context, own: Option<Incarnation>, seeds: usize) {
         let activity = own.and_then(|_| self.activity(cx.now));
         if activity == self.told {
             return;
         }
-        assert!(activity.is_none_or(|it| cx.now < it.until), "it is active, and {activity:?} is over");
+        assert!(activity.is_none_or(|it| cx.now < it.until), "publishing the expired {activity:?}");
         if activity.is_some() != self.told.is_some() {
             let event = if activity.is_some() { "ACTIVE" } else { "INACTIVE" };
             cx.log(Line::new(event).with("promised", self.count(cx.now)).with("seeds", seeds));
@@ -94,15 +93,15 @@ impl HeldLeases {
         cx.want(Effect::Active(activity));
     }
 
-    /// Until when, as was said last.
+    /// Returns the expiry of the last published activity.
     pub(super) fn told(&self) -> Option<Instant> {
         self.told.map(|activity| activity.until)
     }
 }
 
-/// What holds as long as either does.
+/// Returns the activity with the earlier ping and the earlier expiry of the two.
 fn both(one: Activity, other: Activity) -> Activity {
-    assert_eq!(one.incarnation, other.incarnation, "promises to two lives are held against each other");
+    assert_eq!(one.incarnation, other.incarnation, "the grants are for different incarnations");
     Activity { asked: one.asked.min(other.asked), until: one.until.min(other.until), ..one }
 }
 
@@ -146,7 +145,7 @@ mod tests {
         promise(&mut promises, 1, 1_100, &[&[0, 1, 2]]);
         assert_eq!(until(&promises, 1_101), Some(at(1_475)));
         promise(&mut promises, 2, 1_200, &[&[0, 1, 2]]);
-        assert_eq!(until(&promises, 1_201), Some(at(1_575)), "the first is not needed any more");
+        assert_eq!(until(&promises, 1_201), Some(at(1_575)), "the oldest grant is no longer needed");
         promises.end(SeedSlot(2));
         assert_eq!(until(&promises, 1_474), Some(at(1_475)));
         assert_eq!(until(&promises, 1_475), None);
@@ -157,7 +156,7 @@ mod tests {
         let mut promises = HeldLeases::default();
         promise(&mut promises, 0, 1_000, &[&[0, 1, 2]]);
         promise(&mut promises, 1, 1_000, &[&[0, 1, 2], &[0, 1, 2, 3, 4]]);
-        assert_eq!(until(&promises, 1_001), None, "one of them knows of five seeds");
+        assert_eq!(until(&promises, 1_001), None, "one grant names a set of five seeds");
         promise(&mut promises, 3, 1_000, &[&[0, 1, 2, 3, 4]]);
         assert_eq!(until(&promises, 1_001), Some(at(1_475)));
     }

@@ -1,4 +1,4 @@
-//! One session with one seed: whether it is open, when it last spoke, when it may be opened again.
+//! The state of one session with one seed.
 
 use std::time::Duration;
 
@@ -6,64 +6,65 @@ use coterie_common::knob::Knob;
 use coterie_common::message::ClusterId;
 use coterie_common::{Backoff, Instant, LocalHealth};
 
-/// A session that broke is dialled again after this, doubling: soon enough that a restart is not felt, seldom enough
-/// that a seed which is gone costs nothing (a guess).
+/// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
+/// little (a guess).
 const REDIAL: Knob<(Duration, Duration)> =
     Knob::new("peer/session/REDIAL", (Duration::from_millis(100), Duration::from_secs(2)));
 
-/// A seed that has not said by then of which cluster it is waits to be let into one. A guess: it says so at once, where
-/// it knows.
+/// A seed that has not named its cluster within this time is still waiting to join one. A guess: a seed with a cluster
+/// names it immediately.
 const GREETS_WITHIN: Knob<Duration> = Knob::new("GREETS_WITHIN", Duration::from_secs(1));
 
-/// How far a session has come.
+/// The lifecycle of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionState {
-    /// None, and none is being opened.
+    /// No session is open or opening.
     Down,
-    /// The shell is dialling and will say how that ended. It has a limit of its own, so none is kept here.
+    /// The shell is dialling. It enforces the timeout and reports the result.
     Opening,
-    /// Frames may be exchanged.
+    /// The session is open.
     Up {
-        /// Since when it is open.
+        /// When the session opened.
         since: Instant,
-        /// When the seed was last heard.
+        /// When the last frame arrived.
         heard: Instant,
-        /// When it was pinged last. The first time is at once, for only the answer tells whether it decides.
+        /// When the last ping was sent. The first is sent immediately, because only a `PONG` shows whether the seed has
+        /// a quorum.
         pinged: Option<Instant>,
-        /// Of which cluster we said that we are, which may be none yet; nothing before we said it.
+        /// The cluster ID that this peer sent: `None` before it sent any, and `Some(None)` if it had no cluster.
         claimed: Option<Option<ClusterId>>,
-        /// Whether the seed has said of which it is.
+        /// Whether the seed has named its cluster.
         greeted: bool,
-        /// Whether this seed knows which member we are.
+        /// Whether the seed knows this peer's member ID.
         introduced: bool,
     },
 }
 
-/// The place of one seed in this peer's list, with its session.
+/// One entry of the seed table, with its session.
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
     pub(super) state: SessionState,
-    /// Not to be opened before then.
+    /// The earliest time of the next dial.
     pub(super) not_before: Instant,
-    /// Grows each time that a session is lost or not opened, until the seed has spoken.
+    /// Grows with each failed session, and resets on a frame from the seed.
     backoff: Backoff,
-    /// Whether it is one of the seeds. One that was removed is asked only when none of the others answers.
+    /// Whether this is a current seed. A removed seed is dialled only if no current seed answers.
     pub(super) is_in_use: bool,
-    /// Whether the last session was lost, or could not be opened, and nothing was heard since.
+    /// Whether the last session failed and no frame has arrived since.
     pub(super) is_unanswered: bool,
-    /// How long a silence of this peer the seed bears, as it said.
+    /// The session timeout that the seed announced.
     pub(super) bears: Duration,
-    /// Whether that was ever another time than this peer's own, of which the operator was told.
+    /// Whether the operator was warned that this timeout differs from the peer's own.
     pub(super) has_differed: bool,
-    /// How often it wants to be pinged at most: it has many sessions.
+    /// The minimum ping interval that the seed requested because it has many sessions.
     pub(super) ping_every: Duration,
-    /// How long the leases are that it promises, as it said on this session; zero: none.
+    /// The lease length that the seed announced on this session. Zero if it grants no leases.
     pub(super) lease: Duration,
-    /// Whether it leads, as it said last on this session.
+    /// Whether the seed last announced on this session that it is the leader.
     pub(super) leads: bool,
-    /// How unwell this peer said on it that it is. Well, where it said nothing.
+    /// The last health score sent on this session. It starts as healthy.
     pub(super) unwell_told: u32,
-    /// Whether the seed's last pong on this session said that it is ready.
+    /// Whether the seed's last `PONG` on this session was ready.
     pub(super) is_ready: bool,
     /// Whether the seed is known, on this session, to have the history of this peer's view.
     pub(super) is_verified: bool,
@@ -72,7 +73,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// A seed that was not dialled yet.
+    /// Creates the slot of a seed that has not been dialled.
     pub(super) fn new() -> Self {
         let backoff = Backoff::new(REDIAL.get().0, REDIAL.get().1);
         Slot {
@@ -93,17 +94,17 @@ impl Slot {
         }
     }
 
-    /// Whether nothing is open or being opened.
+    /// Returns whether no session is open or opening.
     pub(super) fn is_down(&self) -> bool {
         self.state == SessionState::Down
     }
 
-    /// Whether a session is open with a seed that is of no cluster.
+    /// Returns whether the session is open but the seed has not named a cluster in time.
     pub(super) fn is_without_cluster(&self, now: Instant) -> bool {
         matches!(self.state, SessionState::Up { since, greeted: false, .. } if now >= since + GREETS_WITHIN.get())
     }
 
-    /// When that becomes clear, if it has not yet.
+    /// Returns the seed's deadline for naming its cluster, or `Instant::NEVER` if none is pending.
     pub(super) fn greets_until(&self, now: Instant) -> Instant {
         match self.state {
             SessionState::Up { since, greeted: false, .. } if now < since + GREETS_WITHIN.get() => {
@@ -113,13 +114,13 @@ impl Slot {
         }
     }
 
-    /// It is open.
+    /// Marks the session as open and resets its per-session state.
     pub(super) fn opened(&mut self, now: Instant) {
         let claimed = None;
         let greeted = false;
         let introduced = false;
         self.state = SessionState::Up { since: now, heard: now, pinged: None, claimed, greeted, introduced };
-        // Another run of that seed may have few sessions, and bears no more than usual.
+        // The seed may have restarted, and would then have few sessions and the usual timeout.
         self.ping_every = Duration::ZERO;
         self.lease = Duration::ZERO;
         self.leads = false;
@@ -129,32 +130,32 @@ impl Slot {
         self.names_unverified_incarnation = false;
     }
 
-    /// This peer did not listen for so long.
+    /// Extends the session timeout by a stall of this peer.
     pub(super) fn stood_still(&mut self, now: Instant, time: Duration) {
         if let SessionState::Up { heard, .. } = &mut self.state {
-            assert!(*heard <= now, "a frame of {heard:?} was heard before {now:?}");
+            assert!(*heard <= now, "the last frame at {heard:?} is later than {now:?}");
             *heard = (*heard + time).min(now);
         }
     }
 
-    /// It could not be opened, or broke: when it may be opened again is drawn with `chance` (0 to 1), so that all peers
-    /// of a seed that restarts do not come back in one moment.
+    /// Marks the session as failed and schedules a redial. `jitter`, from 0 to 1, keeps the peers of a restarted seed
+    /// from reconnecting together.
     pub(super) fn lost(&mut self, now: Instant, chance: f64) {
         self.state = SessionState::Down;
         self.is_unanswered = true;
         self.not_before = now + self.backoff.pause_with_jitter(chance);
     }
 
-    /// This peer has closed the session, for it needs it no more. That says nothing of whether the seed answers.
+    /// Marks the session as closed by this peer, without counting it as unanswered.
     pub(super) fn left(&mut self, now: Instant, chance: f64) {
         let was_unanswered = self.is_unanswered;
         self.lost(now, chance);
         self.is_unanswered = was_unanswered;
     }
 
-    /// A frame came. Only that makes the next pause short again: a connection that was merely accepted may be closed at
-    /// once, by a seed that has no room.
-    pub(super) fn heard(&mut self, now: Instant) {
+    /// Records a frame and resets the backoff. An accepted connection does not reset it, because a seed at capacity
+    /// accepts and then closes.
+    pub(super) fn handle_frame(&mut self, now: Instant) {
         if let SessionState::Up { heard, .. } = &mut self.state {
             *heard = now;
             self.backoff.reset();

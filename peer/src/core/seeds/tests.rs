@@ -1,4 +1,4 @@
-//! Whom a peer asks, and in which order.
+//! Tests of which seeds a peer connects to, and in which order.
 
 use super::*;
 use coterie_common::{Address, LocalHealth};
@@ -7,7 +7,7 @@ fn at(ms: u64) -> Instant {
     Instant::START + Duration::from_millis(ms)
 }
 
-/// Five seeds, nothing open; the context is that of a step at the start.
+/// Returns five unconnected seeds and a context at the start time.
 fn five_seeds() -> (SeedSessions, Context) {
     let seeds = (1..=5).map(|n| format!("10.0.0.{n}:1")).collect();
     let config = Config { seeds, ..Config::default() };
@@ -16,7 +16,7 @@ fn five_seeds() -> (SeedSessions, Context) {
     (sessions, cx)
 }
 
-/// What falls due at that moment.
+/// Polls the sessions at `ms` and returns the effects.
 fn settle(sessions: &mut SeedSessions, cx: &mut Context, ms: u64) -> Vec<Effect> {
     cx.begin(at(ms));
     sessions.settle(cx, None, LocalHealth::WELL);
@@ -47,13 +47,13 @@ fn a_registration_is_asked_of_one_seed_and_passes_to_another_when_it_goes_down()
     let cluster = ClusterId([1; 16]);
     for seed in opened(&settle(&mut sessions, &mut cx, 0)) {
         sessions.opened(&cx, seed);
-        assert_eq!(sessions.registration_due(&cx, None), None, "of which cluster is it?");
+        assert_eq!(sessions.registration_due(&cx, None), None, "no majority has named a cluster");
         assert!(!sessions.greeted_by(&mut cx, None, seed, (cluster, false)));
     }
     let first = sessions.registration_due(&cx, None).unwrap();
     assert_eq!(sessions.registration_due(&cx, None), None);
     sessions.lost(&mut cx, first, "is gone".to_owned());
-    assert_eq!(sessions.registration_due(&cx, None), None, "two of five are no majority of the list");
+    assert_eq!(sessions.registration_due(&cx, None), None, "two of five are not a majority");
     for seed in opened(&settle(&mut sessions, &mut cx, 1)) {
         sessions.opened(&cx, seed);
         assert!(!sessions.greeted_by(&mut cx, None, seed, (cluster, false)));
@@ -61,7 +61,7 @@ fn a_registration_is_asked_of_one_seed_and_passes_to_another_when_it_goes_down()
     let second = sessions.registration_due(&cx, None).unwrap();
     assert_ne!(first, second);
     assert!(sessions.registration_answered(second, true));
-    assert!(!sessions.registration_answered(second, true), "nothing is under way there");
+    assert!(!sessions.registration_answered(second, true), "no attempt is in flight");
 }
 
 #[test]
@@ -80,10 +80,10 @@ fn a_seed_that_was_removed_gives_its_session_to_one_that_was_added() {
     assert_eq!(sessions.quorum(), 3);
     assert!(!opened(&settle(&mut sessions, &mut cx, 10_000)).contains(&first[0]));
     sessions.follow_list(&mut cx, 7, &[]);
-    assert_eq!(sessions.quorum(), 3, "an older list counts no longer");
+    assert_eq!(sessions.quorum(), 3, "an older list is ignored");
 }
 
-/// A list that was in force for a moment only: all that it names are gone, and who could tell of it is none of them.
+/// The peer holds a short-lived list whose seeds are all gone, so only a former seed can send the newer list.
 #[test]
 fn former_seeds_are_asked_while_none_of_those_in_force_answers() {
     let (mut sessions, mut cx) = five_seeds();
@@ -100,7 +100,7 @@ fn former_seeds_are_asked_while_none_of_those_in_force_answers() {
     assert_eq!(while_one_answers, [in_force[0]]);
     sessions.lost(&mut cx, in_force[0], "is gone".to_owned());
     sessions.lost(&mut cx, in_force[1], "is gone".to_owned());
-    // Two are wanted, those in force first; as they fail again, the others take their turns.
+    // Two sessions are wanted. The current seeds go first, and the former ones follow when those fail again.
     let mut asked = Vec::new();
     for seconds in 61..70 {
         for seed in opened(&settle(&mut sessions, &mut cx, seconds * 1_000)) {
@@ -114,7 +114,10 @@ fn former_seeds_are_asked_while_none_of_those_in_force_answers() {
     sessions.opened(&cx, in_force[0]);
     sessions.heard(&cx, in_force[0]);
     let effects = settle(&mut sessions, &mut cx, 71_000);
-    assert!(effects.contains(&Effect::CloseSession(former)), "its work is done: {effects:?}");
+    assert!(
+        effects.contains(&Effect::CloseSession(former)),
+        "the former seed is no longer needed: {effects:?}"
+    );
 }
 
 #[test]
@@ -123,20 +126,20 @@ fn a_quiet_session_is_pinged_and_a_silent_one_closed() {
     let seed = opened(&settle(&mut sessions, &mut cx, 0))[0];
     sessions.opened(&cx, seed);
     assert!(!sessions.greeted_by(&mut cx, None, seed, (ClusterId([1; 16]), false)));
-    // By its nonce the answer says when it was asked.
+    // The nonce encodes the send time.
     let ping = |millis: u64| Effect::Tell { seed, message: Message::Ping { nonce: millis * 1_000_000 } };
-    assert_eq!(settle(&mut sessions, &mut cx, 1), [ping(1)], "at once");
+    assert_eq!(settle(&mut sessions, &mut cx, 1), [ping(1)], "the first ping is immediate");
     assert_eq!(settle(&mut sessions, &mut cx, 1000), []);
     assert_eq!(settle(&mut sessions, &mut cx, 1001), [ping(1001)]);
     sessions.tell(&mut cx, seed, Message::Ping { nonce: 7 });
     let told = cx.take_effects();
     assert_eq!(told.len(), 1);
-    assert_eq!(settle(&mut sessions, &mut cx, 2001), [ping(2001)], "whatever else is said");
+    assert_eq!(settle(&mut sessions, &mut cx, 2001), [ping(2001)], "other messages do not delay the ping");
     let closed = settle(&mut sessions, &mut cx, 3000);
     assert!(closed.contains(&Effect::CloseSession(seed)), "{closed:?}");
 }
 
-/// None of the seeds in force is of the new cluster, but those of the peer's own list are: it follows them.
+/// No current seed belongs to the new cluster, but the seeds of the initial list do.
 #[test]
 fn a_peer_follows_its_own_list_where_those_in_force_are_away() {
     let (mut sessions, mut cx) = five_seeds();
@@ -148,9 +151,9 @@ fn a_peer_follows_its_own_list_where_those_in_force_are_away() {
         assert!(sessions.greeted_by(&mut cx, Some(own), SeedSlot(place), (other, false)));
     }
     let followed = sessions.to_follow(at(60_000), own);
-    assert!(followed.is_none(), "what was said long ago");
+    assert!(followed.is_none(), "the claims have expired");
     let told = cx.take_effects();
-    assert!(!told.is_empty(), "the list and each seed are told of");
+    assert!(!told.is_empty(), "the new list and the other cluster are reported");
     cx.begin(at(60_000));
     for place in 0..3 {
         assert!(sessions.greeted_by(&mut cx, Some(own), SeedSlot(place), (other, false)));
@@ -158,7 +161,7 @@ fn a_peer_follows_its_own_list_where_those_in_force_are_away() {
     assert_eq!(sessions.to_follow(at(60_000), own).map(|followed| followed.cluster), Some(other));
 }
 
-/// A seed that lies may name others without end.
+/// A faulty seed may announce new names forever.
 #[test]
 fn of_very_many_names_of_seeds_only_so_many_are_kept() {
     let (mut sessions, mut cx) = five_seeds();

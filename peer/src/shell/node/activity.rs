@@ -1,7 +1,7 @@
-//! For how long this peer may take itself for a member, for whoever asks on any thread.
+//! Publishes until when this peer is active, for readers on any thread.
 //!
-//! Whoever asks reads a clock and a number, and nothing else: it is told the truth in time though the threads of the
-//! peer stand still. The clock is one that goes on while the machine sleeps.
+//! A reader uses only atomics and a clock, so the lease expires on time even if the peer's threads stall. That clock
+//! keeps running while the machine is suspended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,27 +12,28 @@ use coterie_common::{Incarnation, Instant};
 
 use crate::core::Activity;
 
-/// By more than this the two clocks only differ anew after the machine has slept.
+/// If the offset between the two clocks grows by more than this, the machine was suspended.
 const SLEPT: Duration = Duration::from_millis(1);
 
-/// The numbers that are read.
+/// A shared handle for reading the peer's activity.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveUntil(Arc<SharedActivity>);
 
 #[derive(Debug, Default)]
 struct SharedActivity {
-    /// In nanoseconds of the clock that counts sleep; 0: not at all.
+    /// The expiry, in nanoseconds of the clock that includes suspend. 0 means inactive.
     until: AtomicU64,
-    /// As which incarnation. It changes only while the other one is 0.
+    /// The active incarnation. It changes only while `until` is 0.
     incarnation: AtomicU64,
 }
 
 impl ActiveUntil {
-    /// As which incarnation, and until when by the clock that counts sleep; none, if it is over.
+    /// Returns the active incarnation and its expiry on the clock that includes suspend, or `None` if the peer is
+    /// inactive.
     pub fn get(&self) -> Option<(Incarnation, Duration)> {
         let incarnation = self.0.incarnation.load(Ordering::Acquire);
         let until = Duration::from_nanos(self.0.until.load(Ordering::Acquire));
-        // Read again: between the two the peer may have become another.
+        // Read again, because the incarnation may have changed between the two loads.
         let is_same = self.0.incarnation.load(Ordering::Acquire) == incarnation;
         (is_same && counting_sleep() < until).then_some((Incarnation(incarnation), until))
     }
@@ -50,11 +51,11 @@ impl ActiveUntil {
     }
 }
 
-/// Who writes them.
+/// The writer of the shared activity.
 #[derive(Debug)]
 pub(super) struct ActivityClock {
     shared: ActiveUntil,
-    /// By so much the clock that counts sleep is ahead of the process's own, and since when that is known.
+    /// How far the clock that includes suspend is ahead of the process clock. `since` is when that was measured.
     ahead: Duration,
     since: Instant,
 }
@@ -65,8 +66,8 @@ impl ActivityClock {
         ActivityClock { shared, ahead, since }
     }
 
-    /// The core says until when, by the process's own clock. If the machine has slept since the ping was sent by which
-    /// it knows, nobody knows how long: that one is passed over, and the next will do.
+    /// Publishes an activity whose times are on the process clock. Ignores it if the machine was suspended after its
+    /// ping, because its remaining time is then unknown. The next grant replaces it.
     pub(super) fn set(&mut self, clock: &Clock, activity: Option<Activity>) {
         let Some(Activity { incarnation, asked, until }) = activity else { return self.shared.end() };
         let (ahead, now) = ahead_of(clock);
@@ -80,8 +81,8 @@ impl ActivityClock {
     }
 }
 
-/// By how much the clock that counts sleep is ahead of the process's own, at which moment of that. Read in this order:
-/// should the thread be stopped in between, it seems less, and what follows is over too soon, never too late.
+/// Returns the offset between the two clocks, and the process time of the measurement. The read order matters: a stall
+/// between the reads shrinks the offset, so a lease ends early instead of late.
 fn ahead_of(clock: &Clock) -> (Duration, Instant) {
     let counted = counting_sleep();
     let now = clock.now();
@@ -107,10 +108,10 @@ mod tests {
         let asked = clock.now();
         let latest = counting_sleep() + TIME;
         writer.set(&clock, activity(5, asked, asked + TIME));
-        // None, where this thread stood still for so long.
+        // The lease may already have expired if this thread stalled.
         assert!(shared.get().is_none_or(|(_, until)| until <= latest));
         while shared.get().is_some() {
-            assert!(clock.now().since(asked) <= 600 * TIME, "it is never over");
+            assert!(clock.now().since(asked) <= 600 * TIME, "the activity never expired");
         }
         let asked = clock.now();
         writer.set(&clock, activity(9, asked, asked + 1_000 * TIME));
@@ -119,7 +120,7 @@ mod tests {
         assert_eq!(shared.get(), None);
     }
 
-    /// The machine slept between the ping and its answer: its own clock does not know for how long.
+    /// The machine is suspended between a ping and its answer, and the process clock does not count that time.
     #[test]
     fn what_was_asked_before_the_machine_slept_is_passed_over() {
         let shared = ActiveUntil::default();

@@ -1,4 +1,4 @@
-//! What the core wants done: started here, never waited for.
+//! Performs the core's effects. Slow work starts in other tasks, so nothing here blocks.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -75,8 +75,8 @@ impl Node {
         }
     }
 
-    /// Encodes once for each way of speaking. A link that has enough to carry is sent no more gossip: it catches up
-    /// when that is written.
+    /// Sends a message on each connection, encoding it once per wire format. A link whose queue is full gets no gossip,
+    /// and catches up once the queue drains.
     pub(super) fn say(&mut self, to: &[ConnectionId], message: &Message) {
         let mut encoded: BTreeMap<Wire, Bytes> = BTreeMap::new();
         let mut cut_off = Vec::new();
@@ -98,7 +98,7 @@ impl Node {
             }
         }
         for id in cut_off {
-            // A neighbour that does not read is not waited for.
+            // Disconnect a neighbour that does not read, instead of waiting for it.
             if let Some(connection) = self.forget(id) {
                 connection.outbox.cut();
             }
@@ -106,7 +106,7 @@ impl Node {
         }
     }
 
-    /// Much waits on a connection, which tells when it is written; `leaves_out`: it was too much for more gossip.
+    /// Marks a connection as congested, and requests an event when its queue drains.
     fn is_crowded(&mut self, id: ConnectionId, leaves_out: bool) {
         match self.speech.crowded.entry(id) {
             Entry::Occupied(mut entry) => entry.get_mut().leaves_out |= leaves_out,
@@ -130,7 +130,7 @@ impl Node {
         }
     }
 
-    // ---- what takes time, and reports ----
+    // ---- background tasks ----
 
     pub(super) fn dial(&self, address: Address, wire: Wire) {
         let arrivals = self.arrivals.0.clone();
@@ -141,7 +141,7 @@ impl Node {
         report(arrivals, work, move |why| Arrival::Dialled(address, wire, Err(io::Error::other(why))));
     }
 
-    /// Who is to answer at the address of a member.
+    /// Returns the identity that the node at `address` must prove.
     fn whom(&self, address: Address, wire: Wire) -> Whom<'static> {
         let member = self.core.view().at(address);
         member.map_or(Whom::Anybody(wire), |member| Whom::Life(address, member.life, wire))

@@ -1,4 +1,4 @@
-//! A peer, for those in the same process.
+//! The in-process interface to a running peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use super::Arrival;
 use super::activity::ActiveUntil;
 use crate::core::Input;
 
-/// What a peer tells those who listen.
+/// An event that a peer sends to its subscribers.
 #[derive(Clone, Debug)]
 pub enum PeerEvent {
-    /// A message was heard for the first time.
+    /// A new broadcast was received.
     Message(Rumor),
-    /// The view has changed. It is not copied for everybody who listens: who wants the members looks, or follows.
+    /// The view has changed. The event carries no copy of it; a subscriber reads the status or applies the changes.
     Changed {
-        /// Its epoch.
+        /// The new epoch.
         epoch: Epoch,
-        /// How many members it has.
+        /// The number of members.
         members: usize,
-        /// What led to it from the view before.
+        /// The changes since the previous view.
         changes: Arc<[Change]>,
     },
     /// The view does not continue the previous one: the cluster has another name, or its seeds were restored. A
@@ -31,37 +31,37 @@ pub enum PeerEvent {
     Anew,
     /// The next `Changed` comes from a whole view. It omits members that joined and ended in between.
     Skipped,
-    /// The seeds have no room for the tags that it is to carry.
+    /// The seeds have no capacity for the desired tags.
     TagsRefused {
-        /// Which.
+        /// The rejected tags.
         tags: Tags,
-        /// For what reason.
+        /// The seeds' reason.
         why: String,
     },
 }
 
-/// A peer as it is now.
+/// A snapshot of a peer's state.
 #[derive(Clone, Debug)]
 pub struct Look {
-    /// Its view.
+    /// The view.
     pub view: View,
-    /// How often it has discarded its view because the seeds have another history.
+    /// How often the peer has discarded its view because the seeds have another history.
     pub epoch_resets: u64,
-    /// Its incarnation, while it is a member.
+    /// The incarnation, while the peer is a member.
     pub incarnation: Option<Incarnation>,
-    /// The peers it is linked with.
+    /// The linked peers.
     pub neighbours: Vec<MemberId>,
-    /// How many members it suspects.
+    /// The number of suspected members.
     pub suspicions: usize,
-    /// How unwell it is by its own measure, from 1, well, to 8; and how many probes its doubts have under way.
+    /// The health score, from 1 (healthy) to 8, and the number of running full probes.
     pub strain: (u32, usize),
-    /// What it has counted.
+    /// The counters by name.
     pub counters: BTreeMap<&'static str, u64>,
-    /// How long what took.
+    /// The latency histograms by name.
     pub measured: BTreeMap<&'static str, Histogram>,
 }
 
-/// A running peer, for those in the same process.
+/// A handle to a peer that runs in this process.
 #[derive(Clone, Debug)]
 pub struct Handle {
     arrivals: mpsc::Sender<Arrival>,
@@ -79,51 +79,51 @@ impl Handle {
         Handle { arrivals, words, happenings, active_until: ActiveUntil::default() }
     }
 
-    /// Until when the peer may take itself for a member.
+    /// Returns the shared handle that shows until when the peer is active.
     pub fn active_until(&self) -> &ActiveUntil {
         &self.active_until
     }
 
-    /// Says something to every peer. Waits while a neighbour has more to read than it takes in.
+    /// Broadcasts a message to all other members. Waits while a link is congested.
     pub async fn broadcast(&self, content: impl Into<Bytes>) {
         let _ = self.words.send(content.into()).await;
     }
 
-    /// Has this peer and others look after a member of whom its user complains, for this reason.
+    /// Raises a suspicion of `member`, which this peer and a jury then probe. `reason` goes to the event log.
     pub async fn complain(&self, of: MemberId, why: String) {
         let _ = self.arrivals.send(Arrival::Told(Input::Complain { of, why })).await;
     }
 
-    /// Carries these tags from now on, and no others. At most [`coterie_common::limits::TAG_BYTES_MAX`] bytes of them.
+    /// Replaces this peer's tags. They may take at most [`coterie_common::limits::TAG_BYTES_MAX`] bytes.
     pub async fn carry(&self, tags: Tags) {
         let _ = self.arrivals.send(Arrival::Told(Input::Carry(tags))).await;
     }
 
-    /// What happens from now on. A subscriber that is too slow is told how many it missed.
+    /// Subscribes to future events. A subscriber that lags receives the number of events that it missed.
     pub fn subscribe(&self) -> broadcast::Receiver<PeerEvent> {
         self.happenings.subscribe()
     }
 
-    /// The peer as it is now; none if it has ended.
+    /// Returns a snapshot of the peer's state, or `None` if it has stopped.
     pub async fn look(&self) -> Option<Look> {
         let (reply, look) = oneshot::channel();
         self.arrivals.send(Arrival::Look(reply)).await.ok()?;
         look.await.ok()
     }
 
-    /// The seeds in force, as their lists name them; none if it has ended.
+    /// Returns the names of the current seeds, or `None` if the peer has stopped.
     pub async fn seeds(&self) -> Option<Vec<String>> {
         let (reply, seeds) = oneshot::channel();
         self.arrivals.send(Arrival::Seeds(reply)).await.ok()?;
         seeds.await.ok()
     }
 
-    /// Sets or clears the health warning about `what`.
+    /// Sets or clears the health warning about `subject`.
     pub async fn set_warning(&self, what: String, why: Option<String>) {
         let _ = self.arrivals.send(Arrival::Warning(what, why)).await;
     }
 
-    /// Leaves the cluster and ends.
+    /// Makes the peer leave the cluster and stop.
     pub async fn stop(&self) {
         let _ = self.arrivals.send(Arrival::Stop).await;
     }

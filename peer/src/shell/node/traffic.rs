@@ -1,4 +1,4 @@
-//! What arrives at a peer: connections, frames, and the ends of what was started.
+//! Turns new connections, frames and the results of background tasks into inputs for the core.
 
 use std::io;
 
@@ -51,7 +51,7 @@ impl Node {
             Arrival::Told(input) => self.step(input),
             Arrival::Warning(what, why) => self.core.trouble(&what, why),
             Arrival::Stop => {
-                // What was said before is said.
+                // Send the queued broadcasts before leaving.
                 while let Ok(content) = self.speech.words.1.try_recv() {
                     self.step(Input::Broadcast(content));
                 }
@@ -81,7 +81,7 @@ impl Node {
     }
 
     pub(super) fn on_accepted(&mut self, stream: Stream) {
-        // One that was gone as soon as it came is passed over.
+        // The connection has already closed.
         let Some(host) = host_of(&stream) else { return };
         let admission = self.visitors.comes(self.last_number + 1, host);
         match admission.over {
@@ -90,17 +90,17 @@ impl Node {
             Some(Limit::OfAll) => self.core.note("connections_over_limit"),
         }
         if admission.is_let_in {
-            // How the other end speaks is told by its first frame.
+            // The first frame determines the real encoding.
             self.keep(stream, Wire::Native);
         }
-        // A neighbour stays: there are only so many.
+        // Never evict a neighbour. The number of links has its own limit.
         let leaves = admission.leaves.map(ConnectionId).filter(|id| !self.core.has_link_on(*id));
         if let Some(leaves) = leaves {
             self.turn_away(leaves);
         }
     }
 
-    /// There are too many connections, and this one has to go. One that has gone by itself is passed over.
+    /// Closes a connection to stay within the connection limit. Does nothing if it has already ended.
     fn turn_away(&mut self, id: ConnectionId) {
         self.say(&[id], &Message::Close(CloseReason::Full));
         if let Some(connection) = self.forget(id) {
@@ -109,8 +109,8 @@ impl Node {
         }
     }
 
-    /// This peer is another life now. Where connections go by keys, those with seeds are made anew: a seed would hear
-    /// from the former life that it is this one.
+    /// Switches to the key of a new run ID in a secure cluster. Reopens all sessions, because the seeds authenticated
+    /// them with the old key.
     pub(super) fn go_by_another_key(&mut self) {
         if !self.options.guard.is_closed() {
             return;
@@ -125,7 +125,7 @@ impl Node {
         }
     }
 
-    /// A connection has ended, or is to.
+    /// Removes a connection from all tables and returns it.
     pub(super) fn forget(&mut self, id: ConnectionId) -> Option<OpenConnection> {
         self.speech.crowded.remove(&id);
         self.visitors.leaves(id.0);
@@ -160,7 +160,7 @@ impl Node {
                 self.visitors.speaks(id.0);
                 self.step(Input::Frame { connection: id, wire, message });
             }
-            // More may have been sent since that was asked for.
+            // More frames may have been queued since the event was requested.
             ConnectionEvent::Drained if connection.outbox.has_waiting(SPEAKS_BELOW) => {
                 connection.outbox.mark();
             }
