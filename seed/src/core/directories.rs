@@ -162,7 +162,11 @@ mod tests {
         let known = knowing(state(3, 5, (5, 40), (5, 44)));
         assert_eq!(known.judge(1, &state(3, 5, (5, 40), (5, 44)), None), Ok(()));
         let judged = |directory_id, state| known.judge(directory_id, &state, None);
-        assert_eq!(judged(1, state(3, 5, (5, 38), (5, 38))), Ok(()), "a reordered message from the same process");
+        assert_eq!(
+            judged(1, state(3, 5, (5, 38), (5, 38))),
+            Ok(()),
+            "a reordered message from the same process"
+        );
         assert_eq!(judged(1, state(4, 5, (5, 38), (5, 40))), Ok(()), "a restart may forget the commit index");
         assert_eq!(judged(1, state(4, 9, (5, 40), (9, 41))), Ok(()), "uncommitted entries may be truncated");
         assert_eq!(judged(2, state(1, 0, (0, 0), (0, 0))), Ok(()), "an unknown directory");
@@ -206,12 +210,11 @@ mod tests {
         assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(6)), "some of them are committed here");
         assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(9)));
         assert!(!known.note(1, state(1, 1, (1, 7), (1, 7)), here(9)), "the commit was already known");
-        assert!(known.note(1, state(1, 2, (1, 7), (2, 8)), LogPosition { term: 3, index: 9 }), "the term has advanced");
-        assert_eq!(
-            known.directories[&1].committed,
-            here(7),
-            "logs that end in different terms may differ"
+        assert!(
+            known.note(1, state(1, 2, (1, 7), (2, 8)), LogPosition { term: 3, index: 9 }),
+            "the term has advanced"
         );
+        assert_eq!(known.directories[&1].committed, here(7), "logs that end in different terms may differ");
         assert!(!known.note(1, state(1, 1, (1, 5), (1, 7)), here(5)), "a reordered older state");
         known.keep(&BTreeSet::from([2]));
         assert_eq!(known, KnownDirectories::default());

@@ -269,8 +269,16 @@ mod tests {
         };
         let waits = Decision::Wait(vec![SeedId(2)]);
         assert_eq!(decision_with(&waiver(&[2], &[70, 1]), [hello(1, None)]), begun(&[(0, 70), (1, 1)]));
-        assert_eq!(decision_with(&waiver(&[2], &[70, 9]), [hello(1, None)]), waits, "the waiver names another directory");
-        assert_eq!(decision_with(&waiver(&[1], &[70, 1]), [hello(1, None)]), waits, "the waiver names another seed");
+        assert_eq!(
+            decision_with(&waiver(&[2], &[70, 9]), [hello(1, None)]),
+            waits,
+            "the waiver names another directory"
+        );
+        assert_eq!(
+            decision_with(&waiver(&[1], &[70, 1]), [hello(1, None)]),
+            waits,
+            "the waiver names another seed"
+        );
         let held = [(0, 0, Some(69)), (1, 1, Some(1)), (2, 2, Some(2))];
         let decided = decision_with(&waiver(&[2], &[70, 1]), [hello(1, Some(&held))]);
         assert_eq!(decided, Decision::Wait(vec![SeedId(2)]), "a history overrides the waiver");
@@ -290,7 +298,11 @@ mod tests {
         assert_eq!(decision([hello(1, None), hello(2, None)]), seen_by_the_second);
         let mut emptied = hello(2, None);
         emptied.1.directory_id = 9;
-        assert_ne!(decision([hello(1, None), emptied]), seen_by_the_second, "the ID depends on the directories");
+        assert_ne!(
+            decision([hello(1, None), emptied]),
+            seen_by_the_second,
+            "the ID depends on the directories"
+        );
     }
 
     #[test]
@@ -359,7 +371,11 @@ mod tests {
         let kept = [(1_007, 0, None), (1, 1, Some(1)), (2, 2, Some(2))];
         assert_eq!(decision([hello(1, Some(&kept)), elsewhere]), Decision::Take(SeedId(1_007)));
         let neither = of_another(2, &[(2, 2, Some(92))], &[]);
-        assert_eq!(decision([neither]), Decision::Stranger(ClusterId([2; 16])), "no third cluster is bootstrapped");
+        assert_eq!(
+            decision([neither]),
+            Decision::Stranger(ClusterId([2; 16])),
+            "no third cluster is bootstrapped"
+        );
     }
 
     #[test]

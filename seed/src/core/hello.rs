@@ -117,7 +117,10 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
             let ours = only(&own.list, &other.list);
             let theirs = only(&other.list, &own.list);
             return Err(if ours.is_empty() && theirs.is_empty() {
-                format!("the seed list of {} has different keys; give every seed the same list", other.address)
+                format!(
+                    "the seed list of {} has different keys; give every seed the same list",
+                    other.address
+                )
             } else {
                 format!(
                     "seed lists differ: only here [{ours}], only at {} [{theirs}]; give every seed the \

@@ -324,7 +324,10 @@ impl Leadership {
             return;
         }
         let own = directories.get(&self.me);
-        assert!(own.is_none_or(|own| *own == cx.config.directory_id), "the bootstrap names another directory");
+        assert!(
+            own.is_none_or(|own| *own == cx.config.directory_id),
+            "the bootstrap names another directory"
+        );
         let keys = &cx.config.keys.listed;
         let record = |(id, address): (&SeedId, &String)| {
             (
@@ -352,10 +355,7 @@ impl Leadership {
     pub(crate) fn verify(&self) {
         assert!(self.leader.is_none() || self.term > 0, "{:?} leads in term 0", self.leader);
         assert!(self.leader.is_none() || self.was_led, "{:?} leads, but no leader was recorded", self.leader);
-        assert!(
-            !self.leads() || self.stands_at() == Instant::NEVER,
-            "the leader has scheduled an election"
-        );
+        assert!(!self.leads() || self.stands_at() == Instant::NEVER, "the leader has scheduled an election");
         assert!(!self.others.contains_key(&self.me), "seed {} is connected to itself", self.me);
     }
 }

@@ -56,7 +56,8 @@ impl LogProgress {
     pub(crate) fn note(&mut self, now: Instant, applied: u64, committed: u64) {
         // Under load some entry is always missing, so restart the timer whenever the tracked entry is applied.
         let lacks_the_same = self.lag.filter(|lag| applied < lag.committed);
-        self.lag = if applied < committed { lacks_the_same.or(Some(Lag { since: now, committed })) } else { None };
+        self.lag =
+            if applied < committed { lacks_the_same.or(Some(Lag { since: now, committed })) } else { None };
     }
 
     /// Returns the committed index that this seed has lacked for at least `BEHIND_TIME_MAX`, if any.
@@ -89,7 +90,11 @@ mod tests {
         progress.learn_decided(own, 5);
         let is_news = |cluster, index| progress.is_news(Some(cluster), index);
         assert_eq!((is_news(own, 7), is_news(own, 8)), (false, true));
-        assert_eq!((is_news(other, 3), is_news(other, 4)), (false, true), "an earlier run logged up to index 3");
+        assert_eq!(
+            (is_news(other, 3), is_news(other, 4)),
+            (false, true),
+            "an earlier run logged up to index 3"
+        );
     }
 
     /// Any client can claim to be a seed of any cluster.
@@ -99,7 +104,10 @@ mod tests {
         let mut progress = LogProgress::new(0);
         (0..=SEEDS_MAX).for_each(|number| progress.learn_decided(cluster(number), 7));
         assert!(!progress.is_news(Some(cluster(SEEDS_MAX - 1)), 7));
-        assert!(progress.is_news(Some(cluster(SEEDS_MAX)), 7), "the cluster over the limit is not remembered");
+        assert!(
+            progress.is_news(Some(cluster(SEEDS_MAX)), 7),
+            "the cluster over the limit is not remembered"
+        );
         progress.learn_decided(cluster(0), 9);
         assert!(!progress.is_news(Some(cluster(0)), 9), "a known cluster is still updated");
     }

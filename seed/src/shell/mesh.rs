@@ -176,7 +176,8 @@ mod tests {
         at_once.notify_one();
         let guard = Guard::default();
         let dialled = dial(&guard, seed, Duration::from_hours(1), &at_once);
-        let dialled = timeout(Duration::from_secs(30), dialled).await.expect("the notification ends the pause");
+        let dialled =
+            timeout(Duration::from_secs(30), dialled).await.expect("the notification ends the pause");
         assert!(dialled.is_ok(), "{dialled:?}");
     }
 }

@@ -178,7 +178,11 @@ impl Presence {
         let known = self.told_means.replace(own_means).filter(|_| !whole);
         let means = Some(own_means).filter(|own| known != Some(*own));
         let anything = whole || !new.is_empty() || !lost.is_empty() || !links.is_empty() || means.is_some();
-        if anything { in_pieces(SoftState { whole, held: new, lost, links, term, at, means }) } else { Vec::new() }
+        if anything {
+            in_pieces(SoftState { whole, held: new, lost, links, term, at, means })
+        } else {
+            Vec::new()
+        }
     }
 
     // ---- at the leader ----
@@ -312,11 +316,19 @@ fn in_pieces(state: SoftState) -> Vec<SoftState> {
     };
     for member in held {
         room_for(&mut pieces, MEMBER_BYTES);
-        pieces.last_mut().unwrap_or_else(|| unreachable!("the list starts with one fragment")).held.push(member);
+        pieces
+            .last_mut()
+            .unwrap_or_else(|| unreachable!("the list starts with one fragment"))
+            .held
+            .push(member);
     }
     for (member, to) in links {
         room_for(&mut pieces, MEMBER_BYTES + MEMBER_BYTES * to.to.len());
-        pieces.last_mut().unwrap_or_else(|| unreachable!("the list starts with one fragment")).links.push((member, to));
+        pieces
+            .last_mut()
+            .unwrap_or_else(|| unreachable!("the list starts with one fragment"))
+            .links
+            .push((member, to));
     }
     pieces
 }

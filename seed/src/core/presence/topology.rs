@@ -127,7 +127,11 @@ mod tests {
         let mut topology = Topology::default();
         topology.told(member(4), Links { number: 1, to: vec![at(2), at(3)] });
         topology.admit(member(4));
-        assert_eq!((topology.degree(at(1)), topology.degree(at(2))), (2, 1), "the member's own report is kept");
+        assert_eq!(
+            (topology.degree(at(1)), topology.degree(at(2))),
+            (2, 1),
+            "the member's own report is kept"
+        );
         topology.admit(member(5));
         assert_eq!((topology.len(), topology.degree(at(1)), topology.degree(at(2))), (0, 0, 0));
         topology.verify();

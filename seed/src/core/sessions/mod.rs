@@ -378,11 +378,7 @@ impl Sessions {
         let mut holders = Holders::default();
         for (id, session) in &self.all {
             let is_pinged = session.wire == Wire::Native || session.ping_every.is_zero();
-            assert!(
-                is_pinged,
-                "JSON session {id:?} has a ping interval of {:?}",
-                session.ping_every
-            );
+            assert!(is_pinged, "JSON session {id:?} has a ping interval of {:?}", session.ping_every);
             assert!(
                 !session.in_flight || session.told.is_some(),
                 "{id:?} has a push in flight but no sent epoch"

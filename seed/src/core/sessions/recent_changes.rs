@@ -71,7 +71,9 @@ impl RecentChanges {
         self.changes.extend(changes.iter().cloned());
         self.bytes += changes.iter().map(size).sum::<usize>();
         while self.changes.len() > CHANGES_KEPT.get() || self.bytes > CHANGES_BYTES_MAX {
-            let Some(oldest) = self.changes.pop_front() else { panic!("no changes are left, but {} bytes are counted", self.bytes) };
+            let Some(oldest) = self.changes.pop_front() else {
+                panic!("no changes are left, but {} bytes are counted", self.bytes)
+            };
             self.bytes -= size(&oldest);
             self.floor = oldest.epoch;
         }

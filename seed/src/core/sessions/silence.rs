@@ -23,7 +23,11 @@ impl Silence<'_> {
     /// socket buffers.
     pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
         for session in self.0.values_mut() {
-            assert!(session.heard <= now, "the last frame at {:?} is later than now ({now:?})", session.heard);
+            assert!(
+                session.heard <= now,
+                "the last frame at {:?} is later than now ({now:?})",
+                session.heard
+            );
             session.heard = (session.heard + time).min(now);
         }
     }
