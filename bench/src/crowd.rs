@@ -27,13 +27,13 @@ const LOOPS_PER_CORE: usize = 16;
 
 /// The timeouts for the cluster to form, and to settle after the overload.
 const FORM_TIME_MAX: Duration = Duration::from_secs(300);
-const CALM_TIME_MAX: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The quiet period after which the cluster counts as settled. It exceeds the longest pause between retries.
-const CALM_LASTS: Duration = Duration::from_secs(12);
+const QUIET_PERIOD: Duration = Duration::from_secs(12);
 
 /// The interval between reads of the event logs. It is long, because reading hundreds of files adds load.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Command-line options of `coterie bench crowd`.
 #[derive(Args, Clone, Debug)]
@@ -63,8 +63,8 @@ pub(super) struct CrowdArgs {
 pub(super) fn run(args: &CrowdArgs) -> Result<(), Failure> {
     in_directory(args.dir.as_deref(), |directory| {
         let peer_args = vec!["--messages".to_owned(), "0".to_owned()];
-        let layout = Layout { peer_args, uid: args.uid, ..Layout::of_this_program(SEEDS, args.peers)? };
-        let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let layout = Layout { peer_args, uid: args.uid, ..Layout::for_current_exe(SEEDS, args.peers)? };
+        let cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         let mut crowd = Crowd { cluster, events: Vec::new(), victim: None };
         let result = crowd.measure(args);
         crowd.cluster.stop_all();
@@ -81,7 +81,7 @@ struct Crowd {
 
 /// The suspicions, ballots and removals of one phase.
 #[derive(Debug, Default)]
-struct Happened {
+struct PhaseCounts {
     /// The suspect of each suspicion.
     suspicions: Vec<String>,
     ballots: BTreeSet<String>,
@@ -92,44 +92,44 @@ struct Happened {
 impl Crowd {
     fn measure(&mut self, args: &CrowdArgs) -> Result<(), Failure> {
         let title = format!("{SEEDS} seeds and {} peers, each a process", args.peers);
-        let mut results = Results::of(title, args.results);
+        let mut results = Results::new(title, args.results);
         let clock = Clock::start();
         self.cluster.start_all()?;
         self.wait_for_all("JOINED", FORM_TIME_MAX)?;
         let before = connections_opened();
-        let forming = self.happened();
+        let forming = self.take_counts();
         let took = seconds(&clock);
         let line = format_args!("formed in {took:.1} s: {}", forming.show(None, self.victim));
         results.add("formed", line, &forming.values(took, None, self.victim));
 
         self.watch_for(Duration::from_secs(args.idle));
-        let idle = self.happened();
-        let opened = since(before);
+        let idle = self.take_counts();
+        let opened = connections_opened_since(before);
         let line = format_args!("idle for {} s: {}", args.idle, idle.show(opened, self.victim));
         results.add("idle", line, &idle.values(args.idle as f64, opened, self.victim));
 
         let before = connections_opened();
         self.starve(args)?;
-        let calm = self.until_calm(wall());
-        let starved = self.happened();
+        let settled = self.wait_until_settled(wall());
+        let starved = self.take_counts();
         let how = if args.stop { "stopped" } else { "starved" };
-        let opened = since(before);
+        let opened = connections_opened_since(before);
         let line = format_args!("{how} for {} s: {}", args.burst, starved.show(opened, self.victim));
         results.add(how, line, &starved.values(args.burst as f64, opened, self.victim));
-        let Some(calm) = calm else {
-            return Err(Failure::running(format!("the cluster did not settle within {CALM_TIME_MAX:?}")));
+        let Some(settled) = settled else {
+            return Err(Failure::running(format!("the cluster did not settle within {SETTLE_TIMEOUT:?}")));
         };
-        let after = calm.as_secs_f64();
+        let after = settled.as_secs_f64();
         results.add("calm", format_args!("settled {after:.1} s after the disruption ended"), &[("s", after)]);
         let victim = self.victim.map(|address| address.to_string()).unwrap_or_default();
         if !starved.removed.contains(&victim) {
             return Err(Failure::running(format!("{victim} was killed and is still a member")));
         }
-        let wrong = [&forming, &idle, &starved].map(|happened| happened.wrong(self.victim)).concat();
+        let wrong = [&forming, &idle, &starved].map(|counts| counts.wrongly_removed(self.victim)).concat();
         if !wrong.is_empty() {
             return Err(Failure::running(format!("live peers were removed: {}", wrong.join(", "))));
         }
-        results.end();
+        results.finish();
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl Crowd {
             self.signal_all(NodeProcess::pause);
         }
         self.watch_for(half);
-        let victim = self.cluster.of(Role::Peer).choose(&mut rand::rng()).copied();
+        let victim = self.cluster.indexes_of(Role::Peer).choose(&mut rand::rng()).copied();
         let victim = victim
             .ok_or_else(|| Failure::running("no peer to kill; --peers must be at least 1".to_owned()))?;
         self.victim = Some(self.cluster.nodes[victim].record.address);
@@ -160,26 +160,26 @@ impl Crowd {
         self.cluster.nodes.iter_mut().filter_map(|node| node.process.as_mut()).for_each(signal);
     }
 
-    fn read(&mut self) -> usize {
+    fn read_events(&mut self) -> usize {
         let before = self.events.len();
-        let news = self.cluster.events();
-        self.events.extend(news);
+        let new_events = self.cluster.events();
+        self.events.extend(new_events);
         before
     }
 
     fn watch_for(&mut self, time: Duration) {
         let clock = Clock::start();
         while clock.now() < Instant::START + time {
-            std::thread::park_timeout(LOOK_EVERY.min(time));
-            self.read();
+            std::thread::park_timeout(POLL_INTERVAL.min(time));
+            self.read_events();
         }
     }
 
     fn wait_for_all(&mut self, event: &str, time: Duration) -> Result<(), Failure> {
         let clock = Clock::start();
-        let mut missing: BTreeSet<usize> = self.cluster.of(Role::Peer).into_iter().collect();
+        let mut missing: BTreeSet<usize> = self.cluster.indexes_of(Role::Peer).into_iter().collect();
         loop {
-            let from = self.read();
+            let from = self.read_events();
             for (index, read) in &self.events[from..] {
                 if read.event == event {
                     missing.remove(index);
@@ -195,49 +195,49 @@ impl Crowd {
                     format!("{count} peers did not log {event} within {time:?}; the logs are in {place}");
                 return Err(Failure::running(problem));
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
     /// Waits until the cluster has settled. Returns the time from `ended` to the last failure-related event, or `None`
     /// on a timeout.
-    fn until_calm(&mut self, ended: Timestamp) -> Option<Duration> {
+    fn wait_until_settled(&mut self, ended: Timestamp) -> Option<Duration> {
         let clock = Clock::start();
         let mut last = Duration::ZERO;
         let mut quiet_from = clock.now();
-        while clock.now() < Instant::START + CALM_TIME_MAX {
-            let from = self.read();
-            for (_, event) in self.events[from..].iter().filter(|(_, event)| is_trouble(event)) {
+        while clock.now() < Instant::START + SETTLE_TIMEOUT {
+            let from = self.read_events();
+            for (_, event) in self.events[from..].iter().filter(|(_, event)| is_failure_event(event)) {
                 last = event.after(ended).max(last);
                 quiet_from = clock.now();
             }
-            if clock.now() >= quiet_from + CALM_LASTS {
+            if clock.now() >= quiet_from + QUIET_PERIOD {
                 return Some(last);
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
         None
     }
 
     /// Drains the events read so far and counts them.
-    fn happened(&mut self) -> Happened {
-        self.read();
-        let mut happened = Happened::default();
+    fn take_counts(&mut self) -> PhaseCounts {
+        self.read_events();
+        let mut counts = PhaseCounts::default();
         for (_, event) in self.events.drain(..) {
             match event.event.as_str() {
-                "SUSPICION" => happened.suspicions.push(event.get("suspect").to_owned()),
-                "DEAD_PROPOSAL" => drop(happened.ballots.insert(event.get("ballot").to_owned())),
-                "DEAD_CONFIRMED" => drop(happened.removed.insert(event.get("dead").to_owned())),
+                "SUSPICION" => counts.suspicions.push(event.get("suspect").to_owned()),
+                "DEAD_PROPOSAL" => drop(counts.ballots.insert(event.get("ballot").to_owned())),
+                "DEAD_CONFIRMED" => drop(counts.removed.insert(event.get("dead").to_owned())),
                 _ => {}
             }
         }
-        happened
+        counts
     }
 }
 
-impl Happened {
+impl PhaseCounts {
     /// Returns the removed members other than the victim.
-    fn wrong(&self, victim: Option<Address>) -> Vec<String> {
+    fn wrongly_removed(&self, victim: Option<Address>) -> Vec<String> {
         let victim = victim.map(|address| address.to_string()).unwrap_or_default();
         self.removed.iter().filter(|dead| **dead != victim).cloned().collect()
     }
@@ -251,7 +251,7 @@ impl Happened {
         let connections = connections.map_or_else(|| "?".to_owned(), |count| count.to_string());
         let suspicions = self.suspicions.len();
         let ballots = self.ballots.len();
-        let wrong = self.wrong(victim).len();
+        let wrong = self.wrongly_removed(victim).len();
         format!(
             "{suspicions} suspicions ({} false), {ballots} ballots, {connections} connections opened, \
              {wrong} live peers removed",
@@ -272,13 +272,13 @@ impl Happened {
             ("false_suspicions", self.false_suspicions(victim).into()),
             ("ballots", self.ballots.len().into()),
             ("connections_opened", connections.into()),
-            ("wrongly_removed", self.wrong(victim).into()),
+            ("wrongly_removed", self.wrongly_removed(victim).into()),
         ]
     }
 }
 
 /// Whether `event` is a suspicion or a consequence of one.
-fn is_trouble(event: &LogEvent) -> bool {
+fn is_failure_event(event: &LogEvent) -> bool {
     let events = [
         "SUSPICION",
         "SUSPICION_DROPPED",
@@ -298,29 +298,29 @@ fn is_trouble(event: &LogEvent) -> bool {
 
 /// Threads that spin until this value is dropped.
 struct BusyLoops {
-    is_over: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
 impl BusyLoops {
     fn start() -> Self {
-        let is_over = Arc::new(AtomicBool::new(false));
+        let should_stop = Arc::new(AtomicBool::new(false));
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (0..cores * LOOPS_PER_CORE).map(|_| {
-            let is_over = Arc::clone(&is_over);
+            let should_stop = Arc::clone(&should_stop);
             std::thread::spawn(move || {
-                while !is_over.load(Ordering::Relaxed) {
+                while !should_stop.load(Ordering::Relaxed) {
                     std::hint::spin_loop();
                 }
             })
         });
-        BusyLoops { threads: threads.collect(), is_over }
+        BusyLoops { threads: threads.collect(), should_stop }
     }
 }
 
 impl Drop for BusyLoops {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -341,7 +341,7 @@ fn connections_opened() -> Option<u64> {
     values.split(' ').nth(place)?.parse().ok()
 }
 
-fn since(before: Option<u64>) -> Option<u64> {
+fn connections_opened_since(before: Option<u64>) -> Option<u64> {
     Some(connections_opened()? - before?)
 }
 
@@ -350,10 +350,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suspicions_of_others_than_the_victim_are_false() {
+    fn suspicions_of_live_peers_count_as_false() {
         let suspicions = ["10.0.0.1:6000", "10.0.0.1:6000", "10.0.0.2:6000"].map(str::to_owned).into();
-        let happened = Happened { suspicions, ..Happened::default() };
-        assert_eq!(happened.false_suspicions("10.0.0.1:6000".parse().ok()), 1);
-        assert_eq!(happened.false_suspicions(None), 3);
+        let counts = PhaseCounts { suspicions, ..PhaseCounts::default() };
+        assert_eq!(counts.false_suspicions("10.0.0.1:6000".parse().ok()), 1);
+        assert_eq!(counts.false_suspicions(None), 3);
     }
 }

@@ -11,12 +11,12 @@ use coterie_common::Role;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
-use coterie_common::net::platform::give_way;
+use coterie_common::net::platform::lower_thread_priority;
 use rand::seq::IndexedRandom;
 
 use super::floor::Floor;
-use super::others::{OthersArgs, serf};
-use super::{Figures, Results, ResultsArgs, in_directory, logs};
+use super::others::{CompareArgs, serf};
+use super::{Results, ResultsArgs, Series, in_directory, logs};
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, TimesArgs};
 
@@ -50,12 +50,12 @@ pub(super) struct DetectArgs {
     times: TimesArgs,
     /// Measure a secure cluster, with TLS and signed votes
     #[arg(long = "secure", alias = "closed", help_heading = "Security")]
-    closed: bool,
+    secure: bool,
     /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
-    others: OthersArgs,
+    others: CompareArgs,
     #[command(flatten)]
     results: ResultsArgs,
 }
@@ -71,25 +71,25 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         if args.readers > 0 {
             seed_args.extend(["--http".to_owned(), "0".to_owned()]);
         }
-        let layout = Layout::of_this_program(args.seeds, args.peers)?;
-        let layout = Layout { seed_args, peer_args, closed: args.closed, ..layout };
-        let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let layout = Layout::for_current_exe(args.seeds, args.peers)?;
+        let layout = Layout { seed_args, peer_args, secure: args.secure, ..layout };
+        let cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         let floor = Floor::prepare(directory).map_err(Failure::running)?;
-        let mut bench = Bench { cluster, floor, stops: args.stop, pause: args.pause };
+        let mut bench = Bench { cluster, floor, pauses: args.stop, pause: args.pause };
         let result = bench.measure(args.rounds, args.readers);
         bench.cluster.stop_all();
         result
     })?;
-    let what = if args.stop { "SIGSTOP" } else { "kill -9" };
+    let description = if args.stop { "SIGSTOP" } else { "kill -9" };
     let title = format!(
-        "{what} -> DEAD_CONFIRMED, {} seeds, {} peers, {} rounds{}",
+        "{description} -> DEAD_CONFIRMED, {} seeds, {} peers, {} rounds{}",
         args.seeds,
         args.peers,
         rounds.len(),
         args.times
     );
-    let mut results = Results::of(title, args.results);
-    let series = |pick: fn(&Round) -> Duration| Figures::new(rounds.iter().map(pick).collect());
+    let mut results = Results::new(title, args.results);
+    let series = |pick: fn(&Round) -> Duration| Series::new(rounds.iter().map(pick).collect());
     results.add_series("last survivor", &series(|round| round.last_peer));
     results.add_series("last seed", &series(|round| round.last_seed));
     let both = series(|round| round.last_peer.max(round.last_seed));
@@ -101,13 +101,13 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         [0.5, 0.99].map(|share| both.quantile(share).as_secs_f64() / floor.quantile(0.5).as_secs_f64());
     let line = format_args!("both / floor   median {median:5.1}   p99 {p99:5.1}");
     results.add("in floors", line, &[("median", median), ("p99", p99)]);
-    results.say("both: the time until every surviving peer and every seed has confirmed the death");
-    results.say(
+    results.print_line("both: the time until every surviving peer and every seed has confirmed the death");
+    results.print_line(
         "floor: a kill -9, six loopback round trips and two disk syncs on this machine, without Coterie",
     );
-    let of_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, args.stop, rounds);
-    args.others.compare(&mut results, "serf", &both, of_serf)?;
-    results.end();
+    let measure_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, args.stop, rounds);
+    args.others.compare(&mut results, "serf", &both, measure_serf)?;
+    results.finish();
     Ok(())
 }
 
@@ -117,7 +117,7 @@ fn read_events(address: &str) -> io::Result<()> {
     stream.write_all(b"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
     std::thread::spawn(move || {
         // The thread represents a client on another host, so it must not compete with the nodes for CPU.
-        give_way();
+        lower_thread_priority();
         io::copy(&mut stream, &mut io::sink())
     });
     Ok(())
@@ -127,7 +127,7 @@ struct Bench {
     cluster: Cluster,
     floor: Floor,
     /// Whether peers are paused instead of killed.
-    stops: bool,
+    pauses: bool,
     pause: Duration,
 }
 
@@ -141,7 +141,7 @@ struct Round {
 impl Bench {
     fn measure(&mut self, rounds: usize, readers: usize) -> Result<Vec<Round>, Failure> {
         self.cluster.start_all()?;
-        let peers = self.cluster.of(Role::Peer);
+        let peers = self.cluster.indexes_of(Role::Peer);
         let mut joining: BTreeSet<usize> = peers.iter().copied().collect();
         let mut serving = Vec::new();
         self.wait("all peers to join", |index, event| {
@@ -156,7 +156,7 @@ impl Bench {
         let mut results = Vec::new();
         for _ in 0..rounds {
             // Let the overlay repair itself before the next death.
-            let settled = if self.stops {
+            let settled = if self.pauses {
                 self.pause + Duration::from_millis(rand::random_range(SETTLE_MS))
             } else {
                 self.pause
@@ -174,10 +174,10 @@ impl Bench {
         let dead = self.cluster.nodes[victim].record.address;
         let mut unaware: BTreeSet<usize> =
             (0..self.cluster.nodes.len()).filter(|&index| index != victim).collect();
-        let seeds: BTreeSet<usize> = self.cluster.of(Role::Seed).into_iter().collect();
+        let seeds: BTreeSet<usize> = self.cluster.indexes_of(Role::Seed).into_iter().collect();
         let killed = wall();
         if let Some(process) = &mut self.cluster.nodes[victim].process {
-            if self.stops { process.pause() } else { process.kill() }
+            if self.pauses { process.pause() } else { process.kill() }
         }
         let mut last_peer = Duration::ZERO;
         let mut last_seed = Duration::ZERO;
@@ -207,10 +207,10 @@ impl Bench {
         })
     }
 
-    fn wait(&mut self, what: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
-        logs::wait(what, || self.cluster.events(), done).map_err(|problem| {
-            let place = self.cluster.directory.path().display();
-            Failure::running(format!("{problem}; the logs are in {place}"))
+    fn wait(&mut self, description: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
+        logs::wait(description, || self.cluster.events(), done).map_err(|problem| {
+            let directory = self.cluster.directory.path().display();
+            Failure::running(format!("{problem}; the logs are in {directory}"))
         })
     }
 }

@@ -7,13 +7,13 @@ use clap::Args;
 use coterie_common::clock::{Clock, entropy};
 use coterie_common::message::{Candidate, Registration, SessionMessage};
 use coterie_common::net::probe::read_message;
-use coterie_common::net::{Failure, Guard, Stream, Whom};
-use coterie_common::{Address, Life, Message, Role, Wire};
+use coterie_common::net::{Authenticator, Failure, Identity, Stream};
+use coterie_common::{Address, Message, Role, RunId, Wire};
 use tokio::time::timeout;
 
-use super::others::{OthersArgs, etcd};
+use super::others::{CompareArgs, etcd};
 use super::stub_peer::StubPeer;
-use super::{Figures, Results, ResultsArgs, in_directory, logs};
+use super::{Results, ResultsArgs, Series, in_directory, logs};
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
 
@@ -39,7 +39,7 @@ pub(super) struct FailoverArgs {
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
     #[command(flatten)]
-    others: OthersArgs,
+    others: CompareArgs,
     #[command(flatten)]
     results: ResultsArgs,
 }
@@ -53,22 +53,22 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let times = in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::of_this_program(args.seeds, 0)?;
-        let cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let layout = Layout::for_current_exe(args.seeds, 0)?;
+        let cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         let mut bench = Failover { cluster, leader: None };
         let result = runtime.block_on(bench.measure(args));
         bench.cluster.stop_all();
         result
     })?;
-    let ends = if args.stop { "SIGSTOP" } else { "kill -9" };
+    let signal = if args.stop { "SIGSTOP" } else { "kill -9" };
     let title =
-        format!("{ends} of the leader -> next registration, {} seeds, {} rounds", args.seeds, times.len());
-    let mut results = Results::of(title, args.results);
-    let times = Figures::new(times);
+        format!("{signal} of the leader -> next registration, {} seeds, {} rounds", args.seeds, times.len());
+    let mut results = Results::new(title, args.results);
+    let times = Series::new(times);
     results.add_series("registered", &times);
-    let of_etcd = |directory: &Path, rounds| etcd::failover(directory, args.seeds, args.stop, rounds);
-    args.others.compare(&mut results, "etcd", &times, of_etcd)?;
-    results.end();
+    let measure_etcd = |directory: &Path, rounds| etcd::failover(directory, args.seeds, args.stop, rounds);
+    args.others.compare(&mut results, "etcd", &times, measure_etcd)?;
+    results.finish();
     Ok(())
 }
 
@@ -81,7 +81,7 @@ struct Failover {
 impl Failover {
     async fn measure(&mut self, args: &FailoverArgs) -> Result<Vec<Duration>, Failure> {
         self.cluster.start_all()?;
-        let mut following = self.cluster.of(Role::Seed);
+        let mut following = self.cluster.indexes_of(Role::Seed);
         let mut times = Vec::new();
         for _ in 0..args.rounds {
             self.wait("all seeds to follow a leader", |index, event| {
@@ -89,8 +89,8 @@ impl Failover {
                 following.is_empty()
             })?;
             logs::settle(SETTLE_TIME, || self.events());
-            let leader = self.leading()?;
-            times.push(self.replace(leader, args.stop).await?);
+            let leader = self.leader_index()?;
+            times.push(self.measure_failover(leader, args.stop).await?);
             if let Some(mut process) = self.cluster.nodes[leader].process.take() {
                 process.kill();
                 process.wait_or_kill(STOP_TIME_MAX);
@@ -101,10 +101,10 @@ impl Failover {
         Ok(times)
     }
 
-    fn leading(&self) -> Result<usize, Failure> {
-        let is_it =
+    fn leader_index(&self) -> Result<usize, Failure> {
+        let is_leader =
             |index: &usize| Some(self.cluster.nodes[*index].record.address.to_string()) == self.leader;
-        let leading = (0..self.cluster.nodes.len()).find(is_it);
+        let leading = (0..self.cluster.nodes.len()).find(is_leader);
         leading.ok_or_else(|| {
             Failure::running(format!(
                 "cannot find the leader among the seeds (last reported: {:?})",
@@ -114,14 +114,15 @@ impl Failover {
     }
 
     /// Kills or pauses the leader, registers at another seed, and returns the time until admission.
-    async fn replace(&mut self, leader: usize, stop: bool) -> Result<Duration, Failure> {
-        let other = self.cluster.of(Role::Seed).into_iter().find(|seed| *seed != leader);
+    async fn measure_failover(&mut self, leader: usize, stop: bool) -> Result<Duration, Failure> {
+        let other = self.cluster.indexes_of(Role::Seed).into_iter().find(|seed| *seed != leader);
         let Some(other) = other else { return Err(Failure::usage("failover needs more than one seed")) };
-        let stub = StubPeer::at(([127, 0, 0, 1], 0).into())?;
-        let life = Life(entropy().first_chunk().copied().map_or(1, u64::from_be_bytes).max(1));
-        stub.live(life);
+        let stub = StubPeer::bind(([127, 0, 0, 1], 0).into())?;
+        let run_id = RunId(entropy().first_chunk().copied().map_or(1, u64::from_be_bytes).max(1));
+        stub.set_run_id(run_id);
         let seed = self.cluster.nodes[other].record.address;
-        let mut session = Guard::default().dial(seed, Whom::Anybody(Wire::Native), ANSWER_TIME_MAX).await?;
+        let mut session =
+            Authenticator::default().dial(seed, Identity::Any(Wire::Native), ANSWER_TIME_MAX).await?;
         let clock = Clock::start();
         let began = clock.now();
         match &mut self.cluster.nodes[leader].process {
@@ -129,7 +130,7 @@ impl Failover {
             Some(process) => process.kill(),
             None => {}
         }
-        let registered = register(&mut session, stub.address(), life);
+        let registered = register(&mut session, stub.address(), run_id);
         timeout(ANSWER_TIME_MAX, registered).await.map_err(Failure::running)??;
         Ok(clock.now().since(began))
     }
@@ -142,29 +143,29 @@ impl Failover {
         events
     }
 
-    fn wait(&mut self, what: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
-        logs::wait(what, || self.events(), done).map_err(|problem| {
-            let place = self.cluster.directory.path().display();
-            Failure::running(format!("{problem}; the logs are in {place}"))
+    fn wait(&mut self, description: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
+        logs::wait(description, || self.events(), done).map_err(|problem| {
+            let directory = self.cluster.directory.path().display();
+            Failure::running(format!("{problem}; the logs are in {directory}"))
         })
     }
 }
 
 /// Registers and waits for admission. Retries after a temporary rejection, such as for a missing leader.
-async fn register(session: &mut Stream, me: Address, life: Life) -> Result<(), Failure> {
-    let greeting = Message::Session(SessionMessage::Cluster(None));
-    session.say(&greeting, Wire::Native, me).await?;
+async fn register(session: &mut Stream, me: Address, run_id: RunId) -> Result<(), Failure> {
+    let handshake = Message::Session(SessionMessage::Cluster(None));
+    session.send_message(&handshake, Wire::Native, me).await?;
     loop {
-        let candidate = Message::Session(SessionMessage::Register(Candidate::new(me, life)));
-        session.say(&candidate, Wire::Native, me).await?;
+        let candidate = Message::Session(SessionMessage::Register(Candidate::new(me, run_id)));
+        session.send_message(&candidate, Wire::Native, me).await?;
         let answer = |message| match message {
             Message::Session(SessionMessage::Registered(answer)) => Some(answer),
             _ => None,
         };
         match read_message(session, answer).await? {
             Some(Registration::Admitted { .. }) => return Ok(()),
-            Some(Registration::Refused(refusal)) if refusal.why.may_retry() => {}
-            Some(Registration::Refused(refusal)) => return Err(Failure::running(refusal)),
+            Some(Registration::Rejected(rejection)) if rejection.reason.may_retry() => {}
+            Some(Registration::Rejected(rejection)) => return Err(Failure::running(rejection)),
             None => return Err(Failure::running("the seed closed the session")),
         }
     }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 /// A sorted series of durations.
 #[derive(Clone, Debug)]
-pub struct Figures(Vec<Duration>);
+pub struct Series(Vec<Duration>);
 
-impl Figures {
+impl Series {
     /// Sorts `series`.
     pub fn new(mut series: Vec<Duration>) -> Self {
         series.sort_unstable();
-        Figures(series)
+        Series(series)
     }
 
     /// Returns the nearest-rank quantile for `share`, which is between 0 and 1.
@@ -33,7 +33,7 @@ impl Figures {
     }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Series {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [_, (_, min), (_, median), (_, p99), (_, max)] = self.values();
         write!(f, "min {min:8.3} ms   median {median:8.3} ms   p99 {p99:8.3} ms   max {max:8.3} ms")
@@ -46,9 +46,9 @@ mod tests {
 
     #[test]
     fn quantiles_are_values_of_the_series() {
-        let figures = Figures::new((1..=100).rev().map(Duration::from_millis).collect());
+        let figures = Series::new((1..=100).rev().map(Duration::from_millis).collect());
         let ms = |share| figures.quantile(share).as_millis();
         assert_eq!((ms(0.0), ms(0.5), ms(0.99), ms(1.0)), (1, 50, 99, 100));
-        assert_eq!(Figures::new(vec![]).quantile(0.5), Duration::ZERO);
+        assert_eq!(Series::new(vec![]).quantile(0.5), Duration::ZERO);
     }
 }

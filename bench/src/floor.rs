@@ -18,7 +18,7 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 
-use super::held_process::{ANSWERS_WITHIN, HeldProcess};
+use super::held_process::{ANSWER_TIMEOUT, HeldProcess};
 
 /// The number of round trips in the detection of a death.
 const ROUND_TRIPS: usize = 6;
@@ -32,8 +32,8 @@ const ENTRY: [u8; 256] = [7; 256];
 /// The loopback connection and the file with which the floor is measured.
 #[derive(Debug)]
 pub(super) struct Floor {
-    here: TcpStream,
-    there: TcpStream,
+    client: TcpStream,
+    server: TcpStream,
     log: File,
 }
 
@@ -41,14 +41,14 @@ impl Floor {
     /// Opens the connection, and creates the file in `directory`.
     pub(super) fn prepare(directory: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let here = TcpStream::connect(listener.local_addr()?)?;
-        let (there, _) = listener.accept()?;
-        for stream in [&here, &there] {
+        let client = TcpStream::connect(listener.local_addr()?)?;
+        let (server, _) = listener.accept()?;
+        for stream in [&client, &server] {
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(ANSWERS_WITHIN))?;
+            stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         }
         let path: PathBuf = directory.join("floor");
-        Ok(Floor { here, there, log: File::create(path)? })
+        Ok(Floor { client, server, log: File::create(path)? })
     }
 
     /// Measures the floor once.
@@ -57,24 +57,24 @@ impl Floor {
     }
 
     fn round_trips(&mut self) -> io::Result<Duration> {
-        let here = &mut self.here;
-        let there = &mut self.there;
+        let client = &mut self.client;
+        let server = &mut self.server;
         std::thread::scope(|scope| {
             let echo = scope.spawn(|| {
                 // One extra, untimed round trip ensures that this thread is running.
                 for _ in 0..=ROUND_TRIPS {
                     let mut byte = [0];
-                    there.read_exact(&mut byte)?;
-                    there.write_all(&byte)?;
+                    server.read_exact(&mut byte)?;
+                    server.write_all(&byte)?;
                 }
                 Ok(())
             });
-            here.write_all(&[1])?;
-            here.read_exact(&mut [0])?;
+            client.write_all(&[1])?;
+            client.read_exact(&mut [0])?;
             let clock = Clock::start();
             for _ in 0..ROUND_TRIPS {
-                here.write_all(&[1])?;
-                here.read_exact(&mut [0])?;
+                client.write_all(&[1])?;
+                client.read_exact(&mut [0])?;
             }
             let took = elapsed(&clock);
             echo.join().unwrap_or_else(|_| Err(io::Error::other("the echo thread panicked"))).map(|()| took)

@@ -11,9 +11,9 @@ use std::time::Duration;
 use clap::Args;
 use coterie_common::clock::Clock;
 use coterie_common::limits::ABSENCE_GRACE;
-use coterie_common::net::journal::{Events, Format};
-use coterie_common::net::{Failure, Guard};
-use coterie_common::net::{JournalOptions, tcp};
+use coterie_common::net::event_log::{Events, Format};
+use coterie_common::net::{Authenticator, Failure};
+use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Incarnation, Instant, Role};
 use coterie_peer::core::Config;
@@ -23,8 +23,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::processes::ProcessorTime;
-use super::{Figures, Results, ResultsArgs, in_directory};
+use super::processes::CpuTracker;
+use super::{Results, ResultsArgs, Series, in_directory};
 use coterie_local_cluster::{Cluster, Directory, Layout, free_base_port};
 
 const SEEDS: usize = 3;
@@ -33,7 +33,7 @@ const SEEDS: usize = 3;
 const TIME_MAX: Duration = Duration::from_secs(180);
 
 /// The interval between checks of a wait's condition.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum number of wrongly removed peers that the error message names.
 const NAMED_MAX: usize = 5;
@@ -65,12 +65,12 @@ pub(super) fn run(args: &FormArgs) -> Result<(), Failure> {
         )));
     }
     in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::of_this_program(SEEDS, 0)?;
+        let layout = Layout::for_current_exe(SEEDS, 0)?;
         let base_port = free_base_port(layout.ip, SEEDS + args.peers + args.newcomers)?;
         let layout = Layout { base_port: Some(base_port), ..layout };
-        let mut cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         let result =
-            Formation::start(&mut cluster, base_port, args).and_then(|mut bench| bench.measure(args));
+            FormBench::start(&mut cluster, base_port, args).and_then(|mut bench| bench.measure(args));
         cluster.stop_all();
         result
     })
@@ -90,46 +90,46 @@ struct SeenViews {
 
 /// A peer in this process. It runs until its runtime shuts down.
 #[derive(Debug)]
-struct Watched {
+struct WatchedPeer {
     address: Address,
     handle: Handle,
     seen: Arc<Mutex<SeenViews>>,
 }
 
-impl Watched {
+impl WatchedPeer {
     fn seen(&self) -> MutexGuard<'_, SeenViews> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-struct Formation {
+struct FormBench {
     clock: Clock,
     seeds: Vec<SeedEntry>,
-    work: ProcessorTime,
+    cpu: CpuTracker,
     next: Address,
     staying: Runtime,
     /// The runtime of the peers that will be stopped. Shutting it down closes all of their sockets.
     stopping: Runtime,
-    peers: Vec<Watched>,
+    peers: Vec<WatchedPeer>,
     results: Results,
 }
 
-impl Formation {
+impl FormBench {
     fn start(cluster: &mut Cluster, base_port: u16, args: &FormArgs) -> Result<Self, Failure> {
         let title = format!("{SEEDS} seeds, and {} peers in one process", args.peers);
-        let results = Results::of(title, args.results);
+        let results = Results::new(title, args.results);
         cluster.start_all()?;
         let entry = |index: &usize| {
             let address = cluster.nodes[*index].record.address;
             SeedEntry { host: address.ip().to_string(), port: address.port(), key: None }
         };
-        let seeds: Vec<SeedEntry> = cluster.of(Role::Seed).iter().map(entry).collect();
+        let seeds: Vec<SeedEntry> = cluster.indexes_of(Role::Seed).iter().map(entry).collect();
         let first = base_port.saturating_add(u16::try_from(SEEDS).unwrap_or_default());
-        Ok(Formation {
+        Ok(FormBench {
             clock: Clock::start(),
             next: Address::new(cluster.layout.ip, first),
             seeds,
-            work: ProcessorTime::of(cluster.nodes.iter().filter_map(|node| node.record.pid)),
+            cpu: CpuTracker::new(cluster.nodes.iter().filter_map(|node| node.record.pid)),
             staying: Builder::new_multi_thread().enable_all().build()?,
             stopping: Builder::new_multi_thread().enable_all().build()?,
             peers: Vec::new(),
@@ -147,20 +147,20 @@ impl Formation {
         self.wait_for_members(args.peers, "every view to contain all peers")?;
         let took = self.seconds_since(began);
         let line = format!("formed: {} members in every view after {took:.2} s", args.peers);
-        self.tell("formed", &line, took);
-        let mut answers = Vec::new();
+        self.record_phase("formed", &line, took);
+        let mut join_times = Vec::new();
         for _ in 0..args.newcomers {
-            answers.push(self.add_newcomer()?);
+            join_times.push(self.add_newcomer()?);
         }
-        if !answers.is_empty() {
-            let answers = Figures::new(answers);
-            let line = format_args!("{} newcomers, time to join: {answers}", args.newcomers);
-            let (busy, shown) = self.seeds_were_busy();
-            let values = answers.values().map(|(name, value)| (name, value.into()));
+        if !join_times.is_empty() {
+            let join_times = Series::new(join_times);
+            let line = format_args!("{} newcomers, time to join: {join_times}", args.newcomers);
+            let (busy, shown) = self.seed_cpu_time();
+            let values = join_times.values().map(|(name, value)| (name, value.into()));
             self.results.add("newcomers", line, &[&values[..], &[busy]].concat());
-            self.results.say(shown);
+            self.results.print_line(shown);
         }
-        self.stop_some(args, staying)
+        self.measure_mass_failure(args, staying)
     }
 
     fn add_newcomer(&mut self) -> Result<Duration, Failure> {
@@ -176,7 +176,7 @@ impl Formation {
 
     /// Stops `--stopped` peers as a kill would, by closing their connections and listeners. Checks that the cluster
     /// removes exactly those peers.
-    fn stop_some(&mut self, args: &FormArgs, staying: usize) -> Result<(), Failure> {
+    fn measure_mass_failure(&mut self, args: &FormArgs, staying: usize) -> Result<(), Failure> {
         // If all of a dead peer's neighbours are dead too, only the leader's absence check finds it. That check is
         // suspended for `ABSENCE_GRACE` after an election.
         let old_enough = Instant::START + ABSENCE_GRACE.get() + Duration::from_secs(1);
@@ -192,7 +192,7 @@ impl Formation {
         let count = stopped.len();
         let took = self.seconds_since(began);
         let line = format!("{count} stopped abruptly: removed from every view after {took:.2} s");
-        self.tell("stopped", &line, took);
+        self.record_phase("stopped", &line, took);
         // A live peer that was removed has rejoined with a new incarnation.
         let after = self.incarnations();
         let is_other =
@@ -200,15 +200,15 @@ impl Formation {
         let wrong: Vec<String> =
             before.iter().filter(is_other).map(|(address, _)| address.to_string()).collect();
         let left = self.peers.iter().find(|peer| {
-            let look = self.staying.block_on(peer.handle.look());
-            look.is_none_or(|look| stopped.iter().any(|dead| look.view.at(*dead).is_some()))
+            let status = self.staying.block_on(peer.handle.status());
+            status.is_none_or(|status| stopped.iter().any(|dead| status.view.at(*dead).is_some()))
         });
         match left {
             Some(peer) => {
                 Err(Failure::running(format!("{} still has a stopped peer in its view", peer.address)))
             }
             None if wrong.is_empty() => {
-                self.results.end();
+                self.results.finish();
                 Ok(())
             }
             None => {
@@ -222,11 +222,13 @@ impl Formation {
 
     /// Returns each peer's current incarnation.
     fn incarnations(&self) -> BTreeMap<Address, Option<Incarnation>> {
-        let of = |peer: &Watched| self.staying.block_on(peer.handle.look()).and_then(|look| look.incarnation);
+        let of = |peer: &WatchedPeer| {
+            self.staying.block_on(peer.handle.status()).and_then(|status| status.incarnation)
+        };
         self.peers.iter().map(|peer| (peer.address, of(peer))).collect()
     }
 
-    fn start_peer(&mut self, stays: bool) -> Result<Watched, Failure> {
+    fn start_peer(&mut self, stays: bool) -> Result<WatchedPeer, Failure> {
         let address = self.next;
         self.next = Address::new(address.ip(), address.port().saturating_add(1));
         let options = peer::Options {
@@ -234,7 +236,7 @@ impl Formation {
             seeds: self.seeds.clone(),
             config: "bench".to_owned(),
             http: None,
-            journal: JournalOptions {
+            journal: EventLogOptions {
                 files: Vec::new(),
                 format: Format::Text,
                 events: Events::None,
@@ -242,7 +244,7 @@ impl Formation {
             },
             console: false,
             core: Config::default(),
-            guard: Guard::default(),
+            auth: Authenticator::default(),
         };
         let runtime = if stays { &self.staying } else { &self.stopping };
         let _entered = runtime.enter();
@@ -251,25 +253,25 @@ impl Formation {
         let (handle, _running) = peer::start(listener, options)?;
         let seen = Arc::<Mutex<SeenViews>>::default();
         runtime.spawn(watch(handle.subscribe(), self.clock, Arc::clone(&seen)));
-        Ok(Watched { address, handle, seen })
+        Ok(WatchedPeer { address, handle, seen })
     }
 
     /// Records a phase's result: its duration in seconds, the view updates per peer, and the seeds' CPU time.
-    fn tell(&mut self, name: &str, line: &str, took: f64) {
+    fn record_phase(&mut self, name: &str, line: &str, took: f64) {
         let mut views: Vec<usize> = self.peers.iter().map(|peer| peer.seen().views).collect();
         views.sort_unstable();
         let median = views.get(views.len() / 2).copied().unwrap_or_default();
         let most = views.last().copied().unwrap_or_default();
-        let (busy, shown) = self.seeds_were_busy();
+        let (busy, shown) = self.seed_cpu_time();
         let values = [("s", took.into()), ("views_median", median.into()), ("views_max", most.into()), busy];
         self.results.add(name, line, &values);
-        self.results.say(format_args!("        view updates per peer: median {median}, max {most}"));
-        self.results.say(shown);
+        self.results.print_line(format_args!("        view updates per peer: median {median}, max {most}"));
+        self.results.print_line(shown);
     }
 
     /// Returns each seed's CPU time since the last call, as a JSON value and as a line of text.
-    fn seeds_were_busy(&mut self) -> ((&'static str, Value), String) {
-        let busy: Vec<f64> = self.work.spent().iter().map(|spent| spent.in_all.as_secs_f64()).collect();
+    fn seed_cpu_time(&mut self) -> ((&'static str, Value), String) {
+        let busy: Vec<f64> = self.cpu.sample().iter().map(|spent| spent.total.as_secs_f64()).collect();
         let shown: Vec<String> = busy.iter().map(|seconds| format!("{seconds:.2} s")).collect();
         (("seeds_busy_s", busy.into()), format!("        CPU time per seed: {}", shown.join(", ")))
     }
@@ -278,9 +280,9 @@ impl Formation {
         self.clock.now().since(began).as_secs_f64()
     }
 
-    fn wait_for_members(&self, count: usize, what: &str) -> Result<(), Failure> {
+    fn wait_for_members(&self, count: usize, description: &str) -> Result<(), Failure> {
         let is_seen = || self.peers.iter().all(|peer| peer.seen().members == count);
-        self.wait(is_seen, what).map_err(|problem| {
+        self.wait(is_seen, description).map_err(|problem| {
             let mut sizes: Vec<usize> = self.peers.iter().map(|peer| peer.seen().members).collect();
             sizes.sort_unstable();
             let least = sizes.first().copied();
@@ -300,13 +302,13 @@ impl Formation {
         }
     }
 
-    fn wait(&self, is_there: impl Fn() -> bool, what: &str) -> Result<(), String> {
+    fn wait(&self, is_done: impl Fn() -> bool, description: &str) -> Result<(), String> {
         let until = self.clock.now() + TIME_MAX;
-        while !is_there() {
+        while !is_done() {
             if self.clock.now() >= until {
-                return Err(format!("timed out after {TIME_MAX:?} waiting for {what}"));
+                return Err(format!("timed out after {TIME_MAX:?} waiting for {description}"));
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -323,7 +325,10 @@ async fn watch(mut events: Receiver<PeerEvent>, clock: Clock, seen: Arc<Mutex<Se
                 seen.at = clock.now();
             }
             Ok(
-                PeerEvent::Message(_) | PeerEvent::Anew | PeerEvent::Skipped | PeerEvent::TagsRefused { .. },
+                PeerEvent::Message(_)
+                | PeerEvent::Reset
+                | PeerEvent::Skipped
+                | PeerEvent::TagsRejected { .. },
             ) => {}
             Err(RecvError::Lagged(_)) => seen.has_missed = true,
             Err(RecvError::Closed) => return,

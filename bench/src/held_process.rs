@@ -11,10 +11,10 @@ use coterie_common::clock::Clock;
 use coterie_common::net::Failure;
 
 /// The timeout for the child's answer. It is long, because the child may have gigabytes to fill.
-pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval between checks for the child's connection.
-const LOOKS_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Command-line options of the hidden `coterie bench hold`.
 #[derive(Args, Clone, Debug)]
@@ -60,7 +60,7 @@ impl HeldProcess {
             .spawn()?;
         let mut held = HeldProcess { child, stream: None };
         let mut stream = held.accept(&listener)?;
-        stream.set_read_timeout(Some(ANSWERS_WITHIN))?;
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         stream.read_exact(&mut [0])?;
         held.stream = Some(stream);
         Ok(held)
@@ -84,10 +84,10 @@ impl HeldProcess {
                     "the child process exited before it connected: {status}"
                 )));
             }
-            if clock.now().since(Instant::START) > ANSWERS_WITHIN {
+            if clock.now().since(Instant::START) > ANSWER_TIMEOUT {
                 return Err(io::Error::from(io::ErrorKind::TimedOut));
             }
-            std::thread::park_timeout(LOOKS_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 

@@ -9,7 +9,7 @@ use coterie_common::Role;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
-use super::processes::{ProcessorTime, own_memory, resident};
+use super::processes::{CpuTracker, private_memory, resident_memory};
 use super::{Results, ResultsArgs, in_directory, logs};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess, TimesArgs};
 
@@ -42,9 +42,9 @@ pub(super) fn run(args: &IdleArgs) -> Result<(), Failure> {
         let layout = Layout {
             seed_args: args.times.for_seeds(),
             peer_args: args.times.for_quiet_peers(),
-            ..Layout::of_this_program(args.seeds, args.peers)?
+            ..Layout::for_current_exe(args.seeds, args.peers)?
         };
-        let mut cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         let result = measure(&mut cluster, args);
         cluster.stop_all();
         result
@@ -53,7 +53,7 @@ pub(super) fn run(args: &IdleArgs) -> Result<(), Failure> {
 
 fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     cluster.start_all()?;
-    let mut joining: BTreeSet<usize> = cluster.of(Role::Peer).into_iter().collect();
+    let mut joining: BTreeSet<usize> = cluster.indexes_of(Role::Peer).into_iter().collect();
     let joined = |index, event: &LogEvent| {
         if event.event == "JOINED" {
             joining.remove(&index);
@@ -64,18 +64,18 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     logs::settle(SETTLE_TIME, || cluster.events());
     let roles = [(Role::Seed, "seed"), (Role::Peer, "peer")].map(|(role, name)| {
         let processes =
-            cluster.of(role).into_iter().filter_map(|index| cluster.nodes[index].process.as_ref());
+            cluster.indexes_of(role).into_iter().filter_map(|index| cluster.nodes[index].process.as_ref());
         let processes: Vec<u32> = processes.map(NodeProcess::id).collect();
-        (name, ProcessorTime::of(processes.iter().copied()), processes)
+        (name, CpuTracker::new(processes.iter().copied()), processes)
     });
     let sent = bytes_on_loopback();
     logs::settle(args.time, Vec::new);
     let sent = bytes_on_loopback().saturating_sub(sent);
     let title =
         format!("{} seeds and {} peers, idle for {:?}{}", args.seeds, args.peers, args.time, args.times);
-    let mut results = Results::of(title, args.results);
+    let mut results = Results::new(title, args.results);
     for (name, mut spent, processes) in roles {
-        let spent: Vec<Duration> = spent.spent().iter().map(|spent| spent.in_all).collect();
+        let spent: Vec<Duration> = spent.sample().iter().map(|spent| spent.total).collect();
         let percent = |spent: Duration| 100.0 * spent.as_secs_f64() / args.time.as_secs_f64();
         let average = spent.iter().sum::<Duration>() / u32::try_from(spent.len().max(1)).unwrap_or(1);
         let most = spent.iter().max().copied().unwrap_or_default();
@@ -84,8 +84,8 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
         };
         let average = percent(average);
         let most = percent(most);
-        let own = mib_max(own_memory);
-        let memory = mib_max(resident);
+        let own = mib_max(private_memory);
+        let memory = mib_max(resident_memory);
         let line = format_args!(
             "{name}  CPU mean {average:6.3} % of a core, max {most:6.3} %; memory max {own:4.1} MiB private, \
              {memory:4.1} MiB resident"
@@ -102,7 +102,7 @@ fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {
     let each = sent as f64 / args.time.as_secs_f64() / cluster.nodes.len() as f64;
     let line = format_args!("sent  {each:6.0} bytes/s per node, including packet headers");
     results.add("sent", line, &[("bytes_per_second", each)]);
-    results.end();
+    results.finish();
     Ok(())
 }
 

@@ -9,16 +9,16 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
 use coterie_common::net::Failure;
-use coterie_common::net::options::as_typed;
+use coterie_common::net::options::value_name;
 
-use super::chores::Chore;
+use super::operations::Operation;
 use super::{Results, ResultsArgs};
 
 /// The number of repetitions. Subtracting this run from one with twice as many cancels the startup cost.
 const TIMES: usize = 1_000;
 
 /// The largest acceptable ratio of a count to its baseline.
-const MORE_MAX: f64 = 1.05;
+const REGRESSION_RATIO_MAX: f64 = 1.05;
 
 /// Command-line options of `coterie bench instructions`.
 #[derive(Args, Clone, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct InstructionsArgs {
     baseline: Option<PathBuf>,
     /// Run only this operation; used internally under valgrind
     #[arg(long, hide = true, requires = "times")]
-    chore: Option<Chore>,
+    chore: Option<Operation>,
     #[arg(long, hide = true)]
     times: Option<usize>,
     #[command(flatten)]
@@ -36,35 +36,35 @@ pub(super) struct InstructionsArgs {
 }
 
 pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
-    if let (Some(chore), Some(times)) = (args.chore, args.times) {
-        chore.run(times);
+    if let (Some(operation), Some(times)) = (args.chore, args.times) {
+        operation.run(times);
         return Ok(());
     }
-    let before = args.baseline.as_deref().map(read).transpose()?;
-    let mut results = Results::of("Instructions per operation".to_owned(), args.results);
+    let before = args.baseline.as_deref().map(read_baseline).transpose()?;
+    let mut results = Results::new("Instructions per operation".to_owned(), args.results);
     let mut problems = Vec::new();
-    for chore in Chore::value_variants() {
-        let name = as_typed(chore);
-        let each = (count(&name, 2 * TIMES)? - count(&name, TIMES)?) / TIMES as f64;
+    for operation in Operation::value_variants() {
+        let name = value_name(operation);
+        let each = (count_instructions(&name, 2 * TIMES)? - count_instructions(&name, TIMES)?) / TIMES as f64;
         results.add(&name, format_args!("{name:<8} {each:8.0}"), &[("instructions", each.round())]);
         match before.as_ref().map(|before| before.get(&name)) {
-            Some(Some(before)) if each > before * MORE_MAX => {
+            Some(Some(before)) if each > before * REGRESSION_RATIO_MAX => {
                 problems.push(format!("{name} takes {each:.0} instructions, up from {before:.0}"));
             }
             Some(None) => problems.push(format!("the baseline has no entry for {name:?}")),
             Some(Some(_)) | None => {}
         }
     }
-    results.end();
+    results.finish();
     if problems.is_empty() { Ok(()) } else { Err(Failure::running(problems.join("; "))) }
 }
 
 /// Reads the baseline counts from earlier `--json` output.
-fn read(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
-    let failed = |why: &dyn std::fmt::Display| Failure::running(format!("{}: {why}", path.display()));
+fn read_baseline(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
+    let failed = |reason: &dyn std::fmt::Display| Failure::running(format!("{}: {reason}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-    let told: serde_json::Value = serde_json::from_str(&text).map_err(|error| failed(&error))?;
-    let results = told["results"]
+    let json: serde_json::Value = serde_json::from_str(&text).map_err(|error| failed(&error))?;
+    let results = json["results"]
         .as_array()
         .ok_or_else(|| failed(&"no \"results\" array; pass a file written with --json"))?;
     let entry = |result: &serde_json::Value| {
@@ -74,20 +74,20 @@ fn read(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
 }
 
 /// Counts the instructions of a process that runs `operation` `times` times.
-fn count(chore: &str, times: usize) -> Result<f64, Failure> {
+fn count_instructions(operation: &str, times: usize) -> Result<f64, Failure> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(std::env::current_exe()?)
-        .args(["bench", "instructions", "--chore", chore, "--times", &times.to_string()])
+        .args(["bench", "instructions", "--chore", operation, "--times", &times.to_string()])
         .stdin(Stdio::null())
         .output();
     let output = output.map_err(|error| {
         Failure::running(format!("cannot run valgrind: {error}; check that it is on the PATH"))
     })?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let counted = said.split_once("Collected :").and_then(|(_, rest)| rest.split_whitespace().next());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let counted = stderr.split_once("Collected :").and_then(|(_, rest)| rest.split_whitespace().next());
     match counted.and_then(|counted| counted.parse().ok()) {
         Some(counted) if output.status.success() => Ok(counted),
-        _ => Err(Failure::running(format!("valgrind produced no instruction count: {said}"))),
+        _ => Err(Failure::running(format!("valgrind produced no instruction count: {stderr}"))),
     }
 }

@@ -8,7 +8,6 @@
 //! run inside the `coterie` program. They read the nodes' event logs with `logs`. Where real peers would be too costly,
 //! `stub_peer` answers the seeds' probes.
 
-mod chores;
 mod crowd;
 mod detect;
 mod failover;
@@ -20,6 +19,7 @@ mod idle;
 mod instructions;
 pub mod logs;
 mod memory;
+mod operations;
 mod others;
 mod processes;
 mod register;
@@ -35,14 +35,14 @@ use clap::{Args, Subcommand};
 use coterie_common::net::Failure;
 use coterie_common::net::process::{self};
 
-pub use figures::Figures;
+pub use figures::Series;
 pub use results::{Results, ResultsArgs};
 
 /// Command-line options of `coterie bench`.
 #[derive(Args, Clone, Debug)]
 pub struct BenchArgs {
     #[command(subcommand)]
-    what: Benchmark,
+    benchmark: Benchmark,
 }
 
 #[derive(Subcommand, Clone, Debug)]
@@ -120,13 +120,13 @@ enum Benchmark {
 ///
 /// A temporary directory is deleted after a success. After a failure it is kept, so that the logs can be read.
 fn in_directory<T>(
-    wished: Option<&Path>,
+    requested: Option<&Path>,
     measure: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let temporary = || std::env::temp_dir().join(format!("coterie-bench-{}", std::process::id()));
-    let directory = wished.map_or_else(temporary, Path::to_owned);
+    let directory = requested.map_or_else(temporary, Path::to_owned);
     let result = measure(&directory);
-    if wished.is_none() && result.is_ok() {
+    if requested.is_none() && result.is_ok() {
         let _ = std::fs::remove_dir_all(&directory);
     }
     result
@@ -135,7 +135,7 @@ fn in_directory<T>(
 /// Runs the benchmark that `args` selects.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
     process::prepare()?;
-    match args.what {
+    match args.benchmark {
         Benchmark::Detect(args) => detect::run(&args),
         Benchmark::Failover(args) => failover::run(&args),
         Benchmark::Crowd(args) => crowd::run(&args),

@@ -9,13 +9,13 @@ use clap::Args;
 use coterie_common::net::Failure;
 
 use super::held_process::HeldProcess;
-use super::{Figures, Results, ResultsArgs};
+use super::{Results, ResultsArgs, Series};
 
 /// Starts and kills a process of the given size in MiB, and returns the time until the connection closed.
-type Killing = fn(usize) -> io::Result<Duration>;
+type KillFn = fn(usize) -> io::Result<Duration>;
 
 /// The measured setups: the default, and two ways to reduce the delay.
-const WAYS: [(&str, Killing); 3] = [
+const SETUPS: [(&str, KillFn); 3] = [
     ("pages of 4 KiB", |size| HeldProcess::start(size, false)?.kill()),
     ("pages of 2 MiB", |size| HeldProcess::start(size, true)?.kill()),
     ("with a sidecar", |size| {
@@ -38,14 +38,14 @@ pub(super) struct MemoryArgs {
 
 pub(super) fn run(args: &MemoryArgs) -> Result<(), Failure> {
     let title = format!("kill -9 -> connection closed, {} rounds each", args.rounds);
-    let mut results = Results::of(title, args.results);
-    for (way, kill) in WAYS {
+    let mut results = Results::new(title, args.results);
+    for (setup, kill) in SETUPS {
         for size in &args.sizes {
             let times: Result<Vec<_>, _> = (0..args.rounds).map(|_| kill(*size)).collect();
-            let name = format!("{size:5} MiB, {way}");
-            results.add_series(&name, &Figures::new(times.map_err(Failure::running)?));
+            let name = format!("{size:5} MiB, {setup}");
+            results.add_series(&name, &Series::new(times.map_err(Failure::running)?));
         }
     }
-    results.end();
+    results.finish();
     Ok(())
 }

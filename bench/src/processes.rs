@@ -4,31 +4,31 @@ use std::time::Duration;
 
 /// Tracks the CPU time of a set of processes.
 #[derive(Debug)]
-pub(super) struct ProcessorTime {
-    processes: Vec<(u32, Spent)>,
+pub(super) struct CpuTracker {
+    processes: Vec<(u32, CpuTime)>,
 }
 
 /// The CPU time of one process.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Spent {
-    pub(super) in_all: Duration,
+pub(super) struct CpuTime {
+    pub(super) total: Duration,
     /// The part of the total that was spent in the kernel.
     pub(super) in_kernel: Duration,
 }
 
-impl ProcessorTime {
+impl CpuTracker {
     /// Starts tracking the processes with these PIDs.
-    pub(super) fn of(processes: impl Iterator<Item = u32>) -> Self {
-        ProcessorTime { processes: processes.map(|process| (process, processor_time(process))).collect() }
+    pub(super) fn new(processes: impl Iterator<Item = u32>) -> Self {
+        CpuTracker { processes: processes.map(|process| (process, processor_time(process))).collect() }
     }
 
     /// Returns each process's CPU time since the last call.
-    pub(super) fn spent(&mut self) -> Vec<Spent> {
-        let spent = |(process, before): &mut (u32, Spent)| {
+    pub(super) fn sample(&mut self) -> Vec<CpuTime> {
+        let spent = |(process, before): &mut (u32, CpuTime)| {
             let now = processor_time(*process);
             let before = std::mem::replace(before, now);
-            Spent {
-                in_all: now.in_all.saturating_sub(before.in_all),
+            CpuTime {
+                total: now.total.saturating_sub(before.total),
                 in_kernel: now.in_kernel.saturating_sub(before.in_kernel),
             }
         };
@@ -39,11 +39,11 @@ impl ProcessorTime {
 /// Returns a process's CPU time, or zero if it is unavailable.
 ///
 /// The total is the scheduler's exact count. The kernel's share is estimated from 100 samples per second.
-fn processor_time(process: u32) -> Spent {
+fn processor_time(process: u32) -> CpuTime {
     let (all, in_kernel) = sampled_time(process);
     let share = if all.is_zero() { 0.0 } else { in_kernel.as_secs_f64() / all.as_secs_f64() };
-    let in_all = scheduled_time(process).unwrap_or(all);
-    Spent { in_all, in_kernel: in_all.mul_f64(share) }
+    let total = scheduled_time(process).unwrap_or(all);
+    CpuTime { total, in_kernel: total.mul_f64(share) }
 }
 
 /// Returns the scheduler's count of CPU time, summed over the threads, if it is available.
@@ -71,12 +71,12 @@ fn sampled_time(process: u32) -> (Duration, Duration) {
 }
 
 /// Returns a process's resident memory in bytes, including shared pages, or 0 if it is unavailable.
-pub(super) fn resident(process: u32) -> u64 {
+pub(super) fn resident_memory(process: u32) -> u64 {
     memory(process, "VmRSS:")
 }
 
 /// Returns a process's private resident memory in bytes.
-pub(super) fn own_memory(process: u32) -> u64 {
+pub(super) fn private_memory(process: u32) -> u64 {
     memory(process, "RssAnon:")
 }
 

@@ -17,20 +17,20 @@ use std::time::Duration;
 use clap::Args;
 use coterie_common::clock::Clock;
 use coterie_common::message::{Answer, Candidate};
-use coterie_common::net::journal::{Events, Format};
+use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::options::parse_duration;
-use coterie_common::net::{Failure, Guard};
-use coterie_common::net::{JournalOptions, tcp};
+use coterie_common::net::{Authenticator, Failure};
+use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, Life, Patience};
+use coterie_common::{Address, Instant, RunId, Timeouts};
 use coterie_seed::raft;
 use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 
 use super::stub_peer::StubPeer;
-use super::{Figures, Results, ResultsArgs, in_directory};
+use super::{Results, ResultsArgs, Series, in_directory};
 
 /// How long the seeds may take to elect a leader.
-const FORMING_TIME_MAX: Duration = Duration::from_secs(10);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Command-line options of `coterie bench register`.
 #[derive(Args, Clone, Debug)]
@@ -50,14 +50,14 @@ pub(super) struct RegisterArgs {
 
 pub(super) fn run(args: &RegisterArgs) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let mut results = Results::of("Registrations per second, and their latency".to_owned(), args.results);
+    let mut results = Results::new("Registrations per second, and their latency".to_owned(), args.results);
     in_directory(args.dir.as_deref(), |directory| {
         runtime.block_on(async {
             for (name, probe_mode) in [("commit path", ProbeMode::Assumed), ("complete", ProbeMode::Sockets)]
             {
                 for in_flight in &args.in_flight {
-                    let place = directory.join(format!("{}-{in_flight}", name.replace(' ', "-")));
-                    let (rate, took) = measure(&place, probe_mode, *in_flight, args.time).await?;
+                    let run_directory = directory.join(format!("{}-{in_flight}", name.replace(' ', "-")));
+                    let (rate, took) = measure(&run_directory, probe_mode, *in_flight, args.time).await?;
                     let line = format_args!("{name:<12} {in_flight:>4} in flight: {rate:>8.0} /s   {took}");
                     let mut values = vec![("in_flight", *in_flight as f64), ("per_second", rate)];
                     values.extend(took.values());
@@ -67,7 +67,7 @@ pub(super) fn run(args: &RegisterArgs) -> Result<(), Failure> {
             Ok(())
         })
     })?;
-    results.end();
+    results.finish();
     Ok(())
 }
 
@@ -76,7 +76,7 @@ async fn measure(
     probe_mode: ProbeMode,
     in_flight: usize,
     time: Duration,
-) -> Result<(f64, Figures), Failure> {
+) -> Result<(f64, Series), Failure> {
     std::fs::create_dir_all(directory)?;
     let seeds = start_seeds(directory, probe_mode)?;
     let clock = Clock::start();
@@ -91,9 +91,9 @@ async fn measure(
         running.spawn(async move {
             let mut took = Vec::new();
             while clock.now() < from + time {
-                let asked = clock.now();
+                let sent_at = clock.now();
                 client.register(&seed, clock).await?;
-                took.push(clock.now() - asked);
+                took.push(clock.now() - sent_at);
             }
             Ok::<_, Failure>(took)
         });
@@ -106,34 +106,37 @@ async fn measure(
     for seed in seeds {
         seed.stop().await;
     }
-    Ok((rate, Figures::new(took)))
+    Ok((rate, Series::new(took)))
 }
 
 /// A client that registers one run ID after another at the same address.
 struct LoadClient {
-    place: StubPeer,
-    lives: AtomicU64,
+    stub: StubPeer,
+    last_run_id: AtomicU64,
 }
 
 impl LoadClient {
     fn new() -> std::io::Result<Self> {
-        Ok(LoadClient { place: StubPeer::at((Ipv4Addr::LOCALHOST, 0).into())?, lives: AtomicU64::new(0) })
+        Ok(LoadClient {
+            stub: StubPeer::bind((Ipv4Addr::LOCALHOST, 0).into())?,
+            last_run_id: AtomicU64::new(0),
+        })
     }
 
     /// Registers a new run ID and retries until it is admitted.
     async fn register(&self, seed: &Handle, clock: Clock) -> Result<(), Failure> {
-        let life = Life(self.lives.fetch_add(1, Ordering::Relaxed) + 1);
-        self.place.live(life);
-        let until: Instant = clock.now() + FORMING_TIME_MAX;
-        let address = self.place.address();
+        let run_id = RunId(self.last_run_id.fetch_add(1, Ordering::Relaxed) + 1);
+        self.stub.set_run_id(run_id);
+        let until: Instant = clock.now() + BOOTSTRAP_TIMEOUT;
+        let address = self.stub.address();
         loop {
-            let candidate = Candidate::new(address, life);
+            let candidate = Candidate::new(address, run_id);
             match seed.register(candidate).await {
                 Some(Answer::Admitted { .. }) => return Ok(()),
-                Some(Answer::Refused(refusal)) if clock.now() >= until => {
-                    return Err(Failure::running(refusal));
+                Some(Answer::Rejected(rejection)) if clock.now() >= until => {
+                    return Err(Failure::running(rejection));
                 }
-                Some(Answer::Refused(_) | Answer::Recorded { .. }) => {}
+                Some(Answer::Rejected(_) | Answer::Recorded { .. }) => {}
                 None => return Err(Failure::running("the seed stopped during the benchmark")),
             }
         }
@@ -159,23 +162,23 @@ fn start_seeds(directory: &Path, probe_mode: ProbeMode) -> Result<Vec<Handle>, F
             config: "bench".to_owned(),
             http: None,
             data: directory.join(format!("data-{}", address.port())),
-            journal: JournalOptions {
+            journal: EventLogOptions {
                 files: vec![directory.join("{role}_{port}.txt").display().to_string()],
                 format: Format::Text,
                 events: if probe_mode == ProbeMode::Sockets { Events::All } else { Events::None },
                 stdout: false,
             },
-            patience: Patience::default(),
+            patience: Timeouts::default(),
             lease: Duration::ZERO,
             raft: raft::Options::default(),
             probe_mode,
-            form_without: Vec::new(),
+            bootstrap_without: Vec::new(),
             directories: Vec::new(),
             force_new_cluster: None,
             changes_from: ChangesFrom::Host,
-            wants_tokens: false,
+            requires_tokens: false,
             key: None,
-            guard: Guard::default(),
+            auth: Authenticator::default(),
         };
         seeds.push(start(socket, options)?.0);
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::Figures;
+use super::Series;
 
 /// Command-line options for the output of a benchmark.
 #[derive(Args, Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ struct ResultLine {
 
 impl Results {
     /// Starts the output of a benchmark. In text mode, prints the title.
-    pub fn of(benchmark: String, args: ResultsArgs) -> Self {
+    pub fn new(benchmark: String, args: ResultsArgs) -> Self {
         if !args.json {
             println!("{benchmark}");
         }
@@ -46,7 +46,7 @@ impl Results {
     }
 
     /// Prints a line in text mode only.
-    pub fn say(&self, line: impl Display) {
+    pub fn print_line(&self, line: impl Display) {
         if !self.json {
             println!("{line}");
         }
@@ -54,18 +54,18 @@ impl Results {
 
     /// Adds a result: `line` for the text output, and `name` and `values` for the JSON output.
     pub fn add<V: Clone + Into<Value>>(&mut self, name: &str, line: impl Display, values: &[(&str, V)]) {
-        self.say(line);
+        self.print_line(line);
         let values = values.iter().map(|(name, value)| ((*name).to_owned(), value.clone().into())).collect();
         self.results.push(ResultLine { name: name.to_owned(), values });
     }
 
     /// Adds the statistics of a series of durations.
-    pub(super) fn add_series(&mut self, name: &str, figures: &Figures) {
+    pub(super) fn add_series(&mut self, name: &str, figures: &Series) {
         self.add(name, format_args!("{name:<14} {figures}"), &figures.values());
     }
 
     /// Marks the benchmark as finished.
-    pub fn end(&mut self) {
+    pub fn finish(&mut self) {
         self.complete = true;
     }
 }

@@ -12,14 +12,14 @@ use clap::Args;
 use coterie_common::clock::Clock;
 use coterie_common::message::SeedStatus;
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Failure, Guard};
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Role};
 use tokio::time::{sleep, timeout};
 
-use super::processes::ProcessorTime;
+use super::processes::CpuTracker;
 use super::stub_members::{RETURN_WITHIN, StubMembers};
 use super::stub_peer::StubPeers;
-use super::{Figures, Results, ResultsArgs, in_directory};
+use super::{Results, ResultsArgs, Series, in_directory};
 use coterie_local_cluster::{Cluster, Directory, Layout};
 
 const SEEDS: usize = 3;
@@ -28,13 +28,13 @@ const SEEDS: usize = 3;
 pub(super) const TIME_MAX: Duration = Duration::from_secs(300);
 
 /// How long to watch for wrong removals after the restart. The absence check is suspended after an election.
-const LOOKED_AFTER_FOR: Duration = Duration::from_secs(15);
+const ABSENCE_WATCH_TIME: Duration = Duration::from_secs(15);
 
 /// The number of joins whose CPU cost is measured.
 const JOINS: u32 = 9;
 
 /// The length of one CPU measurement. It is long enough for a join to reach every member.
-const TOLD_WITHIN: Duration = Duration::from_secs(4);
+const SAMPLE_TIME: Duration = Duration::from_secs(4);
 
 /// Command-line options of `coterie bench return`.
 #[derive(Args, Clone, Debug)]
@@ -58,8 +58,8 @@ pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::of_this_program(SEEDS, 0)?;
-        let mut cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let layout = Layout::for_current_exe(SEEDS, 0)?;
+        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         cluster.start_all()?;
         let result = measure(&mut cluster, args, &runtime);
         cluster.stop_all();
@@ -73,55 +73,55 @@ fn measure(
     runtime: &tokio::runtime::Runtime,
 ) -> Result<(), Failure> {
     let title = format!("{} members, restart of all seeds", args.members);
-    let mut results = Results::of(title, args.results);
+    let mut results = Results::new(title, args.results);
     let clock = Clock::start();
     let all: Vec<Address> =
-        cluster.of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
-    runtime.block_on(until(&all, |status| status.leader.is_some()))?;
+        cluster.indexes_of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
+    runtime.block_on(wait_for_status(&all, |status| status.leader.is_some()))?;
     let up = if args.one_down { 1..SEEDS } else { 0..SEEDS };
     if args.one_down {
         kill(cluster, 0..1);
     }
     let seeds: Arc<[Address]> = all[up.clone()].into();
-    let before = runtime.block_on(until(&seeds, |status| status.leader.is_some()))?;
-    let places = runtime.block_on(async { StubPeers::at_any_port() })?;
-    let crowd = StubMembers::new(runtime, args.members, &seeds, places.port());
+    let before = runtime.block_on(wait_for_status(&seeds, |status| status.leader.is_some()))?;
+    let stubs = runtime.block_on(async { StubPeers::bind_any_port() })?;
+    let crowd = StubMembers::new(runtime, args.members, &seeds, stubs.port());
     let began = clock.now();
     runtime.block_on(crowd.wait_for_served(2 * args.members, "all members to join"))?;
     let took = clock.now().since(began).as_secs_f64();
     let line = format_args!("all members have sessions with 2 of {} seeds after {took:.1} s", seeds.len());
     results.add("formed", line, &[("s", took)]);
     assert!(before.members == 0, "the new cluster already has members");
-    measure_rest(cluster, (&crowd, args.members), runtime, &mut results)?;
+    measure_cpu(cluster, (&crowd, args.members), runtime, &mut results)?;
 
     kill(cluster, up.clone());
     runtime.block_on(crowd.wait_for_served(0, "all sessions to end"))?;
     up.clone().try_for_each(|seed| cluster.start(seed))?;
     let expected = u64::from(args.members + JOINS);
     let has_all = |status: &SeedStatus| status.leader.is_some() && status.members == expected;
-    let led = runtime.block_on(until(&seeds, has_all))?;
-    results.say("killed and restarted all seeds; they recovered every member from the Raft log");
+    let restarted = runtime.block_on(wait_for_status(&seeds, has_all))?;
+    results.print_line("killed and restarted all seeds; they recovered every member from the Raft log");
     let began = clock.now();
     let _ = crowd.returned.send(Some(began));
     runtime.block_on(crowd.wait_for_served(2 * args.members, "all sessions to be served again"))?;
-    let served = Figures::new(crowd.took());
+    let served = Series::new(crowd.reconnect_times());
     let line = format_args!("members reconnect over {RETURN_WITHIN:?}; time until served again: {served}");
     results.add("served again", line, &served.values());
-    runtime.block_on(async { sleep(LOOKED_AFTER_FOR).await });
-    let after = runtime.block_on(until(&seeds, |_| true))?;
-    let line = format_args!("        {} members {LOOKED_AFTER_FOR:?} later", after.members);
+    runtime.block_on(async { sleep(ABSENCE_WATCH_TIME).await });
+    let after = runtime.block_on(wait_for_status(&seeds, |_| true))?;
+    let line = format_args!("        {} members {ABSENCE_WATCH_TIME:?} later", after.members);
     results.add("left", line, &[("members", after.members)]);
-    match (after.members == expected, after.term == led.term) {
+    match (after.members == expected, after.term == restarted.term) {
         (false, _) => Err(Failure::running(format!(
             "expected {expected} members after the restart, found {}",
             after.members
         ))),
         (_, false) => Err(Failure::running(format!(
             "unexpected election: the term rose from {} to {}",
-            led.term, after.term
+            restarted.term, after.term
         ))),
         (true, true) => {
-            results.end();
+            results.finish();
             Ok(())
         }
     }
@@ -130,31 +130,31 @@ fn measure(
 /// Measures each seed's idle CPU use and its extra CPU time per join.
 ///
 /// The two measurements alternate, because the machine's background load changes from minute to minute.
-fn measure_rest(
+fn measure_cpu(
     cluster: &Cluster,
     (crowd, members): (&StubMembers, u32),
     runtime: &tokio::runtime::Runtime,
     results: &mut Results,
 ) -> Result<(), Failure> {
-    let mut work = ProcessorTime::of(cluster.nodes.iter().filter_map(|node| node.record.pid));
+    let mut cpu = CpuTracker::new(cluster.nodes.iter().filter_map(|node| node.record.pid));
     let mut spent = || {
-        runtime.block_on(async { sleep(TOLD_WITHIN).await });
-        work.spent()
+        runtime.block_on(async { sleep(SAMPLE_TIME).await });
+        cpu.sample()
     };
     let mut idle = vec![Vec::new(); SEEDS];
     let mut more = vec![Vec::new(); SEEDS];
     for join in 0..JOINS {
         let before = spent();
-        runtime.block_on(crowd.join_alone(members + join)).map_err(Failure::running)?;
+        runtime.block_on(crowd.join_without_session(members + join)).map_err(Failure::running)?;
         for (seed, after) in spent().iter().enumerate() {
-            idle[seed].push(before[seed].in_all);
-            more[seed].push(after.in_all.saturating_sub(before[seed].in_all));
+            idle[seed].push(before[seed].total);
+            more[seed].push(after.total.saturating_sub(before[seed].total));
         }
     }
     for (seed, (idle, more)) in idle.into_iter().zip(more).enumerate() {
-        let idle = Figures::new(idle).quantile(0.5).as_secs_f64() / TOLD_WITHIN.as_secs_f64() * 1e2;
+        let idle = Series::new(idle).quantile(0.5).as_secs_f64() / SAMPLE_TIME.as_secs_f64() * 1e2;
         let name = format!("seed{}", seed + 1);
-        let more = Figures::new(more);
+        let more = Series::new(more);
         let line = format_args!("        {name} uses {idle:.1} % of a core when idle");
         results.add(&name, line, &[("core_percent", idle)]);
         let line = format_args!("              extra CPU time per join: {more}");
@@ -173,12 +173,16 @@ fn kill(cluster: &mut Cluster, seeds: std::ops::Range<usize>) {
 }
 
 /// Polls `seeds` and returns the first status that satisfies `is_wanted`.
-async fn until(seeds: &[Address], is_wanted: impl Fn(&SeedStatus) -> bool) -> Result<SeedStatus, Failure> {
-    let look = async {
+async fn wait_for_status(
+    seeds: &[Address],
+    is_wanted: impl Fn(&SeedStatus) -> bool,
+) -> Result<SeedStatus, Failure> {
+    let poll = async {
         loop {
             for seed in seeds {
-                let status =
-                    async { Observer::open(&Guard::default(), &seed.to_string()).await?.status().await };
+                let status = async {
+                    Observer::open(&Authenticator::default(), &seed.to_string()).await?.status().await
+                };
                 if let Ok(status) = status.await
                     && is_wanted(&status)
                 {
@@ -188,7 +192,7 @@ async fn until(seeds: &[Address], is_wanted: impl Fn(&SeedStatus) -> bool) -> Re
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(TIME_MAX, look)
+    timeout(TIME_MAX, poll)
         .await
         .map_err(|_| Failure::running(format!("no seed reached the expected state within {TIME_MAX:?}")))
 }

@@ -13,16 +13,16 @@ use coterie_common::clock::Clock;
 use coterie_common::message::{Candidate, Registration, SessionMessage};
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::options::parse_duration;
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
-use coterie_common::net::{Failure, Guard};
-use coterie_common::{Address, Life, Message, Role, Wire};
+use coterie_common::{Address, Message, Role, RunId, Wire};
 use tokio::net::TcpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
 
-use super::processes::{ProcessorTime, Spent, resident};
+use super::processes::{CpuTime, CpuTracker, resident_memory};
 use super::stub_peer::StubPeer;
-use super::{Figures, Results, ResultsArgs, in_directory};
+use super::{Results, ResultsArgs, Series, in_directory};
 use coterie_local_cluster::{Cluster, Directory, Layout};
 
 const SEEDS: usize = 3;
@@ -31,13 +31,13 @@ const SEEDS: usize = 3;
 const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The interval between attempts while the seeds are starting.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of sessions per loopback address. A seed gives one host at most half of its connections.
-const SESSIONS_OF_A_HOST: usize = 1_000;
+const SESSIONS_PER_HOST: usize = 1_000;
 
 /// The number of batches over which each second's pings are spread.
-const PARTS: usize = 20;
+const PING_BATCHES: usize = 20;
 
 /// Command-line options of `coterie bench sessions`.
 #[derive(Args, Clone, Debug)]
@@ -66,8 +66,8 @@ pub(super) fn run(args: &SessionsArgs) -> Result<(), Failure> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::of_this_program(SEEDS, 0)?;
-        let mut cluster = Cluster::prepare(Directory::take(directory, true)?, layout)?;
+        let layout = Layout::for_current_exe(SEEDS, 0)?;
+        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
         cluster.start_all()?;
         let result = runtime.block_on(measure(&cluster, args));
         cluster.stop_all();
@@ -77,64 +77,64 @@ pub(super) fn run(args: &SessionsArgs) -> Result<(), Failure> {
 
 async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> {
     let mut results =
-        Results::of(format!("{} sessions with one of {SEEDS} seeds", args.sessions), args.results);
+        Results::new(format!("{} sessions with one of {SEEDS} seeds", args.sessions), args.results);
     let seeds: Vec<Address> =
-        cluster.of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
+        cluster.indexes_of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
     let processes: Vec<u32> = cluster.nodes.iter().filter_map(|node| node.record.pid).collect();
-    let mut work = ProcessorTime::of(processes.iter().copied());
+    let mut cpu = CpuTracker::new(processes.iter().copied());
     // Admit a first member, so that the view is not empty.
     let mut joiners = Joiners::new(seeds[1]);
     let first = async {
         while joiners.join().await.is_err() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(TIME_MAX, first)
         .await
         .map_err(|_| Failure::running(format!("the seeds admitted no member within {TIME_MAX:?}")))?;
     wait_until_serving(seeds[0]).await?;
-    let before = resident(processes[0]);
+    let before = resident_memory(processes[0]);
     let mut sessions = IdleSessions::open(seeds[0], args.sessions).await?;
     sessions.wait_for_views(1).await?;
-    let each = resident(processes[0]).saturating_sub(before) / args.sessions as u64;
+    let each = resident_memory(processes[0]).saturating_sub(before) / args.sessions as u64;
     let each = each as f64 / 1024.0;
     results.add("memory", format_args!("memory: {each:.1} KiB per session"), &[("kib_each", each)]);
     sleep(Duration::from_secs(2)).await;
-    work.spent();
+    cpu.sample();
     sleep(args.time).await;
     let idle: Vec<ShareOfCore> =
-        work.spent().iter().map(|spent| ShareOfCore::of(*spent, args.time)).collect();
-    let shown_idle = shown(&idle, |load| format!("{load}"));
+        cpu.sample().iter().map(|spent| ShareOfCore::of(*spent, args.time)).collect();
+    let shown_idle = format_list(&idle, |load| format!("{load}"));
     let line = format_args!("idle for {:?}, share of a core per seed: {shown_idle}", args.time);
     results.add("idle", line, &shares(&idle));
     let clock = Clock::start();
-    let mut told = Vec::new();
+    let mut latencies = Vec::new();
     for join in 0..args.joins {
         let began = clock.now();
         joiners.join().await?;
         sessions.wait_for_views(join as usize + 2).await?;
-        told.push(clock.now() - began);
+        latencies.push(clock.now() - began);
     }
-    let took: Duration = told.iter().sum();
-    let told = Figures::new(told);
+    let took: Duration = latencies.iter().sum();
+    let latencies = Series::new(latencies);
     results.add(
         "joins",
-        format_args!("{} joins, time to notify every session: {told}", args.joins),
-        &told.values(),
+        format_args!("{} joins, time to notify every session: {latencies}", args.joins),
+        &latencies.values(),
     );
-    let busy = work.spent().into_iter().map(|spent| ShareOfCore::of(spent, took));
+    let busy = cpu.sample().into_iter().map(|spent| ShareOfCore::of(spent, took));
     let each = took.as_secs_f64() * 1e3 / f64::from(args.joins);
     let ms = |share: f64, idle: f64| (share - idle).max(0.0) * each;
     let more: Vec<(f64, f64)> = busy
         .zip(idle)
-        .map(|(busy, idle)| (ms(busy.in_all, idle.in_all), ms(busy.in_kernel, idle.in_kernel)))
+        .map(|(busy, idle)| (ms(busy.total, idle.total), ms(busy.in_kernel, idle.in_kernel)))
         .collect();
     let per_seed =
-        shown(&more, |(in_all, in_kernel)| format!("{in_all:.1} ms ({in_kernel:.1} in the kernel)"));
+        format_list(&more, |(total, in_kernel)| format!("{total:.1} ms ({in_kernel:.1} in the kernel)"));
     let line = format_args!("        extra CPU time per join, per seed: {per_seed}");
-    let (in_all, in_kernel): (Vec<f64>, Vec<f64>) = more.into_iter().unzip();
-    results.add("for each join", line, &[("seeds_busy_ms", in_all), ("seeds_kernel_ms", in_kernel)]);
-    results.end();
+    let (total, in_kernel): (Vec<f64>, Vec<f64>) = more.into_iter().unzip();
+    results.add("for each join", line, &[("seeds_busy_ms", total), ("seeds_kernel_ms", in_kernel)]);
+    results.finish();
     Ok(())
 }
 
@@ -148,26 +148,26 @@ async fn wait_until_serving(seed: Address) -> Result<(), Failure> {
         _ => None,
     };
     let is_serving = async || {
-        let mut session = Observer::open(&Guard::default(), &seed.to_string()).await?;
-        session.ask(SessionMessage::Observe { linearizable: false }, has_member).await
+        let mut session = Observer::open(&Authenticator::default(), &seed.to_string()).await?;
+        session.request(SessionMessage::Observe { linearizable: false }, has_member).await
     };
     let serving = async {
         while !matches!(is_serving().await, Ok(true)) {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     let late = |_| Failure::running(format!("seed {seed} served no view with a member within {TIME_MAX:?}"));
     timeout(TIME_MAX, serving).await.map_err(late)
 }
 
-fn shown<T>(all: &[T], show: impl Fn(&T) -> String) -> String {
+fn format_list<T>(all: &[T], show: impl Fn(&T) -> String) -> String {
     all.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns each seed's CPU use in percent, for the JSON output.
 fn shares(all: &[ShareOfCore]) -> [(&'static str, Vec<f64>); 2] {
     [
-        ("seeds_core_percent", all.iter().map(|share| share.in_all * 1e2).collect()),
+        ("seeds_core_percent", all.iter().map(|share| share.total * 1e2).collect()),
         ("seeds_kernel_percent", all.iter().map(|share| share.in_kernel * 1e2).collect()),
     ]
 }
@@ -175,52 +175,52 @@ fn shares(all: &[ShareOfCore]) -> [(&'static str, Vec<f64>); 2] {
 /// A process's CPU use, as a fraction of one core.
 #[derive(Clone, Copy, Debug)]
 struct ShareOfCore {
-    in_all: f64,
+    total: f64,
     in_kernel: f64,
 }
 
 impl ShareOfCore {
-    fn of(spent: Spent, within: Duration) -> Self {
+    fn of(spent: CpuTime, within: Duration) -> Self {
         let share = |time: Duration| time.as_secs_f64() / within.as_secs_f64();
-        ShareOfCore { in_all: share(spent.in_all), in_kernel: share(spent.in_kernel) }
+        ShareOfCore { total: share(spent.total), in_kernel: share(spent.in_kernel) }
     }
 }
 
 impl fmt::Display for ShareOfCore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.1} % ({:.1} in the kernel)", self.in_all * 1e2, self.in_kernel * 1e2)
+        write!(f, "{:.1} % ({:.1} in the kernel)", self.total * 1e2, self.in_kernel * 1e2)
     }
 }
 
 /// Stub peers that join one at a time, each at its own address.
 struct Joiners {
     seed: Address,
-    places: Vec<StubPeer>,
+    stubs: Vec<StubPeer>,
 }
 
 impl Joiners {
     fn new(seed: Address) -> Self {
-        Joiners { seed, places: Vec::new() }
+        Joiners { seed, stubs: Vec::new() }
     }
 
     async fn join(&mut self) -> Result<(), Failure> {
-        let place = StubPeer::at((Ipv4Addr::LOCALHOST, 0).into())?;
-        let life = Life(1);
-        let address = place.address();
-        place.live(life);
-        self.places.push(place);
-        let mut session = Observer::open(&Guard::default(), &self.seed.to_string()).await?;
+        let stub = StubPeer::bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        let run_id = RunId(1);
+        let address = stub.address();
+        stub.set_run_id(run_id);
+        self.stubs.push(stub);
+        let mut session = Observer::open(&Authenticator::default(), &self.seed.to_string()).await?;
         loop {
-            let candidate = Candidate::new(address, life);
-            let answered = session.ask(SessionMessage::Register(candidate), |message| match message {
+            let candidate = Candidate::new(address, run_id);
+            let answered = session.request(SessionMessage::Register(candidate), |message| match message {
                 SessionMessage::Registered(answer) => Some(answer),
                 _ => None,
             });
             match answered.await? {
                 Registration::Admitted { .. } => return Ok(()),
                 // At startup the seed rejects joins until there is a leader.
-                Registration::Refused(refusal) if refusal.why.may_retry() => {}
-                Registration::Refused(refusal) => return Err(session.failure(&refusal.to_string())),
+                Registration::Rejected(rejection) if rejection.reason.may_retry() => {}
+                Registration::Rejected(rejection) => return Err(session.failure(&rejection.to_string())),
             }
         }
     }
@@ -238,19 +238,19 @@ impl IdleSessions {
         let mut outboxes = Vec::new();
         for number in 0..count {
             let [high, low] =
-                u16::try_from(number / SESSIONS_OF_A_HOST).map_err(Failure::usage)?.to_be_bytes();
+                u16::try_from(number / SESSIONS_PER_HOST).map_err(Failure::usage)?.to_be_bytes();
             let socket = TcpSocket::new_v4()?;
             socket.bind(SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 80, high, low)), 0))?;
             let stream = socket.connect(seed.socket()).await?;
             stream.set_nodelay(true)?;
-            let outbox = connection::spawn(number, &Guard::default(), stream, events.clone());
+            let outbox = connection::spawn(number, &Authenticator::default(), stream, events.clone());
             let observe = Message::Session(SessionMessage::Observe { linearizable: false });
-            outbox.say(&observe, Wire::Native, seed).map_err(Failure::running)?;
+            outbox.send_message(&observe, Wire::Native, seed).map_err(Failure::running)?;
             outboxes.push(outbox);
         }
         let (counted, views) = watch::channel(Ok(0));
         tokio::spawn(count_views(inbox, count, counted));
-        tokio::spawn(say_that_they_live(outboxes, seed));
+        tokio::spawn(send_pings(outboxes, seed));
         Ok(IdleSessions { views })
     }
 
@@ -296,13 +296,13 @@ async fn count_views(
 }
 
 /// Pings on each session once per second, like an idle member. The pings are spread over the second.
-async fn say_that_they_live(outboxes: Vec<Outbox>, me: Address) {
-    let mut turns = interval(PING_EVERY / PARTS as u32);
-    for part in (0..PARTS).cycle() {
-        turns.tick().await;
-        for outbox in outboxes.iter().skip(part).step_by(PARTS) {
+async fn send_pings(outboxes: Vec<Outbox>, me: Address) {
+    let mut ticker = interval(PING_EVERY / PING_BATCHES as u32);
+    for part in (0..PING_BATCHES).cycle() {
+        ticker.tick().await;
+        for outbox in outboxes.iter().skip(part).step_by(PING_BATCHES) {
             // `count_views` reports a session that has ended.
-            let _ = outbox.say(&Message::Ping { nonce: 1 }, Wire::Native, me);
+            let _ = outbox.send_message(&Message::Ping { nonce: 1 }, Wire::Native, me);
         }
     }
 }
@@ -337,18 +337,18 @@ mod tests {
     }
 
     fn rejection() -> Message {
-        Message::Close(CloseReason::Refused("no leader yet".to_owned()))
+        Message::Close(CloseReason::Rejected("no leader yet".to_owned()))
     }
 
     fn view(members: usize) -> Message {
         let id = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(1) };
-        let member = Member { id, life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
+        let member = Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
         let roster = Roster { epoch: Epoch(1), members: vec![(Arc::new(member), 0); members] };
         Message::Session(SessionMessage::Whole { roster: roster.into(), ended: Vec::new() })
     }
 
     #[tokio::test]
-    async fn waits_for_a_seed_that_lags_behind_the_majority() {
+    async fn waits_for_a_lagging_seed() {
         let (seed, replies) = mock_seed(vec![rejection(), view(0), view(1)]).await;
         wait_until_serving(seed).await.unwrap();
         assert!(replies.is_finished(), "the wait ended before the seed had the member");

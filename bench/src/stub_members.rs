@@ -11,18 +11,18 @@ use std::time::Duration;
 use coterie_common::clock::Clock;
 use coterie_common::message::{Candidate, CloseReason, ClusterId, Links, Registration, SessionMessage};
 use coterie_common::net::observer::PING_EVERY;
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
-use coterie_common::net::{Failure, Guard};
-use coterie_common::{Address, Epoch, Instant, Life, MemberId, Message, Wire};
+use coterie_common::{Address, Epoch, Instant, MemberId, Message, RunId, Wire};
 use tokio::net::TcpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::returns::TIME_MAX;
-use super::stub_peer::life_at;
+use super::stub_peer::run_id_at;
 
 /// The maximum number of concurrent registrations.
-const TOGETHER: usize = 64;
+const CONCURRENT_JOINS_MAX: usize = 64;
 
 /// The period over which the members' reconnections are spread.
 pub(super) const RETURN_WITHIN: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ struct StubMember {
     seeds: Arc<[Address]>,
     port: u16,
     clock: Clock,
-    turns: Arc<Semaphore>,
+    join_permits: Arc<Semaphore>,
     returns: watch::Receiver<Option<Instant>>,
     served: watch::Sender<Served>,
 }
@@ -59,7 +59,7 @@ struct StubMember {
 #[derive(Clone, Debug)]
 struct Admitted {
     member: MemberId,
-    life: Life,
+    run_id: RunId,
     cluster: ClusterId,
     /// The epoch of the member's view. Both of its sessions update it.
     epoch: Arc<AtomicU64>,
@@ -73,20 +73,20 @@ impl StubMembers {
         port: u16,
     ) -> Self {
         let (returned, returns) = watch::channel(None);
-        let (served, look) = watch::channel(Served::default());
+        let (served, served_receiver) = watch::channel(Served::default());
         let clock = Clock::start();
-        let turns = Arc::new(Semaphore::new(TOGETHER));
-        let common = StubMember { seeds: Arc::clone(seeds), port, clock, turns, returns, served };
+        let join_permits = Arc::new(Semaphore::new(CONCURRENT_JOINS_MAX));
+        let common = StubMember { seeds: Arc::clone(seeds), port, clock, join_permits, returns, served };
         for number in 0..members {
-            runtime.spawn(common.clone().live(number));
+            runtime.spawn(common.clone().run(number));
         }
-        StubMembers { returned, served: look, common }
+        StubMembers { returned, served: served_receiver, common }
     }
 
     pub(super) fn wait_for_served(
         &self,
         count: u32,
-        what: &'static str,
+        description: &'static str,
     ) -> impl Future<Output = Result<(), Failure>> {
         let mut served = self.served.clone();
         async move {
@@ -94,7 +94,7 @@ impl StubMembers {
             let Ok(seen) = timeout(TIME_MAX, done).await else {
                 let count = served.borrow().count;
                 return Err(Failure::running(format!(
-                    "timed out after {TIME_MAX:?} waiting for {what}: {count} sessions are served"
+                    "timed out after {TIME_MAX:?} waiting for {description}: {count} sessions are served"
                 )));
             };
             match seen.map_err(Failure::running)?.problem.clone() {
@@ -105,29 +105,32 @@ impl StubMembers {
     }
 
     /// Registers one more member, which keeps no session. The benchmark ends before the seeds find it absent.
-    pub(super) fn join_alone(&self, number: u32) -> impl Future<Output = Result<(), String>> {
+    pub(super) fn join_without_session(&self, number: u32) -> impl Future<Output = Result<(), String>> {
         let member = self.common.clone();
         async move { member.join(address_of(number), member.seeds[0]).await.map(drop) }
     }
 
-    pub(super) fn took(&self) -> Vec<Duration> {
+    pub(super) fn reconnect_times(&self) -> Vec<Duration> {
         self.served.borrow().took.clone()
     }
 }
 
 impl StubMember {
     /// Runs one member: registers at one seed, then keeps sessions with that seed and the next.
-    async fn live(self, number: u32) {
+    async fn run(self, number: u32) {
         let ip = address_of(number);
         let first = number as usize % self.seeds.len();
-        let turn = self.turns.acquire().await;
+        let permit = self.join_permits.acquire().await;
         let admitted = match self.join(ip, self.seeds[first]).await {
             Ok(admitted) => admitted,
             Err(problem) => return self.fail(&problem),
         };
-        drop(turn);
+        drop(permit);
         let second = (first + 1) % self.seeds.len();
-        tokio::join!(self.attend(&admitted, self.seeds[first]), self.attend(&admitted, self.seeds[second]));
+        tokio::join!(
+            self.keep_session(&admitted, self.seeds[first]),
+            self.keep_session(&admitted, self.seeds[second])
+        );
     }
 
     fn fail(&self, problem: &str) {
@@ -139,11 +142,11 @@ impl StubMember {
 
     async fn join(&self, ip: Ipv4Addr, seed: Address) -> Result<Admitted, String> {
         let address = Address::new(ip.into(), self.port);
-        let life = life_at(ip.into());
+        let run_id = run_id_at(ip.into());
         let mut session = MemberSession::open(ip, seed).await?;
-        session.say(SessionMessage::Cluster(None));
-        let candidate = Candidate::new(address, life);
-        session.say(SessionMessage::Register(candidate.clone()));
+        session.send(SessionMessage::Cluster(None));
+        let candidate = Candidate::new(address, run_id);
+        session.send(SessionMessage::Register(candidate.clone()));
         let mut cluster = None;
         loop {
             match session.next().await? {
@@ -155,14 +158,14 @@ impl StubMember {
                     let cluster = cluster.ok_or("a seed admitted a member without sending its cluster ID")?;
                     let member = MemberId { address, incarnation };
                     let epoch = Arc::new(AtomicU64::new(roster.epoch.0));
-                    return Ok(Admitted { member, life, cluster, epoch });
+                    return Ok(Admitted { member, run_id, cluster, epoch });
                 }
-                Message::Session(SessionMessage::Registered(Registration::Refused(refusal))) => {
-                    if !refusal.why.may_retry() {
-                        return Err(format!("{address} was rejected: {refusal}"));
+                Message::Session(SessionMessage::Registered(Registration::Rejected(rejection))) => {
+                    if !rejection.reason.may_retry() {
+                        return Err(format!("{address} was rejected: {rejection}"));
                     }
                     sleep(PING_EVERY / 4).await;
-                    session.say(SessionMessage::Register(candidate.clone()));
+                    session.send(SessionMessage::Register(candidate.clone()));
                 }
                 Message::Close(reason) => return Err(format!("{seed} closed a session: {reason}")),
                 _ => {}
@@ -171,11 +174,11 @@ impl StubMember {
     }
 
     /// Keeps a session with one seed, and reopens it after the seeds have restarted.
-    async fn attend(&self, admitted: &Admitted, seed: Address) {
+    async fn keep_session(&self, admitted: &Admitted, seed: Address) {
         let mut returns = self.returns.clone();
         let mut began = None;
         loop {
-            if let Err(problem) = self.hold(admitted, seed, began).await {
+            if let Err(problem) = self.run_session(admitted, seed, began).await {
                 return self.fail(&problem);
             }
             // The seeds were killed. After their restart, each member reconnects at its own offset within
@@ -184,27 +187,32 @@ impl StubMember {
                 Ok(at) => began = *at,
                 Err(_) => return,
             }
-            let share = f64::from(admitted.life.0 as u32 % 1_000) / 1e3;
+            let share = f64::from(admitted.run_id.0 as u32 % 1_000) / 1e3;
             let at = began.unwrap_or(Instant::START) + RETURN_WITHIN.mul_f64(share);
             sleep(at.since(self.clock.now())).await;
         }
     }
 
     /// Opens a session and runs it until it ends. Fails if the seed closes it for a reason other than a shutdown.
-    async fn hold(&self, admitted: &Admitted, seed: Address, began: Option<Instant>) -> Result<(), String> {
+    async fn run_session(
+        &self,
+        admitted: &Admitted,
+        seed: Address,
+        began: Option<Instant>,
+    ) -> Result<(), String> {
         let member = admitted.member;
-        let life = admitted.life;
+        let run_id = admitted.run_id;
         let epoch = &admitted.epoch;
         let IpAddr::V4(ip) = member.address.ip() else {
             return Err("stub members need an IPv4 address".to_owned());
         };
         let mut session = MemberSession::open(ip, seed).await?;
-        session.say(SessionMessage::Cluster(Some(admitted.cluster)));
+        session.send(SessionMessage::Cluster(Some(admitted.cluster)));
         let known = Epoch(epoch.load(Ordering::Relaxed));
-        session.say(SessionMessage::Open { member, life, epoch: known });
+        session.send(SessionMessage::Open { member, run_id, epoch: known });
         // Report a link to the previous member. If the overlay were split, the seeds would be busy repairing it.
         let before = Address::new(Ipv4Addr::from_bits(ip.to_bits() - 1).into(), self.port);
-        session.say(SessionMessage::Neighbours(Links { number: 1, to: vec![before] }));
+        session.send(SessionMessage::Neighbours(Links { number: 1, to: vec![before] }));
         let mut ping_every = PING_EVERY;
         let mut is_served = false;
         let mut pinged = self.clock.now();
@@ -267,19 +275,19 @@ impl MemberSession {
         let stream = open.await.map_err(|problem| format!("{from} cannot connect to {seed}: {problem}"))?;
         let (events, inbox) = mpsc::channel(16);
         Ok(MemberSession {
-            outbox: connection::spawn((), &Guard::default(), stream, events),
+            outbox: connection::spawn((), &Authenticator::default(), stream, events),
             inbox,
             me: seed,
         })
     }
 
-    fn say(&self, message: SessionMessage) {
+    fn send(&self, message: SessionMessage) {
         // The outbox cannot fill up, because a stub sends only a few bytes per second.
-        let _ = self.outbox.say(&Message::Session(message), Wire::Native, self.me);
+        let _ = self.outbox.send_message(&Message::Session(message), Wire::Native, self.me);
     }
 
     fn ping(&self) {
-        let _ = self.outbox.say(&Message::Ping { nonce: 1 }, Wire::Native, self.me);
+        let _ = self.outbox.send_message(&Message::Ping { nonce: 1 }, Wire::Native, self.me);
     }
 
     async fn next(&mut self) -> Result<Message, String> {
@@ -287,7 +295,7 @@ impl MemberSession {
             match self.inbox.recv().await {
                 Some(((), ConnectionEvent::Message { message, .. })) => return Ok(message),
                 Some(((), ConnectionEvent::Drained)) => {}
-                Some(((), ConnectionEvent::Ended(why))) => return Err(why.unwrap_or_default()),
+                Some(((), ConnectionEvent::Ended(reason))) => return Err(reason.unwrap_or_default()),
                 None => return Err(String::new()),
             }
         }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coterie_common::net::tcp::{self, TcpListener};
-use coterie_common::net::{ConnectionEvent, Guard, connection, listener};
-use coterie_common::{Address, Incarnation, Life, Message};
+use coterie_common::net::{Authenticator, ConnectionEvent, connection, listener};
+use coterie_common::{Address, Incarnation, Message, RunId};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -16,20 +16,20 @@ use tokio::task::AbortHandle;
 #[derive(Debug)]
 pub struct StubPeer {
     address: Address,
-    life: Arc<AtomicU64>,
+    run_id: Arc<AtomicU64>,
     task: AbortHandle,
 }
 
 impl StubPeer {
     /// Starts listening at `address`.
-    pub fn at(address: SocketAddr) -> io::Result<Self> {
+    pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = tcp::bind(address)?;
         let address = Address::new(address.ip(), socket.local_addr()?.port());
-        let life = Arc::new(AtomicU64::new(0));
-        let now = Arc::clone(&life);
-        let who = move |_| (address, Life(now.load(Ordering::Relaxed)));
-        let answering = answer_probes(tcp::adopt(socket)?, who);
-        Ok(StubPeer { address, life, task: tokio::spawn(answering).abort_handle() })
+        let run_id = Arc::new(AtomicU64::new(0));
+        let current = Arc::clone(&run_id);
+        let identity_at = move |_| (address, RunId(current.load(Ordering::Relaxed)));
+        let answering = answer_probes(tcp::adopt(socket)?, identity_at);
+        Ok(StubPeer { address, run_id, task: tokio::spawn(answering).abort_handle() })
     }
 
     /// Returns the address at which the stub listens.
@@ -38,8 +38,8 @@ impl StubPeer {
     }
 
     /// Sets the run ID with which the stub answers probes.
-    pub fn live(&self, life: Life) {
-        self.life.store(life.0, Ordering::Relaxed);
+    pub fn set_run_id(&self, run_id: RunId) {
+        self.run_id.store(run_id.0, Ordering::Relaxed);
     }
 }
 
@@ -58,11 +58,14 @@ pub struct StubPeers {
 
 impl StubPeers {
     /// Starts listening on a free port.
-    pub fn at_any_port() -> io::Result<Self> {
+    pub fn bind_any_port() -> io::Result<Self> {
         let socket = tcp::bind((Ipv4Addr::UNSPECIFIED, 0).into())?;
         let port = socket.local_addr()?.port();
-        let who = |at: SocketAddr| (Address::from(at), life_at(at.ip()));
-        Ok(StubPeers { port, task: tokio::spawn(answer_probes(tcp::adopt(socket)?, who)).abort_handle() })
+        let identity_at = |at: SocketAddr| (Address::from(at), run_id_at(at.ip()));
+        Ok(StubPeers {
+            port,
+            task: tokio::spawn(answer_probes(tcp::adopt(socket)?, identity_at)).abort_handle(),
+        })
     }
 
     /// Returns the port that all the stubs share.
@@ -78,15 +81,15 @@ impl Drop for StubPeers {
 }
 
 /// Returns the run ID with which [`StubPeers`] answers at `ip`. It differs for each address.
-pub fn life_at(ip: IpAddr) -> Life {
+pub fn run_id_at(ip: IpAddr) -> RunId {
     match ip {
-        IpAddr::V4(ip) => Life(u64::from(ip.to_bits())),
-        IpAddr::V6(ip) => Life(ip.to_bits() as u64),
+        IpAddr::V4(ip) => RunId(u64::from(ip.to_bits())),
+        IpAddr::V6(ip) => RunId(ip.to_bits() as u64),
     }
 }
 
 /// Answers pings. `identity_at` maps a connection's local address to the address and run ID in the pong.
-async fn answer_probes(socket: TcpListener, who: impl Fn(SocketAddr) -> (Address, Life)) {
+async fn answer_probes(socket: TcpListener, identity_at: impl Fn(SocketAddr) -> (Address, RunId)) {
     let (events, mut inbox) = mpsc::channel(64);
     let mut outboxes = BTreeMap::new();
     let mut last = 0_u64;
@@ -96,15 +99,15 @@ async fn answer_probes(socket: TcpListener, who: impl Fn(SocketAddr) -> (Address
                 // This fails if the connection is already closed.
                 let Ok(at) = stream.local_addr() else { continue };
                 last += 1;
-                outboxes.insert(last, (at, connection::spawn(last, &Guard::default(), stream, events.clone())));
+                outboxes.insert(last, (at, connection::spawn(last, &Authenticator::default(), stream, events.clone())));
             }
             Some((key, event)) = inbox.recv() => match event {
                 ConnectionEvent::Message { wire, message: Message::Ping { nonce } } => {
                     if let Some((at, outbox)) = outboxes.get(&key) {
-                        let (address, life) = who(*at);
+                        let (address, run_id) = identity_at(*at);
                         let incarnation = Some(Incarnation::NONE);
-                        let pong = Message::Pong { nonce, address, life: Some(life), incarnation, ready: true };
-                        let _ = outbox.say(&pong, wire, address);
+                        let pong = Message::Pong { nonce, address, run_id: Some(run_id), incarnation, ready: true };
+                        let _ = outbox.send_message(&pong, wire, address);
                     }
                 }
                 ConnectionEvent::Message { .. } | ConnectionEvent::Drained => {}

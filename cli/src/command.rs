@@ -17,15 +17,15 @@ use coterie_common::seed_list::canonical;
 use coterie_peer::shell::PeerArgs;
 use coterie_seed::shell::SeedArgs;
 
-use crate::ask::{self, AnySeed};
 use crate::doctor::doctor;
-use crate::explain::{DeathFormat, WhichDeath, explain};
+use crate::explain::{DeathFormat, DeathSelector, explain};
 use crate::keygen::keygen;
 use crate::manual;
 use crate::members::{MembersArgs, members};
 use crate::reach::reach;
 use crate::revoke::revoke;
 use crate::rtt::rtt;
+use crate::seed_client::{self, AnySeed};
 use crate::share;
 use crate::token::token;
 use crate::top::top;
@@ -138,7 +138,7 @@ pub enum Command {
     Explain {
         /// The death: a member's address, an incarnation, a node name from `coterie up` such as p3, or `last`
         #[arg(value_name = "WHICH", default_value = "last")]
-        death: WhichDeath,
+        death: DeathSelector,
         /// Output format
         #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = "Output")]
         format: DeathFormat,
@@ -371,8 +371,8 @@ impl Command {
             Command::Reach { seed } => ("coterie", block_on(reach(seed))),
             Command::Rtt { from, to, seed } => ("coterie", block_on(rtt(seed, from, to))),
             Command::Doctor { seed } => ("coterie", block_on(doctor(seed))),
-            Command::Send { seed, words } => ("coterie", block_on(ask::send(seed, words.join(" ")))),
-            Command::Status { seed, explain } => ("coterie", block_on(ask::status(seed, explain))),
+            Command::Send { seed, words } => ("coterie", block_on(seed_client::send(seed, words.join(" ")))),
+            Command::Status { seed, explain } => ("coterie", block_on(seed_client::status(seed, explain))),
             Command::SeedAdd { address, key, seed } => {
                 ("coterie", change(seed, SeedChange::Add { address, key }))
             }
@@ -397,7 +397,7 @@ impl Command {
 }
 
 fn change(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
-    block_on(ask::change_seeds(seed, change))
+    block_on(seed_client::change_seeds(seed, change))
 }
 
 #[cfg(test)]

@@ -14,58 +14,58 @@ use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
 use coterie_common::seed_list::{parse_port, split_host_port};
 
-use crate::ask::{AnySeed, print};
+use crate::seed_client::{AnySeed, print};
 
 /// The lowest acceptable open-file limit. A node needs one descriptor per connection, and more while it probes.
 const DESCRIPTORS_MIN: u64 = 4_096;
 
 /// The largest acceptable clock skew. With more, timestamps from different hosts cannot be ordered.
-const CLOCKS_APART_MAX: Duration = Duration::from_secs(1);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 
 /// The outcome of one check: what passed, or what failed and its remedy.
-type Finding = Result<String, String>;
+type CheckResult = Result<String, String>;
 
 /// Runs all checks and prints the results. Fails if any check fails.
 pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
-    let names = seed.names()?;
-    let mut findings = vec![descriptors(), pings()];
-    findings.extend(names.iter().filter_map(|name| port(name, dialled_ports()?)));
+    let names = seed.addresses()?;
+    let mut results = vec![check_descriptor_limit(), check_icmp()];
+    results.extend(names.iter().filter_map(|name| port(name, ephemeral_ports()?)));
     for name in &names {
-        findings.extend(address(name).await);
+        results.extend(address(name).await);
     }
     let list: Option<BTreeSet<&str>> = seed.has_list().then(|| names.iter().map(String::as_str).collect());
     let mut cluster = None;
     for name in &names {
-        let guard = seed.guard_for(name)?;
-        match async { Observer::open(&guard, name).await?.status().await }.await {
+        let auth = seed.auth_for(name)?;
+        match async { Observer::open(&auth, name).await?.status().await }.await {
             Ok(status) => {
                 cluster = cluster.or(status.cluster);
-                findings.extend(agreement(&status, list.as_ref(), cluster));
-                findings.extend(clock(&status.seed, status.numbers.clock, wall()));
+                results.extend(check_seed_status(&status, list.as_ref(), cluster));
+                results.extend(clock(&status.seed, status.metrics.clock, wall()));
             }
             Err::<_, Failure>(failure) => {
-                findings.push(Err(format!(
+                results.push(Err(format!(
                     "{failure}. This host cannot query that seed. If the seed did not answer, check that it is \
                      running and that no firewall blocks its port"
                 )));
             }
         }
     }
-    let wrong = findings.iter().filter(|finding| finding.is_err()).count();
-    for finding in &findings {
-        print(&match finding {
+    let failed = results.iter().filter(|result| result.is_err()).count();
+    for result in &results {
+        print(&match result {
             Ok(text) => format!("ok    {text}"),
             Err(text) => format!("FAIL  {text}"),
         })?;
     }
-    if wrong == 0 {
+    if failed == 0 {
         Ok(())
     } else {
-        Err(Failure::running(format!("{wrong} of {} checks failed", findings.len())))
+        Err(Failure::running(format!("{failed} of {} checks failed", results.len())))
     }
 }
 
-fn descriptors() -> Finding {
+fn check_descriptor_limit() -> CheckResult {
     platform::raise_descriptor_limit();
     match platform::descriptor_limit() {
         Some(limit) if limit < DESCRIPTORS_MIN => Err(format!(
@@ -77,17 +77,17 @@ fn descriptors() -> Finding {
     }
 }
 
-fn pings() -> Finding {
+fn check_icmp() -> CheckResult {
     match Pinger::new().1 {
-        Some(trouble) => {
-            Err(format!("{trouble}. To allow ICMP, run `sysctl net.ipv4.ping_group_range=\"0 2147483647\"`"))
+        Some(warning) => {
+            Err(format!("{warning}. To allow ICMP, run `sysctl net.ipv4.ping_group_range=\"0 2147483647\"`"))
         }
         None => Ok("ICMP is allowed".to_owned()),
     }
 }
 
 /// Returns the ephemeral port range. It is available on Linux only.
-fn dialled_ports() -> Option<RangeInclusive<u16>> {
+fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
     let mut ends = range.split_whitespace().map(str::parse);
     Some(ends.next()?.ok()?..=ends.next()?.ok()?)
@@ -100,10 +100,10 @@ fn is_reserved(list: &str, port: u16) -> bool {
     ranges.any(|range| range.contains(&port))
 }
 
-fn port(name: &str, dialled: RangeInclusive<u16>) -> Option<Finding> {
+fn port(name: &str, ephemeral: RangeInclusive<u16>) -> Option<CheckResult> {
     let port = parse_port(split_host_port(name).ok()?.1).ok()?;
     let reserved = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_reserved_ports").unwrap_or_default();
-    if !dialled.contains(&port) || is_reserved(&reserved, port) {
+    if !ephemeral.contains(&port) || is_reserved(&reserved, port) {
         return Some(Ok(format!("{name}: the port is outside the ephemeral range or reserved")));
     }
     let all = match reserved.trim() {
@@ -113,14 +113,14 @@ fn port(name: &str, dialled: RangeInclusive<u16>) -> Option<Finding> {
     Some(Err(format!(
         "{name}: port {port} is in this host's ephemeral range ({} to {}). An outgoing connection may take it and keep \
          the seed from starting. Use another port, or run `sysctl net.ipv4.ip_local_reserved_ports={}`",
-        dialled.start(),
-        dialled.end(),
+        ephemeral.start(),
+        ephemeral.end(),
         all
     )))
 }
 
 /// Checks that a seed's host name resolves, and not to loopback. Returns `None` for an IP address or `localhost`.
-async fn address(name: &str) -> Option<Finding> {
+async fn address(name: &str) -> Option<CheckResult> {
     let (host, port) = split_host_port(name).ok()?;
     if host.parse::<IpAddr>().is_ok() || host == "localhost" {
         return None;
@@ -132,28 +132,32 @@ async fn address(name: &str) -> Option<Finding> {
             found[0].ip()
         )),
         Ok(found) => Ok(format!("{name} resolves to {}", found[0].ip())),
-        Err(why) => Err(format!(
-            "{name}: {why}. Nodes on this host cannot find that seed. Correct the seed list, DNS or /etc/hosts"
+        Err(reason) => Err(format!(
+            "{name}: {reason}. Nodes on this host cannot find that seed. Correct the seed list, DNS or /etc/hosts"
         )),
     })
 }
 
 /// Checks a seed's health warnings. Compares its seed set with `list`, and its cluster ID with that of earlier seeds.
-fn agreement(status: &SeedStatus, list: Option<&BTreeSet<&str>>, cluster: Option<ClusterId>) -> Vec<Finding> {
+fn check_seed_status(
+    status: &SeedStatus,
+    list: Option<&BTreeSet<&str>>,
+    cluster: Option<ClusterId>,
+) -> Vec<CheckResult> {
     let seed = &status.seed;
-    let troubles = status.troubles.iter().map(|(trouble, _)| {
-        Err(format!("{seed} has a health warning: {trouble}. See docs/operate/monitoring.md"))
+    let warnings = status.warnings.iter().map(|(warning, _)| {
+        Err(format!("{seed} has a health warning: {warning}. See docs/operate/monitoring.md"))
     });
-    let mut findings: Vec<Finding> = troubles.collect();
+    let mut results: Vec<CheckResult> = warnings.collect();
     let Some((own, cluster)) = status.cluster.zip(cluster) else {
-        findings.push(Err(format!(
+        results.push(Err(format!(
             "{seed} has not joined a cluster yet, so it cannot admit peers. Start every seed in its list or, if the \
              cluster is already running, add this seed with `coterie seed-add`"
         )));
-        return findings;
+        return results;
     };
     if own != cluster {
-        findings.push(Err(format!(
+        results.push(Err(format!(
             "{seed} is in cluster {own}, but an earlier seed in the list is in cluster {cluster}. Seeds of different \
              clusters reject each other. Check the seed list and each seed's --data-dir"
         )));
@@ -161,29 +165,32 @@ fn agreement(status: &SeedStatus, list: Option<&BTreeSet<&str>>, cluster: Option
     let known: BTreeSet<&str> = status.seeds.iter().map(|(seed, _)| seed.as_str()).collect();
     let join = |seeds: &BTreeSet<&str>| seeds.iter().copied().collect::<Vec<_>>().join(", ");
     if let Some(list) = list.filter(|list| **list != known) {
-        findings.push(Err(format!(
+        results.push(Err(format!(
             "{seed} reports the seeds {}, but the seed list has {}. A node that starts with this list may not find the \
              cluster. Correct the list, or change the seeds with `coterie seed-add` and `coterie seed-remove`",
             join(&known),
             join(list)
         )));
     }
-    if findings.is_empty() {
+    if results.is_empty() {
         let agrees = if list.is_some() { " and agrees with the seed list" } else { "" };
-        findings.push(Ok(format!("{seed} answers{agrees}")));
+        results.push(Ok(format!("{seed} answers{agrees}")));
     }
-    findings
+    results
 }
 
 /// Checks the skew between a seed's clock and this host's. A seed reads the system clock only at startup.
-fn clock(seed: &str, there: Timestamp, here: Timestamp) -> Option<Finding> {
-    let (apart, direction) =
-        if there > here { (there.since(here), "ahead of") } else { (here.since(there), "behind") };
-    (apart > CLOCKS_APART_MAX).then(|| {
+fn clock(seed: &str, seed_time: Timestamp, local_time: Timestamp) -> Option<CheckResult> {
+    let (skew, direction) = if seed_time > local_time {
+        (seed_time.since(local_time), "ahead of")
+    } else {
+        (local_time.since(seed_time), "behind")
+    };
+    (skew > CLOCK_SKEW_MAX).then(|| {
         Err(format!(
             "{seed}: its clock is {:.1} s {direction} this host's. The times that it reports are off by as much. \
              Synchronise both hosts with NTP, then restart the seed, which reads the system clock only at startup",
-            apart.as_secs_f64()
+            skew.as_secs_f64()
         ))
     })
 }
@@ -193,18 +200,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_wrong_is_found() {
+    fn clock_skew_fails_the_check() {
         let at = |seconds| Timestamp::default().after(Duration::from_secs(seconds));
-        let said = |here| clock("s1:5001", at(10), at(here));
-        assert!(said(9).is_none() && said(11).is_none());
+        let describe = |local_time| clock("s1:5001", at(10), at(local_time));
+        assert!(describe(9).is_none() && describe(11).is_none());
         assert!(
-            matches!(said(3), Some(Err(why)) if why.starts_with("s1:5001: its clock is 7.0 s ahead of "))
+            matches!(describe(3), Some(Err(reason)) if reason.starts_with("s1:5001: its clock is 7.0 s ahead of "))
         );
-        assert!(matches!(said(12), Some(Err(why)) if why.contains(" is 2.0 s behind ")));
+        assert!(matches!(describe(12), Some(Err(reason)) if reason.contains(" is 2.0 s behind ")));
     }
 
     #[test]
-    fn a_port_is_reserved_alone_or_in_a_range() {
+    fn reserved_ports_match_singles_and_ranges() {
         assert!(is_reserved("5011,6001-6100\n", 5011) && is_reserved("5011,6001-6100\n", 6050));
         assert!(!is_reserved("5011,6001-6100\n", 5012) && !is_reserved("\n", 5011));
     }

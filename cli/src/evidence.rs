@@ -10,30 +10,30 @@ use coterie_common::message::{Evidence, Stages};
 pub(crate) struct DeathClock {
     began: Timestamp,
     /// The time from the suspicion to the report, in microseconds.
-    asked: u64,
+    jury_micros: u64,
     opened: Timestamp,
 }
 
 impl DeathClock {
     /// Creates the clock for a death with these stages.
-    pub(crate) fn of(stages: &Stages) -> Self {
+    pub(crate) fn new(stages: &Stages) -> Self {
         let began = stages.suspected.or(stages.reported).unwrap_or_default();
-        let asked = stages.reported.map_or(0, |reported| between(began, reported));
-        DeathClock { began, asked, opened: stages.opened }
+        let jury_micros = stages.reported.map_or(0, |reported| micros_between(began, reported));
+        DeathClock { began, jury_micros, opened: stages.opened }
     }
 
     /// Converts a timestamp of the reporter. The result is capped at the time of the report.
-    pub(crate) fn reporter(&self, at: Timestamp) -> u64 {
-        between(self.began, at).min(self.asked)
+    pub(crate) fn reporter_micros(&self, at: Timestamp) -> u64 {
+        micros_between(self.began, at).min(self.jury_micros)
     }
 
     /// Converts a timestamp of the leader. A finding from before the ballot counts as made when the ballot opened.
-    pub(crate) fn leader(&self, at: Timestamp) -> u64 {
-        self.asked + between(self.opened, at)
+    pub(crate) fn leader_micros(&self, at: Timestamp) -> u64 {
+        self.jury_micros + micros_between(self.opened, at)
     }
 }
 
-fn between(from: Timestamp, to: Timestamp) -> u64 {
+fn micros_between(from: Timestamp, to: Timestamp) -> u64 {
     to.as_micros().saturating_sub(from.as_micros())
 }
 
@@ -41,8 +41,8 @@ fn between(from: Timestamp, to: Timestamp) -> u64 {
 ///
 /// `confirmed` gives the time at which each node learned of the death.
 pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -> Vec<String> {
-    let Stages { suspected, reported, opened, carried, proposed } = evidence.stages;
-    let clock = DeathClock::of(&evidence.stages);
+    let Stages { suspected, reported, opened, carried: passed, proposed } = evidence.stages;
+    let clock = DeathClock::new(&evidence.stages);
     let mut steps = Vec::new();
     if let Some(reporter) = evidence.reporter {
         let dead = evidence.jurors.iter().filter(|vote| vote.dead).count();
@@ -50,31 +50,34 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
         steps.extend(suspected.map(|_| (0, format!("{reporter} suspects it: {}", evidence.cause))));
         steps.extend(evidence.jurors.iter().map(|vote| {
             let found = if vote.dead { "dead" } else { "alive" };
-            (clock.reporter(vote.at), format!("juror {} votes {found}", vote.juror.address))
+            (clock.reporter_micros(vote.at), format!("juror {} votes {found}", vote.juror.address))
         }));
         let report =
             format!("{reporter} reports it: {dead} of the {jury} jurors that had answered voted dead");
-        steps.extend(reported.map(|at| (clock.reporter(at), report)));
+        steps.extend(reported.map(|at| (clock.reporter_micros(at), report)));
     }
     let cause = if evidence.reporter.is_none() { format!(": {}", evidence.cause) } else { String::new() };
-    steps.push((clock.leader(opened), format!("the leader opens ballot {}{cause}", evidence.ballot)));
+    steps.push((clock.leader_micros(opened), format!("the leader opens ballot {}{cause}", evidence.ballot)));
     let found = evidence.seeds.iter();
-    steps
-        .extend(found.map(|it| (clock.leader(it.at), format!("seed {} probes it: {}", it.seed, it.finding))));
+    steps.extend(
+        found.map(|it| (clock.leader_micros(it.at), format!("seed {} probes it: {}", it.seed, it.finding))),
+    );
     steps.push((
-        clock.leader(carried),
+        clock.leader_micros(passed),
         format!("the ballot passes with the votes of {} seeds", evidence.seeds.len()),
     ));
     steps.push((
-        clock.leader(proposed),
+        clock.leader_micros(proposed),
         format!("the leader proposes the removal as epoch {}", evidence.epoch),
     ));
-    let told = confirmed.iter();
+    let confirmations = confirmed.iter();
     steps.extend(
-        told.map(|(node, at)| (clock.leader((*at).max(proposed)), format!("{node} learns of the death"))),
+        confirmations.map(|(node, at)| {
+            (clock.leader_micros((*at).max(proposed)), format!("{node} learns of the death"))
+        }),
     );
     steps.sort_by_key(|(at, _)| *at);
-    let line = |(at, what): (u64, String)| format!("{:>12.3} ms  {what}", at as f64 / 1e3);
+    let line = |(at, description): (u64, String)| format!("{:>12.3} ms  {description}", at as f64 / 1e3);
     let members = match evidence.jurors.iter().filter(|vote| vote.dead).count() {
         0 => String::new(),
         1 => "1 member and ".to_owned(),
@@ -86,7 +89,7 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
         nodes => format!(", known to {nodes} nodes after {last:.1} ms"),
     };
     let dead = evidence.dead.address;
-    let took = clock.leader(proposed) as f64 / 1e3;
+    let took = clock.leader_micros(proposed) as f64 / 1e3;
     let title = format!(
         "death of {dead}, detected by {members}{} seeds in {took:.1} ms{known}:",
         evidence.seeds.len()
@@ -103,7 +106,7 @@ mod tests {
 
     /// The reporter's clock is an hour behind the leader's. That hour must not appear in the timeline.
     #[test]
-    fn no_clock_is_held_against_that_of_another_host() {
+    fn timeline_ignores_clock_skew_between_hosts() {
         let micros = Timestamp::from_micros;
         let hour = 3_600_000_000;
         let member = |port: u16| MemberId {
@@ -145,8 +148,8 @@ mod tests {
             "       2.500 ms  s1 learns of the death",
             "       2.750 ms  10.0.0.8:6001 learns of the death",
         ];
-        let told =
+        let confirmations =
             [("s1".to_owned(), micros(hour + 15_000)), ("10.0.0.8:6001".to_owned(), micros(hour + 15_250))];
-        assert_eq!(timeline(&evidence, &told), expected);
+        assert_eq!(timeline(&evidence, &confirmations), expected);
     }
 }

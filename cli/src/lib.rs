@@ -2,7 +2,6 @@
 //!
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
-pub mod ask;
 pub mod command;
 pub mod doctor;
 mod evidence;
@@ -14,6 +13,7 @@ pub mod reach;
 pub mod revoke;
 pub mod rtt;
 mod screen;
+pub mod seed_client;
 mod seed_key;
 pub mod share;
 pub mod token;

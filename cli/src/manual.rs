@@ -10,9 +10,9 @@ use crate::command::Cli;
 
 /// Prints the completion script for `shell`.
 pub(crate) fn completions(shell: Shell) -> Result<(), Failure> {
-    let mut said = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "coterie", &mut said);
-    write(&said)
+    let mut output = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "coterie", &mut output);
+    write(&output)
 }
 
 /// Prints the man page of `command`, or of the whole program.
@@ -26,9 +26,9 @@ pub(crate) fn man(command: Option<&str>) -> Result<(), Failure> {
             program.find_subcommand(name).ok_or_else(unknown)?.clone()
         }
     };
-    let mut said = Vec::new();
-    clap_mangen::Man::new(page).render(&mut said)?;
-    write(&said)
+    let mut output = Vec::new();
+    clap_mangen::Man::new(page).render(&mut output)?;
+    write(&output)
 }
 
 /// Writes `text` to stdout. A closed pipe is not an error.

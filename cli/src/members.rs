@@ -2,12 +2,12 @@
 
 use clap::{Args, ValueEnum};
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Member, tags_in_words};
+use coterie_common::{Member, format_tags};
 use coterie_integrations::MemberJson;
 use coterie_peer::shell::parse_tag;
 use serde::Serialize;
 
-use crate::ask::{AnySeed, age_of, print};
+use crate::seed_client::{AnySeed, print, staleness_warning};
 
 /// Command-line options of `coterie members`.
 #[derive(Args, Debug)]
@@ -47,19 +47,19 @@ struct MemberWithDegree<'a> {
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, format } = args;
     let (mut roster, status) = seed.members(linearizable).await?;
-    if let Some(doubt) = age_of(&status) {
-        diagnostics::say(&doubt);
+    if let Some(warning) = staleness_warning(&status) {
+        diagnostics::print_line(&warning);
     }
-    let carries = |member: &Member| tags.iter().all(|(key, value)| member.tags.get(key) == Some(value));
-    roster.members.retain(|(member, _)| carries(member));
+    let has_tags = |member: &Member| tags.iter().all(|(key, value)| member.tags.get(key) == Some(value));
+    roster.members.retain(|(member, _)| has_tags(member));
     let epoch = roster.epoch;
     let members = roster.members;
-    let told = match format {
+    let output = match format {
         MembersFormat::Table => {
             let lines = members.iter().map(|(member, degree)| {
                 let address = member.id.address;
                 let incarnation = member.id.incarnation;
-                format!("{address} incarnation={incarnation} degree={degree}{}", tags_in_words(&member.tags))
+                format!("{address} incarnation={incarnation} degree={degree}{}", format_tags(&member.tags))
             });
             let head = format!("epoch {epoch}, {} members", members.len());
             [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
@@ -75,7 +75,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             let rows = members.iter().map(|(member, degree)| {
                 let address = member.id.address;
                 let incarnation = member.id.incarnation;
-                let tags = tags_in_words(&member.tags).replace('"', "\"\"");
+                let tags = format_tags(&member.tags).replace('"', "\"\"");
                 let tags = tags.strip_prefix(' ').unwrap_or_default();
                 format!("{address},{incarnation},{degree},\"{tags}\"")
             });
@@ -83,5 +83,5 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
         }
     };
-    print(&told).map(drop)
+    print(&output).map(drop)
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use coterie_common::Role;
 use coterie_common::clock::Clock;
 use coterie_common::net::check::check;
-use coterie_common::net::{Failure, Whom};
+use coterie_common::net::{Failure, Identity};
 use tokio::task::JoinSet;
 
-use crate::ask::{AnySeed, print};
+use crate::seed_client::{AnySeed, print};
 
 /// The maximum number of nodes that are checked concurrently.
-const ASKED_AT_ONCE: usize = 64;
+const CONCURRENT_CHECKS_MAX: usize = 64;
 
 /// Gets the seeds and members from one seed, checks each, and lists those that do not answer or are not ready.
 pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
@@ -19,38 +19,38 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     let seeds = status.seeds.into_iter().map(|(seed, _)| (seed, None));
     let members = roster.members.into_iter().map(|(member, _)| {
         let address = member.id.address;
-        (address.to_string(), Some(Whom::Life(address, member.life, member.wire)))
+        (address.to_string(), Some(Identity::Member(address, member.life, member.wire)))
     });
     let nodes: Vec<_> = seeds.chain(members).collect();
-    let guard = seed.guard()?;
+    let auth = seed.auth()?;
     let clock = Clock::start();
-    let mut silent = Vec::new();
+    let mut failures = Vec::new();
     let mut longest = Duration::ZERO;
-    for some in nodes.chunks(ASKED_AT_ONCE) {
+    for batch in nodes.chunks(CONCURRENT_CHECKS_MAX) {
         let mut answers = JoinSet::new();
-        for (node, member) in some.iter().cloned() {
-            let guard = guard.clone();
-            let asked = clock.now();
+        for (node, member) in batch.iter().cloned() {
+            let auth = auth.clone();
+            let sent_at = clock.now();
             answers.spawn(async move {
                 let role = if member.is_some() { Role::Peer } else { Role::Seed };
-                (asked, check(&guard, role, (&node, member.unwrap_or(Whom::Seed(&node)))).await)
+                (sent_at, check(&auth, role, (&node, member.unwrap_or(Identity::Seed(&node)))).await)
             });
         }
         while let Some(answer) = answers.join_next().await {
             match answer.map_err(Failure::running)? {
-                (asked, Ok(())) => longest = longest.max(clock.now().since(asked)),
-                (_, Err(failure)) => silent.push(failure.to_string()),
+                (sent_at, Ok(())) => longest = longest.max(clock.now().since(sent_at)),
+                (_, Err(failure)) => failures.push(failure.to_string()),
             }
         }
     }
-    silent.sort();
-    silent.iter().try_for_each(|line| print(line).map(drop))?;
+    failures.sort();
+    failures.iter().try_for_each(|line| print(line).map(drop))?;
     let all = nodes.len();
-    let well = nodes.len() - silent.len();
-    let said = format!("{well} of {all} nodes are ready");
-    if silent.is_empty() {
-        print(&format!("{said}; the slowest answered in {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop)
+    let ready = nodes.len() - failures.len();
+    let summary = format!("{ready} of {all} nodes are ready");
+    if failures.is_empty() {
+        print(&format!("{summary}; the slowest answered in {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop)
     } else {
-        Err(Failure::running(said))
+        Err(Failure::running(summary))
     }
 }

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie_common::limits::{LEASES, REGISTRATION_TIME_MAX};
+use coterie_common::limits::{LEASE_RANGE, REGISTRATION_TIME_MAX};
 use coterie_common::message::{Revoked, SessionMessage};
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Refusal, Why};
+use coterie_common::{RejectReason, Rejection};
 
-use crate::ask::{AnySeed, print};
+use crate::seed_client::{AnySeed, print};
 
 /// Sends the revocation to each seed in turn, until a majority has recorded it.
 ///
@@ -18,31 +18,32 @@ use crate::ask::{AnySeed, print};
 /// expired. The other seeds are contacted meanwhile, so that their grants expire at the same time.
 pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
     let revoked = match (&member, &token) {
-        (Some(member), _) => the_member(&seed, member).await?,
+        (Some(member), _) => resolve_member(&seed, member).await?,
         (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
         (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
     };
     let mut progress = Progress::default();
     let mut waiting = Vec::new();
-    for name in seed.names()? {
-        let guard = seed.guard_for(&name)?;
-        let mut session = match Observer::open(&guard, &name).await {
+    for name in seed.addresses()? {
+        let auth = seed.auth_for(&name)?;
+        let mut session = match Observer::open(&auth, &name).await {
             Ok(session) => session,
             Err(failure) => {
-                diagnostics::say(&failure.to_string());
+                diagnostics::print_line(&failure.to_string());
                 continue;
             }
         };
-        session.say(SessionMessage::Revoke(revoked));
+        session.send(SessionMessage::Revoke(revoked));
         let answer = answer(&mut session, Duration::ZERO).await;
-        let is_withheld = matches!(&answer, Ok(Err(refusal)) if refusal.why == Why::Promised);
+        let is_withheld =
+            matches!(&answer, Ok(Err(rejection)) if rejection.reason == RejectReason::LeaseGranted);
         if progress.add(&session, answer) {
             return report_success(revoked);
         }
         waiting.extend(is_withheld.then_some(session));
     }
     for mut session in waiting {
-        let answer = answer(&mut session, *LEASES.end()).await;
+        let answer = answer(&mut session, *LEASE_RANGE.end()).await;
         if progress.add(&session, answer) {
             return report_success(revoked);
         }
@@ -51,7 +52,7 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
 }
 
 /// A seed's answer: how many more seeds must record the revocation, or why this one has not.
-type Answer = Result<Result<u32, Refusal>, Failure>;
+type Answer = Result<Result<u32, Rejection>, Failure>;
 
 /// Waits for a seed's answer, for `extra` longer than a request may take.
 async fn answer(session: &mut Observer, extra: Duration) -> Answer {
@@ -77,9 +78,11 @@ impl Progress {
         match answer {
             Ok(Ok(missing)) => self.missing = Some(self.missing.map_or(missing, |known| known.min(missing))),
             // The other seeds may have completed the revocation first.
-            Ok(Err(refusal)) if refusal.why == Why::NotMember => self.is_gone = true,
-            Ok(Err(refusal)) => diagnostics::say(&session.failure(&refusal.to_string()).to_string()),
-            Err(failure) => diagnostics::say(&failure.to_string()),
+            Ok(Err(rejection)) if rejection.reason == RejectReason::NotMember => self.is_gone = true,
+            Ok(Err(rejection)) => {
+                diagnostics::print_line(&session.failure(&rejection.to_string()).to_string())
+            }
+            Err(failure) => diagnostics::print_line(&failure.to_string()),
         }
         self.missing == Some(0)
     }
@@ -107,8 +110,8 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
     .map(drop)
 }
 
-async fn the_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {
-    let address = seed.place_of(member, "")?;
+async fn resolve_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {
+    let address = seed.resolve_node(member, "")?;
     let (roster, _) = seed.members(false).await?;
     let found = roster.members.iter().find(|(member, _)| member.id.address == address);
     let found =

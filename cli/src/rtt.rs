@@ -1,17 +1,17 @@
 //! `coterie rtt`: measures the round-trip time between two members.
 
 use coterie_common::message::LinkMessage;
-use coterie_common::net::question::ask_node;
-use coterie_common::net::{Failure, Guard, Whom};
+use coterie_common::net::request::request_node;
+use coterie_common::net::{Authenticator, Failure, Identity};
 use coterie_common::{Address, Member, Message, Wire};
 
-use crate::ask::{AnySeed, print};
+use crate::seed_client::{AnySeed, print};
 
 /// Asks each of the two members to ping the other, because the network may be slow in one direction only.
 pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure> {
-    let place = |word: &str| seed.place_of(word, "");
-    let from = place(&from)?;
-    let to = place(&to)?;
+    let resolve = |word: &str| seed.resolve_node(word, "");
+    let from = resolve(&from)?;
+    let to = resolve(&to)?;
     let (roster, _) = seed.members(false).await?;
     let member = |address: Address| {
         let mut members = roster.members.iter().map(|(member, _)| member);
@@ -19,28 +19,28 @@ pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure>
             .find(|member| member.id.address == address)
             .ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))
     };
-    let guard = seed.guard()?;
+    let auth = seed.auth()?;
     let both = [(member(from)?, to), (member(to)?, from)];
     for (member, to) in both {
         let from = member.id.address;
-        let told = match member.wire {
+        let result = match member.wire {
             Wire::Json => "not measured, because the sender uses the JSON protocol".to_owned(),
-            Wire::Native => ask(&guard, member, to).await?,
+            Wire::Native => measure_rtt(&auth, member, to).await?,
         };
-        print(&format!("{from} to {to}: {told}"))?;
+        print(&format!("{from} to {to}: {result}"))?;
     }
     Ok(())
 }
 
-async fn ask(guard: &Guard, member: &Member, to: Address) -> Result<String, Failure> {
+async fn measure_rtt(auth: &Authenticator, member: &Member, to: Address) -> Result<String, Failure> {
     let from = member.id.address;
-    let question = Message::Link(LinkMessage::RoundTripRequest(to));
-    let whom = Whom::Life(from, member.life, member.wire);
+    let request = Message::Link(LinkMessage::RoundTripRequest(to));
+    let target = Identity::Member(from, member.life, member.wire);
     let answer = |message| match message {
         Message::Link(LinkMessage::RoundTrip(took)) => Some(took),
         _ => None,
     };
-    let took = ask_node(guard, (&from.to_string(), whom), &question, answer).await?;
+    let took = request_node(auth, (&from.to_string(), target), &request, answer).await?;
     let took = took.ok_or_else(|| {
         Failure::running(format!("{from} got no answer from {to}; check the network between them"))
     })?;

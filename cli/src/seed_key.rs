@@ -17,9 +17,9 @@ pub(crate) fn find_seed_key(
     list: &SeedList,
     name: &str,
 ) -> Result<Option<SeedKey>, Failure> {
-    let asked = split_host_port(name).ok().and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let requested = split_host_port(name).ok().and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let listed = list.seeds.iter().map(|seed| (seed.host.as_str(), seed.port));
-    for (host, port) in asked.into_iter().chain(listed) {
+    for (host, port) in requested.into_iter().chain(listed) {
         let file = key_file_of(pattern.unwrap_or(SEED_KEY_FILE), host, port);
         let key = match pattern {
             Some(_) => file.exists().then(|| read_key(&file)).transpose()?,
@@ -28,7 +28,7 @@ pub(crate) fn find_seed_key(
                 // The current directory may hold the key of another cluster's seed at the same address.
                 let keys = [&file, &beside_list].into_iter().filter_map(|file| read_key(file).ok());
                 keys.min_by_key(|key| {
-                    !list.seeds.iter().filter_map(|seed| seed.key).any(|listed| key.follows(listed))
+                    !list.seeds.iter().filter_map(|seed| seed.key).any(|listed| key.is_or_succeeds(listed))
                 })
             }
         };

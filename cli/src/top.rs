@@ -8,24 +8,24 @@ use coterie_common::message::{Roster, SeedStatus};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::process::stop_signal;
-use coterie_common::{Epoch, Instant, tags_in_words};
+use coterie_common::{Epoch, Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::ask::{AnySeed, print};
-use crate::screen::{Picture, Screen};
+use crate::screen::{Dashboard, Screen};
+use crate::seed_client::{AnySeed, print};
 
 /// The interval between queries to the seeds.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The age from which the screen shows how old its data is.
-const OLD_AFTER: Duration = Duration::from_secs(3);
+const STALE_AFTER: Duration = Duration::from_secs(3);
 
 /// The interval between redraws, which is also the delay before a key press takes effect.
-const DRAW_EVERY: Duration = Duration::from_millis(50);
+const DRAW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state of the cluster as the seeds reported it at one moment.
-struct Glance {
+struct Overview {
     at: Instant,
     roster: Roster,
     /// Each seed's address, with its status or the error of the query.
@@ -35,7 +35,7 @@ struct Glance {
 /// Shows the overview until the user quits. Without a terminal, prints it once.
 pub async fn top(seed: AnySeed) -> Result<(), Failure> {
     let clock = Clock::start();
-    let first = look(&seed, &clock).await?;
+    let first = fetch_overview(&seed, &clock).await?;
     let mut screen = Screen::open(Vec::new(), &["quit"], "type quit or press Ctrl-C to exit")?;
     if !screen.is_terminal() {
         return print(&first.picture(None).text()).map(drop);
@@ -49,66 +49,66 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
     watched
 }
 
-async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Glance) -> Result<(), Failure> {
-    let mut told = first.picture(None);
+async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overview) -> Result<(), Failure> {
+    let mut latest = first.picture(None);
     let mut before = first;
     loop {
         // A query to a silent seed takes seconds, so keep handling keys meanwhile.
         let mut next = pin!(async {
-            sleep(ASK_EVERY).await;
-            look(seed, clock).await
+            sleep(REFRESH_INTERVAL).await;
+            fetch_overview(seed, clock).await
         });
         let answer = loop {
-            if screen.lines()?.iter().any(|line| ["quit", "q", "exit"].contains(&line.trim())) {
+            if screen.poll_lines()?.iter().any(|line| ["quit", "q", "exit"].contains(&line.trim())) {
                 return Ok(());
             }
-            let mut picture = told.clone();
+            let mut picture = latest.clone();
             let age = clock.now().since(before.at);
-            if age >= OLD_AFTER {
+            if age >= STALE_AFTER {
                 picture.head[0] += &format!(", as of {} s ago", age.as_secs());
             }
             screen.draw(&picture)?;
             tokio::select! {
                 answer = &mut next => break answer,
-                () = sleep(DRAW_EVERY) => {}
+                () = sleep(DRAW_INTERVAL) => {}
             }
         };
         match answer {
-            Ok(glance) => {
-                told = glance.picture(Some((before.at, before.roster.epoch)));
-                before = glance;
+            Ok(overview) => {
+                latest = overview.picture(Some((before.at, before.roster.epoch)));
+                before = overview;
             }
             // Keep the last known state on the screen.
             Err(failure) => {
-                told = Picture { alarm: Some(format!("NO ANSWER: {failure}")), ..before.picture(None) };
+                latest = Dashboard { alarm: Some(format!("NO ANSWER: {failure}")), ..before.picture(None) };
             }
         }
     }
 }
 
-async fn look(seed: &AnySeed, clock: &Clock) -> Result<Glance, Failure> {
+async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failure> {
     let (roster, status) = seed.members(false).await?;
     // Query concurrently, so that a silent seed does not delay the others.
-    let mut asked = JoinSet::new();
-    for (place, (name, _)) in status.seeds.into_iter().enumerate() {
-        let guard = seed.guard_for(&name)?;
-        asked.spawn(async move {
-            let status = async { Observer::open(&guard, &name).await?.status().await }.await;
-            (place, name, status.map_err(|failure: Failure| failure.to_string()))
+    let mut queries = JoinSet::new();
+    for (index, (name, _)) in status.seeds.into_iter().enumerate() {
+        let auth = seed.auth_for(&name)?;
+        queries.spawn(async move {
+            let status = async { Observer::open(&auth, &name).await?.status().await }.await;
+            (index, name, status.map_err(|failure: Failure| failure.to_string()))
         });
     }
-    let mut seeds = asked.join_all().await;
-    seeds.sort_by_key(|(place, ..)| *place);
+    let mut seeds = queries.join_all().await;
+    seeds.sort_by_key(|(index, ..)| *index);
     let seeds = seeds.into_iter().map(|(_, name, status)| (name, status)).collect();
-    Ok(Glance { at: clock.now(), roster, seeds })
+    Ok(Overview { at: clock.now(), roster, seeds })
 }
 
-impl Glance {
+impl Overview {
     /// Formats the overview. `before` is the previous time and epoch, from which the rate of view changes is computed.
-    fn picture(&self, before: Option<(Instant, Epoch)>) -> Picture {
-        let well = self.seeds.iter().filter_map(|(_, status)| status.as_ref().ok());
-        let leader = well.clone().find_map(|status| Some((status.leader.clone()?, status.term)));
-        let leads = leader
+    fn picture(&self, before: Option<(Instant, Epoch)>) -> Dashboard {
+        let answering = self.seeds.iter().filter_map(|(_, status)| status.as_ref().ok());
+        let leader = answering.clone().find_map(|status| Some((status.leader.clone()?, status.term)));
+        let leader_text = leader
             .as_ref()
             .map_or("NO LEADER".to_owned(), |(name, term)| format!("leader {name}, term {term}"));
         let changes = before.map_or(0.0, |(at, epoch)| {
@@ -120,34 +120,34 @@ impl Glance {
                 self.roster.epoch,
                 self.roster.members.len()
             ),
-            format!("{} of {} seeds answer, {leads}", well.count(), self.seeds.len()),
+            format!("{} of {} seeds answer, {leader_text}", answering.count(), self.seeds.len()),
             String::new(),
             format!("{:<22} {:>7} {:>8} {:>6} {:>6}  state", "seed", "epoch", "sessions", "health", "probes"),
         ];
         head.extend(self.seeds.iter().map(|(name, status)| match status {
             Ok(status) => {
-                let numbers = &status.numbers;
+                let numbers = &status.metrics;
                 let is_leader = status.leader.as_ref() == Some(name);
-                let troubles = status.troubles.iter().map(|(trouble, _)| format!("; {trouble}"));
+                let warnings = status.warnings.iter().map(|(warning, _)| format!("; {warning}"));
                 format!(
                     "{name:<22} {:>7} {:>8} {:>6} {:>6}  {}{}",
                     status.epoch,
                     status.sessions,
-                    numbers.health,
+                    numbers.health_score,
                     numbers.probes,
                     if is_leader { "leader" } else { "follower" },
-                    troubles.collect::<String>()
+                    warnings.collect::<String>()
                 )
             }
-            Err(why) => format!("{name:<22} {:>7} {:>8} {:>6} {:>6}  {why}", "-", "-", "-", "-"),
+            Err(reason) => format!("{name:<22} {:>7} {:>8} {:>6} {:>6}  {reason}", "-", "-", "-", "-"),
         }));
         head.push(String::new());
         head.push(format!("{:<22} {:>11} {:>8}  tags", "member", "incarnation", "links"));
         let rows = self.roster.members.iter().map(|(member, degree)| {
             let address = member.id.address.to_string();
             let incarnation = member.id.incarnation;
-            format!("{address:<22} {incarnation:>11} {degree:>8} {}", tags_in_words(&member.tags))
+            format!("{address:<22} {incarnation:>11} {degree:>8} {}", format_tags(&member.tags))
         });
-        Picture { alarm: None, head, rows: rows.collect() }
+        Dashboard { alarm: None, head, rows: rows.collect() }
     }
 }

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::common::{DEADLINE, LOOK_EVERY, TestCluster, Watched};
+use crate::common::{ClusterLogs, DEADLINE, POLL_INTERVAL, TestCluster};
 use coterie_common::limits::CONTENT_BYTES_MAX;
-use coterie_common::net::journal::{Events, Format};
-use coterie_common::net::{Guard, JournalOptions, tcp};
+use coterie_common::net::event_log::{Events, Format};
+use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Patience};
+use coterie_common::{Address, Timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::shell::{self as peer, Handle};
 use tokio::time::timeout;
@@ -24,15 +24,15 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
         seeds: seeds.collect(),
         config: "test".to_owned(),
         http: None,
-        journal: JournalOptions {
+        journal: EventLogOptions {
             files: vec![log.to_str().unwrap().to_owned()],
             format: Format::Text,
             events: Events::Membership,
             stdout: false,
         },
         console: false,
-        core: Config { messages: 0, patience: Patience::new(Duration::from_secs(4)), ..Config::default() },
-        guard: Guard::default(),
+        core: Config { messages: 0, patience: Timeouts::new(Duration::from_secs(4)), ..Config::default() },
+        auth: Authenticator::default(),
     };
     peer::start(listener, options).unwrap().0
 }
@@ -40,38 +40,38 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
 /// Forty messages of the maximum size exceed an outbox. While the neighbour is paused, `broadcast` must wait. An
 /// overflow would close the link and make both ends suspect each other.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_says_much_at_once_waits_for_its_neighbours_and_nobody_is_suspected() {
+async fn broadcast_burst_waits_for_slow_neighbour() {
     let mut cluster = TestCluster::form_with_long_timeouts(3, 1, &["--log-events", "membership"]);
     let neighbour = cluster.peers()[0];
     let logs = tempfile::tempdir().unwrap();
     let log = logs.path().join("peer.log");
-    let speaker = start(&cluster, &log);
+    let sender = start(&cluster, &log);
     let linked = async {
-        while speaker.look().await.is_none_or(|look| look.neighbours.is_empty()) {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while sender.status().await.is_none_or(|status| status.neighbours.is_empty()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     timeout(DEADLINE, linked).await.expect("the two peers link");
     let mark = cluster.mark();
     cluster.pause(neighbour);
-    let mut talk = tokio::spawn({
-        let speaker = speaker.clone();
+    let mut broadcasts = tokio::spawn({
+        let sender = sender.clone();
         async move {
             for number in 0..40 {
-                speaker.broadcast(vec![number; CONTENT_BYTES_MAX]).await;
+                sender.broadcast(vec![number; CONTENT_BYTES_MAX]).await;
             }
         }
     });
     // The pause is too short to raise a suspicion.
-    let is_waiting = timeout(Duration::from_millis(300), &mut talk).await.is_err();
+    let is_waiting = timeout(Duration::from_millis(300), &mut broadcasts).await.is_err();
     cluster.resume(neighbour);
     assert!(is_waiting, "`broadcast` did not wait for the paused neighbour");
-    timeout(DEADLINE, talk).await.expect("all broadcasts complete").unwrap();
-    speaker.stop().await;
+    timeout(DEADLINE, broadcasts).await.expect("all broadcasts complete").unwrap();
+    sender.stop().await;
     cluster.wait_for("the neighbour to see the departure", mark, &[neighbour], |_, e| e.event == "LEFT");
-    let told = std::fs::read_to_string(log).unwrap();
+    let logged = std::fs::read_to_string(log).unwrap();
     let of_neighbour = cluster.events_of(mark, neighbour).into_iter().map(|event| event.event.clone());
-    let told: Vec<String> = told.lines().map(str::to_owned).chain(of_neighbour).collect();
+    let logged: Vec<String> = logged.lines().map(str::to_owned).chain(of_neighbour).collect();
     let is_bad = |line: &&String| line.contains("SUSPICION") || line.contains("connection_lost");
-    assert_eq!(told.iter().find(is_bad), None);
+    assert_eq!(logged.iter().find(is_bad), None);
 }

@@ -4,11 +4,11 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use coterie_local_cluster::directory::seeds_of;
+use coterie_local_cluster::directory::seed_list_path;
 
-use crate::common::{TestCluster, Watched, command, wait_until};
-use crate::directories::{copy, data};
-use crate::http::asking::{get, http, json, members};
+use crate::common::{ClusterLogs, TestCluster, command, wait_until};
+use crate::directories::{copy_dir, data_dir};
+use crate::http::client::{get, http_address, json, member_count};
 
 #[test]
 fn peers_and_readers_follow_restored_seeds() {
@@ -30,7 +30,7 @@ fn peers_and_readers_follow_restored_seeds() {
     let seeds = cluster.seeds();
     seeds.iter().for_each(|seed| cluster.kill(*seed));
     for seed in &seeds {
-        copy(&data(&cluster, *seed), &files.path().join(seed.to_string()));
+        copy_dir(&data_dir(&cluster, *seed), &files.path().join(seed.to_string()));
         cluster.start(*seed);
     }
     // Commit enough epochs that the restored seeds do not reach the same epoch again during this test.
@@ -44,13 +44,13 @@ fn peers_and_readers_follow_restored_seeds() {
         wait_until("--on-death", || was_fenced(cluster.address(brief).to_string()));
     }
     let young = cluster.add_peer();
-    let young_http = http(&cluster, young);
+    let young_http = http_address(&cluster, young);
 
     let mut watch = command();
     watch
         .arg("watch")
         .arg("--config")
-        .arg(seeds_of(cluster.path()))
+        .arg(seed_list_path(cluster.path()))
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
     let mut watch = watch.spawn().unwrap();
@@ -65,7 +65,7 @@ fn peers_and_readers_follow_restored_seeds() {
     let mark = cluster.mark();
     seeds.iter().for_each(|seed| cluster.kill(*seed));
     for seed in &seeds {
-        copy(&files.path().join(seed.to_string()), &data(&cluster, *seed));
+        copy_dir(&files.path().join(seed.to_string()), &data_dir(&cluster, *seed));
         cluster.start(*seed);
     }
     cluster.wait_for("the reset", mark, &[old, victim, young], |_, event| event.event == "EPOCHS_RESET");
@@ -75,10 +75,10 @@ fn peers_and_readers_follow_restored_seeds() {
     let dead = cluster.address(victim).to_string();
     wait_until("--on-death at a reused epoch", || was_fenced(dead.clone()));
     wait_until("watch to report the death", || watched.lock().unwrap().contains(&format!("{dead} died")));
-    let seed_http = http(&cluster, 0);
+    let seed_http = http_address(&cluster, 0);
     wait_until("one view", || {
-        let views = [seed_http, http(&cluster, old), young_http].map(|at| get(at, "/v1/view").2);
-        members(seed_http) == 2 && views.iter().all(|view| *view == views[0])
+        let views = [seed_http, http_address(&cluster, old), young_http].map(|at| get(at, "/v1/view").2);
+        member_count(seed_http) == 2 && views.iter().all(|view| *view == views[0])
     });
     let [of_seed, of_peer] = [seed_http, young_http].map(|at| json(at, "/v1/agreement"));
     assert_eq!((&of_seed["digest"], &of_peer["diverged"]), (&of_peer["digest"], &serde_json::json!([])));

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_node_has_one_name() {
+    fn mapped_ipv4_address_is_canonicalized() {
         let mapped: Address = "[::ffff:127.0.0.1]:6001".parse().unwrap();
         assert_eq!(mapped.to_string(), "127.0.0.1:6001");
         assert_eq!("[::1]:6001".parse::<Address>().unwrap().to_string(), "[::1]:6001");
@@ -92,14 +92,14 @@ mod tests {
     }
 
     #[test]
-    fn some_addresses_belong_to_nobody() {
+    fn unspecified_and_multicast_are_unreachable() {
         for text in ["0.0.0.0:1", "127.0.0.1:0", "[::]:1", "224.0.0.1:1"] {
             assert!(!text.parse::<Address>().unwrap().is_reachable_in_principle(), "{text}");
         }
     }
 
     #[test]
-    fn a_file_name_holds_no_brackets_or_colons() {
+    fn file_name_part_replaces_punctuation() {
         assert_eq!(file_name_part("[::1]"), "---1-");
         assert_eq!(file_name_part("10.0.0.1"), "10.0.0.1");
     }

@@ -25,7 +25,7 @@ impl Allowance {
     /// Returns the allowance divided by `parts`, for a degraded node. The division does not take `probes` below
     /// `probes_min`.
     #[must_use]
-    pub fn shared_by(self, parts: u32, probes_min: usize) -> Self {
+    pub fn divided_by(self, parts: u32, probes_min: usize) -> Self {
         assert!(parts > 0, "cannot divide an allowance by zero");
         let probes = (self.probes / parts as usize).max(probes_min).min(self.probes);
         Allowance { probes, connections: self.connections / parts }
@@ -42,7 +42,7 @@ impl Quantity for Allowance {
 #[derive(Clone, Debug, Default)]
 pub struct Budget {
     /// The number of probes in flight that reserved more than their first connection.
-    whole: usize,
+    full_probes: usize,
     /// When the reserved connections are paid off at the allowed rate. The budget is empty if this is a second away.
     spent_until: Instant,
 }
@@ -53,30 +53,30 @@ impl Budget {
         let further = u32::try_from(connections.saturating_sub(1)).unwrap_or(u32::MAX);
         let cost = Duration::from_secs(1) * further / allowance.connections.max(1);
         let spent_until = self.spent_until.max(now) + cost;
-        if self.whole >= allowance.probes || spent_until > now + Duration::from_secs(1) {
+        if self.full_probes >= allowance.probes || spent_until > now + Duration::from_secs(1) {
             return Effort::FirstOnly;
         }
-        self.whole += 1;
+        self.full_probes += 1;
         self.spent_until = spent_until;
         Effort::Whole
     }
 
     /// Returns whether a probe that needs `connections` would get all of them now.
-    pub fn has_room(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
+    pub fn has_capacity(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
         self.clone().begin(now, allowance, connections) == Effort::Whole
     }
 
     /// Releases the reservation of a probe that began with `effort`.
     pub fn end(&mut self, effort: Effort) {
         if effort == Effort::Whole {
-            assert!(self.whole > 0, "a probe ended without a reservation");
-            self.whole -= 1;
+            assert!(self.full_probes > 0, "a probe ended without a reservation");
+            self.full_probes -= 1;
         }
     }
 
     /// Returns the number of probes in flight that reserved more than their first connection.
-    pub fn under_way(&self) -> usize {
-        self.whole
+    pub fn in_flight(&self) -> usize {
+        self.full_probes
     }
 }
 
@@ -91,37 +91,34 @@ mod tests {
     }
 
     #[test]
-    fn as_many_probes_as_are_allowed_open_all_their_connections() {
+    fn concurrent_full_probes_are_limited() {
         let mut budget = Budget::default();
         let begin = |budget: &mut Budget| budget.begin(at(0), ALLOWANCE, 5);
         assert_eq!([begin(&mut budget), begin(&mut budget)], [Effort::Whole, Effort::Whole]);
         assert_eq!(begin(&mut budget), Effort::FirstOnly);
         budget.end(Effort::FirstOnly);
-        assert_eq!(budget.under_way(), 2, "a first-only probe releases nothing");
+        assert_eq!(budget.in_flight(), 2, "a first-only probe releases nothing");
         budget.end(Effort::Whole);
         assert_eq!(budget.begin(at(1_000), ALLOWANCE, 5), Effort::Whole);
     }
 
     #[test]
-    fn connections_are_counted_by_the_second_and_a_probe_gets_all_or_its_first() {
+    fn connection_rate_is_limited() {
         let mut budget = Budget::default();
-        let mut one_after_the_other = |ms| {
+        let mut run_probe = |ms| {
             let effort = budget.begin(at(ms), ALLOWANCE, 5);
             budget.end(effort);
             effort
         };
-        assert_eq!(
-            [0, 0, 0].map(&mut one_after_the_other),
-            [Effort::Whole, Effort::Whole, Effort::FirstOnly]
-        );
-        assert_eq!([199, 200].map(&mut one_after_the_other), [Effort::FirstOnly, Effort::Whole]);
+        assert_eq!([0, 0, 0].map(&mut run_probe), [Effort::Whole, Effort::Whole, Effort::FirstOnly]);
+        assert_eq!([199, 200].map(&mut run_probe), [Effort::FirstOnly, Effort::Whole]);
     }
 
     #[test]
-    fn who_is_not_well_takes_on_less_but_never_less_than_is_set_aside() {
-        let well = Allowance { probes: 64, connections: 1_024 };
-        assert_eq!(well.shared_by(4, 8), Allowance { probes: 16, connections: 256 });
-        assert_eq!(well.shared_by(8, 16).probes, 16);
-        assert_eq!(Allowance { probes: 4, connections: 8 }.shared_by(2, 8).probes, 4);
+    fn divided_allowance_keeps_minimum_probes() {
+        let healthy = Allowance { probes: 64, connections: 1_024 };
+        assert_eq!(healthy.divided_by(4, 8), Allowance { probes: 16, connections: 256 });
+        assert_eq!(healthy.divided_by(8, 16).probes, 16);
+        assert_eq!(Allowance { probes: 4, connections: 8 }.divided_by(2, 8).probes, 4);
     }
 }

@@ -115,13 +115,13 @@ fn civil_from_days(days: u64) -> (u64, u64, u64) {
 }
 
 #[cfg(all(feature = "net", coterie_simulated))]
-pub use system::draw_entropy_from;
+pub use system::seed_entropy;
 #[cfg(feature = "net")]
-pub use system::{Clock, counting_sleep, entropy, wall};
+pub use system::{Clock, entropy, time_including_suspend, wall};
 
 /// Whether a [`Clock`] follows the kernel's time and not a simulation's.
 #[cfg(feature = "net")]
-pub(crate) const IS_THE_KERNELS: bool = cfg!(not(coterie_simulated));
+pub(crate) const IS_SYSTEM_TIME: bool = cfg!(not(coterie_simulated));
 
 #[cfg(feature = "net")]
 mod system {
@@ -174,20 +174,20 @@ mod system {
 
     /// Returns the time since an arbitrary origin, on a monotonic clock that includes system suspend.
     #[cfg(all(unix, not(coterie_simulated)))]
-    pub fn counting_sleep() -> Duration {
+    pub fn time_including_suspend() -> Duration {
         #[cfg(target_os = "linux")]
-        const COUNTS: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+        const CLOCK_ID: rustix::time::ClockId = rustix::time::ClockId::Boottime;
         // On macOS and the BSDs, the monotonic clock includes suspend.
         #[cfg(not(target_os = "linux"))]
-        const COUNTS: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
-        let time = rustix::time::clock_gettime(COUNTS);
+        const CLOCK_ID: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+        let time = rustix::time::clock_gettime(CLOCK_ID);
         Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
     }
 
     /// Returns the time since an arbitrary origin. On these platforms the standard clock includes system suspend.
     #[cfg(all(not(unix), not(coterie_simulated)))]
     #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
-    pub fn counting_sleep() -> Duration {
+    pub fn time_including_suspend() -> Duration {
         static FIRST: std::sync::LazyLock<std::time::Instant> =
             std::sync::LazyLock::new(std::time::Instant::now);
         // Start above zero, so that a deadline of zero is always in the past.
@@ -196,7 +196,7 @@ mod system {
 
     /// Returns the simulation's time. Simulated hosts are never suspended.
     #[cfg(coterie_simulated)]
-    pub fn counting_sleep() -> Duration {
+    pub fn time_including_suspend() -> Duration {
         turmoil::since_epoch().unwrap_or_default()
     }
 
@@ -229,7 +229,7 @@ mod system {
 
     /// Initializes the generator behind [`entropy`] on this thread with `rng_seed`.
     #[cfg(coterie_simulated)]
-    pub fn draw_entropy_from(number: u64) {
+    pub fn seed_entropy(number: u64) {
         ENTROPY.set(rand::SeedableRng::seed_from_u64(number));
     }
 }
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timestamp_reads_as_rfc_3339() {
+    fn timestamp_formats_as_rfc_3339() {
         let text = |micros| Timestamp::from_micros(micros).to_string();
         assert_eq!(text(0), "1970-01-01T00:00:00.000000Z");
         assert_eq!(text(951_782_400_000_001), "2000-02-29T00:00:00.000001Z");
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_future_is_no_time_ago() {
+    fn since_saturates_at_zero() {
         let later = Instant::START + Duration::from_secs(1);
         assert_eq!(Instant::START.since(later), Duration::ZERO);
         assert_eq!(later - Instant::START, Duration::from_secs(1));

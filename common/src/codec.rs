@@ -25,7 +25,7 @@ pub enum CodecError {
     Version(u8),
     /// The binary message is malformed.
     #[error("malformed message: {0}")]
-    Broken(String),
+    Malformed(String),
     /// The JSON message is malformed.
     #[error("{0}")]
     Json(#[from] JsonError),
@@ -107,14 +107,14 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 }
 
 /// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.
-pub fn from_own_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+pub fn from_trusted_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     finish(bytes, bincode::serde::decode_from_slice(bytes, bincode::config::standard()))
 }
 
 fn finish<T>(bytes: &[u8], result: Result<(T, usize), bincode::error::DecodeError>) -> Result<T, CodecError> {
     match result {
         Ok((value, read)) if read == bytes.len() => Ok(value),
-        Ok((_, read)) => Err(CodecError::Broken(format!("{} trailing bytes", bytes.len() - read))),
-        Err(error) => Err(CodecError::Broken(error.to_string())),
+        Ok((_, read)) => Err(CodecError::Malformed(format!("{} trailing bytes", bytes.len() - read))),
+        Err(error) => Err(CodecError::Malformed(error.to_string())),
     }
 }

@@ -15,7 +15,7 @@ pub struct ConfirmedDeaths {
 
 impl ConfirmedDeaths {
     /// Records that this node learned of the death of `dead` at `now`.
-    pub fn note(&mut self, dead: MemberId, now: Timestamp) {
+    pub fn record(&mut self, dead: MemberId, now: Timestamp) {
         if self.latest.len() == DEATHS_KEPT {
             self.latest.pop_front();
         }
@@ -23,7 +23,7 @@ impl ConfirmedDeaths {
     }
 
     /// Returns when this node learned of the death of `dead`, if the record is still kept.
-    pub fn when(&self, dead: MemberId) -> Option<Timestamp> {
+    pub fn confirmed_at(&self, dead: MemberId) -> Option<Timestamp> {
         self.latest.iter().rev().find(|(id, _)| *id == dead).map(|(_, at)| *at)
     }
 }
@@ -34,15 +34,15 @@ mod tests {
     use crate::{Address, Incarnation};
 
     #[test]
-    fn as_many_are_remembered_as_the_seeds_remember_evidence_of() {
+    fn oldest_death_is_evicted_at_limit() {
         let dead = |number| MemberId {
             address: Address::new([127, 0, 0, 1].into(), 1),
             incarnation: Incarnation(number),
         };
         let mut confirmed = ConfirmedDeaths::default();
         let last = DEATHS_KEPT as u64;
-        (0..=last).for_each(|number| confirmed.note(dead(number), Timestamp::from_micros(number)));
-        let when = [0, 1, last].map(|number| confirmed.when(dead(number)));
+        (0..=last).for_each(|number| confirmed.record(dead(number), Timestamp::from_micros(number)));
+        let when = [0, 1, last].map(|number| confirmed.confirmed_at(dead(number)));
         assert_eq!(when, [None, Some(Timestamp::from_micros(1)), Some(Timestamp::from_micros(last))]);
     }
 }

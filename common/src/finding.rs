@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Life;
+use crate::RunId;
 
 /// The result of probing one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub enum Finding {
     /// The TCP connection was refused, so no process listens at the member's address.
     Refused,
     /// A process with a different run ID, given here, answered at the member's address.
-    OtherLife(Life),
+    OtherLife(RunId),
     /// No answer arrived before the probe timed out.
     Silent,
     /// The probing node had no file descriptor, local port or route, so the probe shows nothing about the member.

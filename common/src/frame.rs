@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn however_a_stream_is_cut_the_same_frames_come_out(
+        fn frames_survive_any_chunking(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..6),
             cut in 1_usize..9,
         ) {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_cut_anywhere_is_not_an_error_yet() {
+    fn partial_frame_is_not_an_error() {
         let whole = framed(&[b"hello".to_vec()]);
         for cut in 0..whole.len() {
             let mut frames = Frames::default();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_told_by_its_first_bytes() {
+    fn foreign_protocols_are_detected_early() {
         let error = |bytes: &[u8]| {
             let mut frames = Frames::default();
             frames.buffer().extend_from_slice(bytes);

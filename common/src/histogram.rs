@@ -22,9 +22,9 @@ pub struct Histogram {
 
 impl Histogram {
     /// Records one duration.
-    pub fn record(&mut self, took: Duration) {
-        self.counts[BOUNDS.partition_point(|bound| u128::from(*bound) < took.as_micros())] += 1;
-        self.sum += took;
+    pub fn record(&mut self, duration: Duration) {
+        self.counts[BOUNDS.partition_point(|bound| u128::from(*bound) < duration.as_micros())] += 1;
+        self.sum += duration;
     }
 
     /// Returns the sum of all recorded durations.
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_counts_in_the_first_bucket_that_is_long_enough() {
+    fn duration_counts_in_first_fitting_bucket() {
         let mut times = Histogram::default();
         for time in [0, 50, 51, 9_999_999, 10_000_001] {
             times.record(Duration::from_micros(time));

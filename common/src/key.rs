@@ -11,8 +11,8 @@ use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::line::{hex, unhex};
-use crate::{Address, Life};
+use crate::log_event::{hex, unhex};
+use crate::{Address, RunId};
 
 /// A node's public key, written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,8 +33,8 @@ impl SecretKey {
     }
 
     /// Derives the key for one run of a peer from 128 random bits.
-    pub fn drawn(chance: [u8; 16]) -> Self {
-        SecretKey::from_bytes(Sha256::digest(chance).into())
+    pub fn derive(random_bytes: [u8; 16]) -> Self {
+        SecretKey::from_bytes(Sha256::digest(random_bytes).into())
     }
 
     /// Returns the public key.
@@ -57,7 +57,7 @@ impl SecretKey {
 impl Signature {
     /// Returns the signature's 64 bytes.
     pub fn to_bytes(&self) -> [u8; 64] {
-        std::array::from_fn(|place| self.0[place / 32][place % 32])
+        std::array::from_fn(|index| self.0[index / 32][index % 32])
     }
 
     /// Creates a signature from `bytes`, or returns `None` if there are not exactly 64.
@@ -84,31 +84,32 @@ impl PublicKey {
     /// The run ID is public, because views and probes contain it. A peer proves that it owns the run ID by proving that
     /// it holds the key. Finding another key with the same hash takes 2^64 attempts per address. The result is never
     /// [`RunId::NONE`].
-    pub fn life(self, address: Address) -> Life {
+    pub fn run_id(self, address: Address) -> RunId {
         let hash: [u8; 32] =
             Sha256::new().chain_update(self.0).chain_update(address.to_string()).finalize().into();
         let first = hash.first_chunk().copied().map(u64::from_be_bytes);
-        Life(first.unwrap_or_default().max(1))
+        RunId(first.unwrap_or_default().max(1))
     }
 
     /// Returns whether `signature` is this key's signature of `text`.
     ///
     /// Verification is strict, so a third party cannot turn a valid signature into a different valid one.
     pub fn has_signed(self, text: &[u8], signature: &Signature) -> bool {
-        let name = Sha256::new().chain_update(self.0).chain_update(signature.to_bytes()).chain_update(text);
-        let name: [u8; 32] = name.finalize().into();
-        let place = usize::from(name[0]);
-        if GENUINE.with_borrow(|known| known[place] == name) {
+        let cache_key =
+            Sha256::new().chain_update(self.0).chain_update(signature.to_bytes()).chain_update(text);
+        let cache_key: [u8; 32] = cache_key.finalize().into();
+        let index = usize::from(cache_key[0]);
+        if VERIFIED.with_borrow(|known| known[index] == cache_key) {
             return true;
         }
         let [r, s] = signature.0;
         let signature = ed25519_dalek::Signature::from_components(r, s);
         let key = VerifyingKey::from_bytes(&self.0);
-        let is_genuine = key.is_ok_and(|key| key.verify_strict(text, &signature).is_ok());
-        if is_genuine {
-            GENUINE.with_borrow_mut(|known| known[place] = name);
+        let is_valid = key.is_ok_and(|key| key.verify_strict(text, &signature).is_ok());
+        if is_valid {
+            VERIFIED.with_borrow_mut(|known| known[index] = cache_key);
         }
-        is_genuine
+        is_valid
     }
 }
 
@@ -117,10 +118,10 @@ thread_local! {
     ///
     /// Verification takes 50 times as long as a lookup, and signatures repeat: each neighbour forwards the same rumor,
     /// and a vote appears again in the log.
-    static GENUINE: RefCell<[[u8; 32]; 256]> = const { RefCell::new([[0; 32]; 256]) };
+    static VERIFIED: RefCell<[[u8; 32]; 256]> = const { RefCell::new([[0; 32]; 256]) };
 }
 
-fn bytes_of(text: &str) -> Option<[u8; 32]> {
+fn parse_key_bytes(text: &str) -> Option<[u8; 32]> {
     unhex(text)?.try_into().ok()
 }
 
@@ -128,8 +129,8 @@ impl FromStr for PublicKey {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes =
-            bytes_of(text).ok_or_else(|| format!("{text:?} is not a key; expected 64 hexadecimal digits"))?;
+        let bytes = parse_key_bytes(text)
+            .ok_or_else(|| format!("{text:?} is not a key; expected 64 hexadecimal digits"))?;
         PublicKey::from_bytes(bytes).ok_or_else(|| format!("{text:?} is not a valid Ed25519 public key"))
     }
 }
@@ -139,7 +140,7 @@ impl FromStr for SecretKey {
 
     /// Parses a key. The error omits the text, because it may be a real key with a typo.
     fn from_str(text: &str) -> Result<Self, ()> {
-        bytes_of(text).map(SecretKey::from_bytes).ok_or(())
+        parse_key_bytes(text).map(SecretKey::from_bytes).ok_or(())
     }
 }
 
@@ -173,7 +174,7 @@ mod tests {
 
     /// Checks the first test vector of RFC 8032.
     #[test]
-    fn keys_and_signatures_are_those_of_the_standard() {
+    fn signature_matches_rfc_8032() {
         let secret = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60";
         let key: SecretKey = secret.parse().unwrap();
         let public = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
@@ -187,17 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_the_hash_of_its_key_at_its_address() {
+    fn run_id_depends_on_key_and_address() {
         let here = "10.0.0.1:6001".parse().unwrap();
         let there = "10.0.0.2:6001".parse().unwrap();
-        let [one, other] = [1, 2].map(|chance| SecretKey::drawn([chance; 16]).public());
-        assert_eq!(one.life(here), one.life(here));
-        assert_ne!(one.life(here), other.life(here));
-        assert_ne!(one.life(here), one.life(there));
+        let [one, other] = [1, 2].map(|random_bytes| SecretKey::derive([random_bytes; 16]).public());
+        assert_eq!(one.run_id(here), one.run_id(here));
+        assert_ne!(one.run_id(here), other.run_id(here));
+        assert_ne!(one.run_id(here), one.run_id(there));
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
+    fn invalid_keys_are_rejected() {
         for text in ["", "d75a98", &"g".repeat(64), &"é".repeat(32)] {
             assert!(
                 text.parse::<PublicKey>().unwrap_err().ends_with("expected 64 hexadecimal digits"),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{from_bytes, to_bytes};
 use crate::limits::KEY_CHANGES_KEPT;
-use crate::line::{hex, unhex};
+use crate::log_event::{hex, unhex};
 use crate::{PublicKey, SecretKey, Signature};
 
 /// A signed record of one key rotation, written in hexadecimal.
@@ -35,14 +35,14 @@ pub struct SeedKey {
 
 impl KeyChange {
     /// Returns whether the old key signed this rotation.
-    pub fn is_genuine(&self) -> bool {
-        self.former.has_signed(&text(self.key), &self.signature)
+    pub fn has_valid_signature(&self) -> bool {
+        self.former.has_signed(&signed_bytes(self.key), &self.signature)
     }
 
     /// Follows the valid `changes`, oldest first, from the key `known`, and returns the resulting key.
     pub fn latest(known: PublicKey, changes: &[KeyChange]) -> PublicKey {
         let follow = |key, change: &KeyChange| {
-            if change.former == key && change.is_genuine() { change.key } else { key }
+            if change.former == key && change.has_valid_signature() { change.key } else { key }
         };
         changes.iter().take(KEY_CHANGES_KEPT).fold(known, follow)
     }
@@ -51,18 +51,18 @@ impl KeyChange {
 impl SeedKey {
     /// Returns this key rotated to `secret`.
     #[must_use]
-    pub fn exchanged(&self, secret: SecretKey) -> Self {
+    pub fn rotated(&self, secret: SecretKey) -> Self {
         let former = self.secret.public();
         let key = secret.public();
-        let change = KeyChange { former, key, signature: self.secret.sign(&text(key)) };
+        let change = KeyChange { former, key, signature: self.secret.sign(&signed_bytes(key)) };
         let mut changes = self.changes.clone();
         changes.push(change);
-        let forgotten = changes.len().saturating_sub(KEY_CHANGES_KEPT);
-        SeedKey { secret, changes: changes.split_off(forgotten) }
+        let excess = changes.len().saturating_sub(KEY_CHANGES_KEPT);
+        SeedKey { secret, changes: changes.split_off(excess) }
     }
 
     /// Returns whether the current key is `known` or a successor of it.
-    pub fn follows(&self, known: PublicKey) -> bool {
+    pub fn is_or_succeeds(&self, known: PublicKey) -> bool {
         KeyChange::latest(known, &self.changes) == self.secret.public()
     }
 }
@@ -73,7 +73,7 @@ impl From<SecretKey> for SeedKey {
     }
 }
 
-fn text(key: PublicKey) -> Vec<u8> {
+fn signed_bytes(key: PublicKey) -> Vec<u8> {
     to_bytes(&("coterie: the next key of a seed", key))
 }
 
@@ -86,8 +86,8 @@ impl fmt::Display for KeyChange {
 impl FromStr for KeyChange {
     type Err = ();
 
-    fn from_str(text: &str) -> Result<Self, ()> {
-        unhex(text).and_then(|bytes| from_bytes(&bytes).ok()).ok_or(())
+    fn from_str(signed_bytes: &str) -> Result<Self, ()> {
+        unhex(signed_bytes).and_then(|bytes| from_bytes(&bytes).ok()).ok_or(())
     }
 }
 
@@ -100,25 +100,24 @@ mod tests {
     }
 
     #[test]
-    fn whoever_knew_a_seed_by_one_of_its_keys_knows_it_by_the_last() {
+    fn rotation_chain_leads_to_latest_key() {
         let first = SeedKey::from(key(1));
-        let third = first.exchanged(key(2)).exchanged(key(3));
-        assert!([1, 2, 3].into_iter().all(|known| third.follows(key(known).public())));
-        assert!(!third.follows(key(4).public()) && !first.follows(key(3).public()));
+        let third = first.rotated(key(2)).rotated(key(3));
+        assert!([1, 2, 3].into_iter().all(|known| third.is_or_succeeds(key(known).public())));
+        assert!(!third.is_or_succeeds(key(4).public()) && !first.is_or_succeeds(key(3).public()));
         // A rotation is invalid unless the old key signed it.
-        let mut forged = first.exchanged(key(4));
+        let mut forged = first.rotated(key(4));
         forged.changes[0].former = key(2).public();
-        assert!(!forged.follows(key(2).public()));
+        assert!(!forged.is_or_succeeds(key(2).public()));
         let change = third.changes[0];
         assert_eq!(change.to_string().parse(), Ok(change));
         assert!("12".parse::<KeyChange>().is_err());
     }
 
     #[test]
-    fn so_many_changes_are_kept_and_no_more() {
-        let last =
-            (2..=KEY_CHANGES_KEPT as u8 + 2).fold(key(1).into(), |it: SeedKey, n| it.exchanged(key(n)));
+    fn rotation_history_is_bounded() {
+        let last = (2..=KEY_CHANGES_KEPT as u8 + 2).fold(key(1).into(), |it: SeedKey, n| it.rotated(key(n)));
         assert_eq!(last.changes.len(), KEY_CHANGES_KEPT);
-        assert!(last.follows(key(2).public()) && !last.follows(key(1).public()));
+        assert!(last.is_or_succeeds(key(2).public()) && !last.is_or_succeeds(key(1).public()));
     }
 }

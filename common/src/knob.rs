@@ -17,7 +17,7 @@ const FACTORS: [f64; 9] = [0.25, 0.375, 0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0];
 
 thread_local! {
     /// The RNG seed of this thread's simulation, if the simulation randomizes knobs.
-    static WORLD: Cell<Option<u64>> = const { Cell::new(None) };
+    static RNG_SEED: Cell<Option<u64>> = const { Cell::new(None) };
     /// Fixed factors by knob name, which override the random ones. A simulation uses them to disable a mechanism.
     static FORCED: Cell<&'static [(&'static str, f64)]> = const { Cell::new(&[]) };
 }
@@ -25,13 +25,13 @@ thread_local! {
 /// A guard that restores this thread's previous knob settings when it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping this value restores the knobs"]
-pub struct KnobsTurned {
+pub struct KnobOverride {
     before: (Option<u64>, &'static [(&'static str, f64)]),
 }
 
-impl Drop for KnobsTurned {
+impl Drop for KnobOverride {
     fn drop(&mut self) {
-        WORLD.set(self.before.0);
+        RNG_SEED.set(self.before.0);
         FORCED.set(self.before.1);
     }
 }
@@ -39,13 +39,13 @@ impl Drop for KnobsTurned {
 /// Randomizes this thread's knobs from `rng_seed`, or uses the defaults if it is `None`.
 ///
 /// Each knob named in `forced` is its default times the given factor.
-pub fn turn_knobs(world: Option<u64>, forced: &'static [(&'static str, f64)]) -> KnobsTurned {
-    KnobsTurned { before: (WORLD.replace(world), FORCED.replace(forced)) }
+pub fn override_knobs(rng_seed: Option<u64>, forced: &'static [(&'static str, f64)]) -> KnobOverride {
+    KnobOverride { before: (RNG_SEED.replace(rng_seed), FORCED.replace(forced)) }
 }
 
 /// Returns the largest value that a knob with this `default` can have on this thread. Tests use it for deadlines.
-pub fn at_longest(default: Duration) -> Duration {
-    WORLD.get().map_or(default, |_| default * 4)
+pub fn max_scaled(default: Duration) -> Duration {
+    RNG_SEED.get().map_or(default, |_| default * 4)
 }
 
 /// A named constant that the simulator may scale.
@@ -84,15 +84,17 @@ impl<T: Quantity> Knob<T> {
         if let Some((_, factor)) = FORCED.get().iter().find(|(name, _)| *name == self.name) {
             return self.default.times(*factor);
         }
-        let Some(factor) = WORLD.get().and_then(|world| self.factor(world)) else { return self.default };
-        let drawn = self.default.times(factor);
-        self.least.filter(|least| drawn < *least).unwrap_or(drawn)
+        let Some(factor) = RNG_SEED.get().and_then(|rng_seed| self.factor(rng_seed)) else {
+            return self.default;
+        };
+        let scaled = self.default.times(factor);
+        self.least.filter(|least| scaled < *least).unwrap_or(scaled)
     }
 
     /// Returns the factor for `rng_seed`. Half of the knobs get none, so that few changes are also tested in isolation.
-    fn factor(&self, world: u64) -> Option<f64> {
+    fn factor(&self, rng_seed: u64) -> Option<f64> {
         // Apply the SplitMix64 finalizer, because RNG seeds may differ in only one bit.
-        let mixed = self.hash ^ world.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = self.hash ^ rng_seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         let mixed = mixed ^ mixed >> 31;
@@ -148,29 +150,30 @@ mod tests {
     use super::*;
 
     const WAIT: Knob<Duration> = Knob::new("WAIT", Duration::from_secs(1));
-    const MOST: Knob<usize> = Knob::new("MOST", 2);
+    const LIMIT: Knob<usize> = Knob::new("MOST", 2);
 
     #[test]
-    fn a_knob_is_its_default_but_in_a_world_that_draws() {
-        assert_eq!((WAIT.get(), MOST.get()), (Duration::from_secs(1), 2));
-        let drawn = |world| {
-            let _turned = turn_knobs(Some(world), &[]);
-            (WAIT.get(), MOST.get())
+    fn knobs_vary_only_in_simulations() {
+        assert_eq!((WAIT.get(), LIMIT.get()), (Duration::from_secs(1), 2));
+        let scaled = |rng_seed| {
+            let _override = override_knobs(Some(rng_seed), &[]);
+            (WAIT.get(), LIMIT.get())
         };
-        let worlds: Vec<_> = (0..1_000).map(drawn).collect();
-        let again: Vec<_> = (0..1_000).map(drawn).collect();
-        assert_eq!(worlds, again);
-        assert_eq!((WAIT.get(), MOST.get()), (Duration::from_secs(1), 2));
-        let waits = || worlds.iter().map(|(wait, _)| *wait);
+        let samples: Vec<_> = (0..1_000).map(scaled).collect();
+        let again: Vec<_> = (0..1_000).map(scaled).collect();
+        assert_eq!(samples, again);
+        assert_eq!((WAIT.get(), LIMIT.get()), (Duration::from_secs(1), 2));
+        let waits = || samples.iter().map(|(wait, _)| *wait);
         assert_eq!(
             (waits().min(), waits().max()),
             (Some(Duration::from_millis(250)), Some(Duration::from_secs(4)))
         );
         assert_eq!(
-            (worlds.iter().map(|(_, most)| *most).min(), worlds.iter().map(|(_, most)| *most).max()),
+            (samples.iter().map(|(_, limit)| *limit).min(), samples.iter().map(|(_, limit)| *limit).max()),
             (Some(1), Some(8))
         );
-        let unlike = worlds.iter().filter(|(wait, most)| *wait > Duration::from_secs(1) && *most < 2).count();
-        assert!(unlike > 20, "the knobs are correlated: {unlike}");
+        let diverging =
+            samples.iter().filter(|(wait, limit)| *wait > Duration::from_secs(1) && *limit < 2).count();
+        assert!(diverging > 20, "the knobs are correlated: {diverging}");
     }
 }

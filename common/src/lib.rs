@@ -12,11 +12,11 @@
 pub mod address;
 pub mod backoff;
 pub mod budget;
-pub mod chance;
 pub mod clock;
 pub mod codec;
 pub mod confirmed;
 pub mod finding;
+pub mod fragment;
 pub mod frame;
 pub mod histogram;
 pub mod json;
@@ -24,43 +24,55 @@ pub mod key;
 pub mod key_change;
 pub mod knob;
 pub mod limits;
-pub mod line;
 pub mod local_health;
+pub mod log_event;
 pub mod majority;
 pub mod member;
 pub mod message;
 #[cfg(feature = "net")]
 pub mod net;
 pub mod network;
-pub mod patience;
-pub mod pieces;
 pub mod probe;
 pub mod proof;
-pub mod refusal;
+pub mod rejection;
+pub mod rng;
 pub mod seed_list;
+pub mod timeouts;
 pub mod token;
-pub mod troubles;
 pub mod view;
+pub mod warnings;
+
+/// The earlier name of [`timeouts`].
+#[deprecated = "use `timeouts`"]
+pub mod patience {
+    pub use crate::timeouts::{RANGE, Timeouts as Patience};
+}
+
+/// The earlier name of [`Timeouts`].
+#[deprecated = "use `Timeouts`"]
+pub type Patience = Timeouts;
 
 pub use address::Address;
 pub use backoff::Backoff;
 pub use budget::{Allowance, Budget};
-pub use chance::Chance;
 pub use clock::{Instant, Timestamp};
 pub use confirmed::ConfirmedDeaths;
 pub use finding::{Certainty, Finding, HostEvidence};
 pub use histogram::Histogram;
 pub use key::{PublicKey, SecretKey, Signature};
 pub use key_change::{KeyChange, SeedKey};
-pub use line::{Line, Role, Value};
 pub use local_health::LocalHealth;
+pub use log_event::{EventLine, Role, Value};
 pub use majority::majority;
-pub use member::{Epoch, Incarnation, Life, Member, MemberId, Tags, Wire, tag_bytes, tags_in_words};
+/// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
+pub use member::RunId as Life;
+pub use member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
 pub use message::Message;
-pub use patience::Patience;
-pub use probe::{Effort, PROBE_CONNECTIONS, ProbeOrder, ProbeTarget, UnderWay};
+pub use probe::{Effort, PROBE_CONNECTIONS, PendingProbe, ProbeOrder, ProbeTarget};
 pub use proof::Proof;
-pub use refusal::{Refusal, Why};
+pub use rejection::{RejectReason, Rejection};
+pub use rng::SeededRng;
+pub use timeouts::Timeouts;
 pub use token::{Token, TokenId};
-pub use troubles::Troubles;
 pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
+pub use warnings::Warnings;

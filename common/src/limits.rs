@@ -39,7 +39,8 @@ pub const SEEDS_MAX: usize = 64;
 ///
 /// The minimum is four times the shortest ping interval. The maximum is an estimate: a seed that has just started does
 /// not vote for a silent member's death for one lease.
-pub const LEASES: std::ops::RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(60);
+pub const LEASE_RANGE: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(200)..=Duration::from_secs(60);
 
 /// The number of pings that a member sends per lease. The lease survives the loss of all but one.
 pub const PINGS_PER_LEASE: u32 = 4;
@@ -65,11 +66,11 @@ pub const DESCRIPTORS_MIN: u64 = 32;
 
 /// The descriptors that accepted connections may not use, in addition to a quarter of the limit. They are reserved for
 /// files, timers, the mesh, probes and status requests.
-pub const DESCRIPTORS_SET_ASIDE: u64 = 16;
+pub const DESCRIPTORS_RESERVED: u64 = 16;
 
 /// The number of overflow connections that a node accepts at its connection limit, so that it still answers probes.
 /// Each new one evicts the oldest. They use reserved descriptors.
-pub const GUESTS_MAX: usize = 8;
+pub const OVERFLOW_CONNECTIONS_MAX: usize = 8;
 
 /// The maximum bytes queued on one connection. It fits the largest view several times. A slower reader is disconnected.
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
@@ -77,10 +78,10 @@ pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
 /// The bytes queued on a link at which the peer stops sending gossip on it.
 ///
 /// It is half of the rumor cache, so the neighbour can still request most skipped rumors after it catches up.
-pub const GOSSIP_WAITS_MAX: usize = 8 << 20;
+pub const GOSSIP_BACKLOG_MAX: usize = 8 << 20;
 
 /// The bytes queued on a link at which the peer holds back its own broadcasts. An estimate: two of the largest.
-pub const SPEAKS_BELOW: usize = 2 << 20;
+pub const BROADCAST_BACKLOG_MAX: usize = 2 << 20;
 
 /// The maximum number of frames queued on one connection (an estimate).
 pub const OUTBOX_FRAMES_MAX: usize = 16_384;
@@ -111,7 +112,7 @@ pub const SUSPICIONS_MAX: Knob<usize> = Knob::new("SUSPICIONS_MAX", 256);
 pub const PROBES_MAX: Knob<usize> = Knob::new("PROBES_MAX", 256);
 
 /// The maximum number of one seed's concurrent probes, including single-connection ones. It equals the ballot limit.
-pub const PROBES_OF_A_SEED_MAX: Knob<usize> = Knob::new("PROBES_OF_A_SEED_MAX", 4_096);
+pub const SEED_PROBES_MAX: Knob<usize> = Knob::new("PROBES_OF_A_SEED_MAX", 4_096);
 
 /// The maximum number of joiners that a seed probes at once, and on which a leader holds ballots at once. Others wait.
 ///
@@ -129,7 +130,7 @@ pub const BALLOTS_MAX: Knob<usize> = Knob::new("BALLOTS_MAX", 4_096);
 pub const DEATHS_KEPT: usize = 1_000;
 
 /// The maximum number of health warnings that a node tracks: about one per seed, and the node's own.
-pub const TROUBLES_MAX: usize = 64;
+pub const WARNINGS_MAX: usize = 64;
 
 /// The number of predecessor cluster IDs that a cluster keeps after recoveries with `--force-new-cluster`.
 pub const PREDECESSORS_KEPT: usize = 16;
@@ -140,7 +141,7 @@ pub const SUCCESSOR_INDEX_GAP: u64 = 1_000_000;
 
 /// The number of addresses for which the registry keeps the admitting token: twice the member limit. Beyond it, the
 /// registry drops the addresses of the token that expires first.
-pub const LET_IN_KEPT: usize = 2 * MEMBERS_MAX;
+pub const ADMISSIONS_KEPT: usize = 2 * MEMBERS_MAX;
 
 /// The number of key rotations that a seed presents in a handshake. They cover years and take 1 KiB.
 pub const KEY_CHANGES_KEPT: usize = 8;
@@ -150,10 +151,10 @@ pub const KEY_CHANGES_KEPT: usize = 8;
 pub const REVOCATIONS_KEPT: usize = 64;
 
 /// The number of tombstones in the registry. They prevent a removed run ID from registering again.
-pub const ENDED_KEPT: usize = 10_000;
+pub const TOMBSTONES_KEPT: usize = 10_000;
 
 /// The maximum bytes of tags in tombstones, by which operators recognise departed members (an estimate).
-pub const ENDED_TAGS_BYTES_MAX: usize = 128 << 10;
+pub const TOMBSTONE_TAGS_BYTES_MAX: usize = 128 << 10;
 
 /// The number of epochs whose creation time the registry keeps.
 pub const EPOCHS_KEPT: usize = 10_000;
@@ -179,7 +180,7 @@ pub const RUMOR_AGE_MAX: Knob<Duration> = Knob::new("RUMOR_AGE_MAX", Duration::f
 pub const EARLY_RUMORS_MAX: usize = 256;
 
 /// The number of departed members whose run IDs a peer keeps to verify their rumors.
-pub const FORMER_LIVES_KEPT: usize = 1_024;
+pub const FORMER_MEMBERS_KEPT: usize = 1_024;
 
 /// The number of origins whose sequence numbers a peer keeps.
 pub const ORIGINS_MAX: Knob<usize> = Knob::new("ORIGINS_MAX", 20_000);
@@ -209,7 +210,7 @@ pub const EVIDENCE_AGE_MAX: Knob<Duration> =
 pub const DEATH_GATHER_TIME: Knob<Duration> = Knob::new("DEATH_GATHER_TIME", Duration::from_millis(30));
 
 /// How long after a probe has finished a ballot may reuse its result.
-pub const PROBE_SERVES_FOR: Knob<Duration> = Knob::new("PROBE_SERVES_FOR", Duration::from_millis(500));
+pub const PROBE_REUSE_TIME: Knob<Duration> = Knob::new("PROBE_SERVES_FOR", Duration::from_millis(500));
 
 /// The maximum duration of a graceful leave, from SIGTERM to the exit of the process.
 pub const LEAVE_TIME_MAX: Knob<Duration> = Knob::new("LEAVE_TIME_MAX", Duration::from_secs(2));
@@ -230,13 +231,13 @@ pub const JSON_PROBE_EVERY: Knob<Duration> = Knob::new("JSON_PROBE_EVERY", Durat
 pub const SOFT_STATE_EVERY: Knob<Duration> = Knob::new("SOFT_STATE_EVERY", Duration::from_millis(200));
 
 /// The minimum interval between a seed's announcements of its changed directory state.
-pub const DIRECTORY_TOLD_EVERY: Knob<Duration> =
+pub const DIRECTORY_INTERVAL_MIN: Knob<Duration> =
     Knob::new("DIRECTORY_TOLD_EVERY", Duration::from_millis(100));
 
 /// Returns the maximum interval between a seed's directory announcements, which also serve as heartbeats.
 ///
 /// This is not a separate knob, because a simulation could make it exceed `SEED_SILENCE_MAX`.
-pub fn directory_told_at_least() -> Duration {
+pub fn directory_interval_max() -> Duration {
     SEED_SILENCE_MAX.get() / 3
 }
 
@@ -250,7 +251,7 @@ pub const BEHIND_TIME_MAX: Knob<Duration> = Knob::new("BEHIND_TIME_MAX", Duratio
 pub const OLDER_RUN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// How long such an answer stays valid. It exceeds the longest delay before a seed dials again.
-pub const OLDER_RUN_ANSWER_HOLDS: Duration = Duration::from_secs(3);
+pub const OLDER_RUN_ANSWER_TTL: Duration = Duration::from_secs(3);
 
 /// The hints per second that a seed accepts from one reporter.
 pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
@@ -260,7 +261,7 @@ pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
 pub const REQUESTS_PER_SECOND: Knob<u32> = Knob::new("REQUESTS_PER_SECOND", 256);
 
 /// How long a peer keeps a `Hello` from an address that is not in its view yet.
-pub const HELLO_WAITS: Knob<Duration> = Knob::new("HELLO_WAITS", Duration::from_secs(2));
+pub const HELLO_WAIT_MAX: Knob<Duration> = Knob::new("HELLO_WAITS", Duration::from_secs(2));
 
 /// The number of messages that a peer holds for one connection with a pending `Hello` (an estimate).
 pub const HELD_MAX: Knob<usize> = Knob::new("HELD_MAX", 64);
@@ -269,7 +270,7 @@ pub const HELD_MAX: Knob<usize> = Knob::new("HELD_MAX", 64);
 pub const HELD_BYTES_MAX: Knob<usize> = Knob::new("HELD_BYTES_MAX", 8 << 20);
 
 /// How long a new member waits for its remaining seed sessions before it counts as joined.
-pub const JOIN_SETTLES: Knob<Duration> = Knob::new("JOIN_SETTLES", Duration::from_secs(5));
+pub const JOIN_WAIT_MAX: Knob<Duration> = Knob::new("JOIN_SETTLES", Duration::from_secs(5));
 
 /// The maximum size of a jury, including the suspecting peer.
 pub const JURY_MAX: Knob<usize> = Knob::new("JURY_MAX", 7);

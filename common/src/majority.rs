@@ -13,7 +13,7 @@ mod tests {
 
     /// For every `n` up to 9, any two groups of `majority(n)` overlap, and each smaller size has two that do not.
     #[test]
-    fn any_two_majorities_overlap_and_no_smaller_size_does() {
+    fn majority_is_smallest_overlapping_size() {
         for n in 1..=9_usize {
             assert!(majority(n) <= n, "a majority of {n} must not exceed {n}");
             for size in 1..=n {

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Address;
-use crate::line::Value;
+use crate::log_event::Value;
 
 /// A run ID: the random number that identifies one run of a member.
 ///
@@ -15,14 +15,14 @@ use crate::line::Value;
 ///
 /// The `coterie` crate also exports this type under its original name, `Life`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Life(pub u64);
+pub struct RunId(pub u64);
 
-impl Life {
+impl RunId {
     /// The run ID of a JSON client that does not send one.
-    pub const NONE: Life = Life(0);
+    pub const NONE: RunId = RunId(0);
 }
 
-impl fmt::Display for Life {
+impl fmt::Display for RunId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)
     }
@@ -96,7 +96,7 @@ pub fn tag_bytes(tags: &Tags) -> usize {
 /// Formats tags with a space before each pair, as in `role=cache zone=b`.
 ///
 /// Tags are untrusted input, so a key or value with special characters is quoted and escaped.
-pub fn tags_in_words(tags: &Tags) -> String {
+pub fn format_tags(tags: &Tags) -> String {
     let word = |text: &String| Value::from(text.as_str());
     tags.iter().map(|(key, value)| format!(" {}={}", word(key), word(value))).collect()
 }
@@ -107,7 +107,7 @@ pub struct Member {
     /// The member's address and incarnation.
     pub id: MemberId,
     /// The member's run ID.
-    pub life: Life,
+    pub life: RunId,
     /// The wire protocol that the member uses.
     pub wire: Wire,
     /// The member's tags.
@@ -119,7 +119,7 @@ pub struct Member {
 impl fmt::Display for Member {
     /// Formats the member as `10.0.0.7:6001#4 role=cache zone=b`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.id, tags_in_words(&self.tags))
+        write!(f, "{}{}", self.id, format_tags(&self.tags))
     }
 }
 
@@ -128,9 +128,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_tag_adds_a_line_or_moves_the_cursor() {
+    fn control_characters_in_tags_are_escaped() {
         let tags = [("role", "cache"), ("x", "1\n10.0.0.66:6001"), ("y", "\u{1b}[2J")];
         let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(tags_in_words(&tags.into()), r#" role=cache x="1\n10.0.0.66:6001" y="\u001b[2J""#);
+        assert_eq!(format_tags(&tags.into()), r#" role=cache x="1\n10.0.0.66:6001" y="\u001b[2J""#);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::knob::Knob;
-use crate::patience::{self, Patience};
+use crate::timeouts::{self, Timeouts};
 
 /// The default idle time before a link is pinged. It keeps an idle peer's traffic below 700 bytes per second.
 const PING_INTERVAL: Knob<Duration> = Knob::new("ping_interval", Duration::from_millis(950));
@@ -28,15 +28,15 @@ pub enum NetworkKind {
 
 impl NetworkKind {
     /// Returns the failure-detection timeouts of this preset.
-    pub fn patience(self) -> Patience {
+    pub fn patience(self) -> Timeouts {
         match self {
-            NetworkKind::Default => Patience::default(),
+            NetworkKind::Default => Timeouts::default(),
             // 150 ms is an estimate: several times the response time of a busy host. A peer that sees packet loss or
             // runs late falls back to the default timeout. Seeds do not measure loss, but at 2% loss their eight
             // connections per probe are enough.
-            NetworkKind::Lan => Patience::default().while_well(Duration::from_millis(150)),
+            NetworkKind::Lan => Timeouts::default().when_healthy(Duration::from_millis(150)),
             // The Raft heartbeat interval scales too, to 500 ms. A quorum must answer each heartbeat before the next.
-            NetworkKind::Wan => Patience::new(patience::DEFAULT * 5),
+            NetworkKind::Wan => Timeouts::new(timeouts::DEFAULT * 5),
         }
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::limits::PROBE_LATE_MAX;
-use crate::{Address, Finding, Instant, Life, Wire};
+use crate::{Address, Finding, Instant, RunId, Wire};
 
 /// A core's order to check that a run ID answers at an address. [`crate::net::probe`] executes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,14 +12,14 @@ pub struct ProbeOrder {
     /// The address to probe.
     pub address: Address,
     /// The run ID that must answer. [`RunId::NONE`] matches any client that sends no run ID.
-    pub life: Life,
+    pub run_id: RunId,
     /// The target's wire protocol.
     pub wire: Wire,
     /// How long to wait for an answer.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long to wait for a connection to open: at most `timeout`, and less if a connection to the suspect broke. If
     /// a connection opens, the host is up, so the process gets the full `timeout`.
-    pub open_within: Duration,
+    pub connect_timeout: Duration,
     /// The estimated round-trip time. Connections start at least this far apart, because the previous one may still be
     /// in flight.
     pub round_trip: Duration,
@@ -51,8 +51,8 @@ impl fmt::Display for Effort {
 /// in three does not open at once. All eight then fail in 3 of 10,000 probes. Five would all fail in 6 of 1,000, which
 /// removed live members in simulations. After a break the timeout is a quarter as long, so the connections are evenly
 /// and closely spaced.
-const AFTER_SILENCE: [f64; 8] = [0.0, 0.03, 0.07, 0.12, 0.19, 0.28, 0.40, 0.53];
-const AFTER_A_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72, 0.84];
+const SCHEDULE_AFTER_SILENCE: [f64; 8] = [0.0, 0.03, 0.07, 0.12, 0.19, 0.28, 0.40, 0.53];
+const SCHEDULE_AFTER_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72, 0.84];
 
 /// The number of open, silent connections at which a probe stops opening more.
 ///
@@ -60,15 +60,16 @@ const AFTER_A_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72, 0.84];
 /// 20% loss, three open connections all stay silent in about 1 of 10,000 probes. A probe that ends before the second
 /// retransmission may open all of its connections.
 const OPEN_AT_ONCE: usize = 3;
-const REPEATED_TWICE: Duration = Duration::from_millis(600);
+const SECOND_RETRANSMISSION: Duration = Duration::from_millis(600);
 
 /// The maximum number of connections of one probe.
-pub const PROBE_CONNECTIONS: usize = AFTER_SILENCE.len();
+pub const PROBE_CONNECTIONS: usize = SCHEDULE_AFTER_SILENCE.len();
 
 impl ProbeOrder {
     /// Returns the start time of each connection, relative to the start of the probe.
-    pub fn opens_at(&self) -> Vec<Duration> {
-        let parts = if self.open_within < self.patience { AFTER_A_BREAK } else { AFTER_SILENCE };
+    pub fn connect_schedule(&self) -> Vec<Duration> {
+        let parts =
+            if self.connect_timeout < self.timeout { SCHEDULE_AFTER_BREAK } else { SCHEDULE_AFTER_SILENCE };
         let parts = match self.effort {
             Effort::FirstOnly => &parts[..1],
             Effort::Whole => &parts[..],
@@ -76,19 +77,19 @@ impl ProbeOrder {
         let mut times: Vec<Duration> = Vec::with_capacity(parts.len());
         for part in parts {
             let earliest = times.last().map_or(Duration::ZERO, |before| *before + self.round_trip);
-            times.push(self.open_within.mul_f64(*part).max(earliest));
+            times.push(self.connect_timeout.mul_f64(*part).max(earliest));
         }
         times
     }
 
     /// Returns the number of open, silent connections at which the probe stops opening more.
     pub fn open_at_once(&self) -> usize {
-        if self.patience > REPEATED_TWICE { OPEN_AT_ONCE } else { PROBE_CONNECTIONS }
+        if self.timeout > SECOND_RETRANSMISSION { OPEN_AT_ONCE } else { PROBE_CONNECTIONS }
     }
 
     /// Returns the probe's target.
     pub fn target(&self) -> ProbeTarget {
-        ProbeTarget { address: self.address, life: self.life }
+        ProbeTarget { address: self.address, run_id: self.run_id }
     }
 }
 
@@ -98,29 +99,29 @@ pub struct ProbeTarget {
     /// The address to probe.
     pub address: Address,
     /// The run ID that must answer.
-    pub life: Life,
+    pub run_id: RunId,
 }
 
 /// A core's record of a probe in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnderWay {
+pub struct PendingProbe {
     began: Instant,
     until: Instant,
     effort: Effort,
-    follows_a_break: bool,
+    follows_break: bool,
 }
 
-impl UnderWay {
+impl PendingProbe {
     /// Creates the record of a probe that starts at `now`.
     pub fn new(now: Instant, order: &ProbeOrder) -> Self {
-        let until = now + order.patience;
-        let follows_a_break = order.open_within < order.patience;
-        UnderWay { began: now, until, effort: order.effort, follows_a_break }
+        let until = now + order.timeout;
+        let follows_break = order.connect_timeout < order.timeout;
+        PendingProbe { began: now, until, effort: order.effort, follows_break }
     }
 
     /// Returns whether the probe was started because a connection to the target broke.
-    pub fn follows_a_break(self) -> bool {
-        self.follows_a_break
+    pub fn follows_break(self) -> bool {
+        self.follows_break
     }
 
     /// Returns when the probe started. Its result may describe any time since then.
@@ -151,7 +152,7 @@ impl UnderWay {
     /// Silence does not count if the result arrives long after the timeout, because this node stalled and may not have
     /// sent the ping or read the answer. It also does not count if the probe had only one connection. Other findings
     /// are proof, however late they are read.
-    pub fn weigh(self, now: Instant, finding: Finding) -> Finding {
+    pub fn evaluate(self, now: Instant, finding: Finding) -> Finding {
         match finding {
             Finding::Silent if self.is_late(now) || self.effort == Effort::FirstOnly => Finding::CannotProbe,
             Finding::Silent
@@ -169,23 +170,31 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn order(open_within: u32, round_trip: Duration, effort: Effort) -> ProbeOrder {
+    fn order(connect_timeout: u32, round_trip: Duration, effort: Effort) -> ProbeOrder {
         let address = Address::new([127, 0, 0, 1].into(), 1);
-        let life = Life(1);
+        let run_id = RunId(1);
         let wire = Wire::Native;
-        let patience = 800 * MS;
-        ProbeOrder { address, life, wire, patience, open_within: open_within * MS, round_trip, effort }
+        let timeout = 800 * MS;
+        ProbeOrder {
+            address,
+            run_id,
+            wire,
+            timeout,
+            connect_timeout: connect_timeout * MS,
+            round_trip,
+            effort,
+        }
     }
 
     #[test]
-    fn who_stood_still_while_probing_has_not_found_anybody_silent() {
-        let probe = UnderWay::new(Instant::START, &order(800, MS, Effort::Whole));
+    fn stalled_prober_discards_timeout() {
+        let probe = PendingProbe::new(Instant::START, &order(800, MS, Effort::Whole));
         let in_time = Instant::START + 800 * MS + PROBE_LATE_MAX.get();
         let late = in_time + Duration::from_nanos(1);
-        assert_eq!(probe.weigh(in_time, Finding::Silent), Finding::Silent);
-        assert_eq!(probe.weigh(late, Finding::Silent), Finding::CannotProbe);
-        for proved in [Finding::Refused, Finding::OtherLife(Life(2)), Finding::Alive] {
-            assert_eq!(probe.weigh(late, proved), proved);
+        assert_eq!(probe.evaluate(in_time, Finding::Silent), Finding::Silent);
+        assert_eq!(probe.evaluate(late, Finding::Silent), Finding::CannotProbe);
+        for proved in [Finding::Refused, Finding::OtherLife(RunId(2)), Finding::Alive] {
+            assert_eq!(probe.evaluate(late, proved), proved);
         }
         let found_at = [400 * MS, 801 * MS].map(|after| probe.found_at(Instant::START + after));
         assert_eq!(found_at, [400 * MS, 800 * MS].map(|after| Instant::START + after));
@@ -193,16 +202,17 @@ mod tests {
     }
 
     #[test]
-    fn silence_on_the_only_connection_is_no_finding_and_a_refusal_is() {
-        let probe = UnderWay::new(Instant::START, &order(800, MS, Effort::FirstOnly));
-        assert_eq!(probe.weigh(Instant::START, Finding::Silent), Finding::CannotProbe);
-        assert_eq!(probe.weigh(Instant::START, Finding::Refused), Finding::Refused);
+    fn single_connection_silence_is_inconclusive() {
+        let probe = PendingProbe::new(Instant::START, &order(800, MS, Effort::FirstOnly));
+        assert_eq!(probe.evaluate(Instant::START, Finding::Silent), Finding::CannotProbe);
+        assert_eq!(probe.evaluate(Instant::START, Finding::Refused), Finding::Refused);
     }
 
     #[test]
-    fn connections_are_opened_soon_at_first_and_no_sooner_than_a_round_trip_apart() {
-        let ms =
-            |order: ProbeOrder| -> Vec<u128> { order.opens_at().iter().map(Duration::as_millis).collect() };
+    fn connections_start_a_round_trip_apart() {
+        let ms = |order: ProbeOrder| -> Vec<u128> {
+            order.connect_schedule().iter().map(Duration::as_millis).collect()
+        };
         assert_eq!(ms(order(800, MS, Effort::Whole)), [0, 24, 56, 96, 152, 224, 320, 424]);
         assert_eq!(ms(order(200, MS, Effort::Whole)), [0, 24, 48, 72, 96, 120, 144, 168]);
         assert_eq!(ms(order(200, 40 * MS, Effort::Whole)), [0, 40, 80, 120, 160, 200, 240, 280]);

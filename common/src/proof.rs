@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::line::{hex, unhex};
-use crate::{Address, Life, PublicKey, SecretKey, Signature};
+use crate::log_event::{hex, unhex};
+use crate::{Address, PublicKey, RunId, SecretKey, Signature};
 
 /// A signature, with the public key from which the signer's run ID is derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -22,8 +22,8 @@ impl Proof {
     }
 
     /// Returns the signer's run ID at `address`, or `None` if the signature of `text` is invalid.
-    pub fn life(&self, address: Address, text: &[u8]) -> Option<Life> {
-        self.key.has_signed(text, &self.signature).then(|| self.key.life(address))
+    pub fn signer(&self, address: Address, text: &[u8]) -> Option<RunId> {
+        self.key.has_signed(text, &self.signature).then(|| self.key.run_id(address))
     }
 }
 

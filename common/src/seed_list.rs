@@ -66,8 +66,8 @@ impl SeedList {
     /// Parses the seed list `text`. Errors and warnings name `file`.
     pub fn parse(file: impl Into<PathBuf>, text: &str) -> Result<SeedList, SeedListError> {
         let file = file.into();
-        let list = SeedList::parse_unfinished(file.clone(), text)?;
-        match list.seeds.iter().find(|seed| list.is_closed() && seed.key.is_none()) {
+        let list = SeedList::parse_partial_keys(file.clone(), text)?;
+        match list.seeds.iter().find(|seed| list.is_secure() && seed.key.is_none()) {
             None => Ok(list),
             Some(seed) => {
                 let problem =
@@ -78,10 +78,10 @@ impl SeedList {
     }
 
     /// Like `parse`, but also accepts a list in which only some seeds have keys.
-    pub fn parse_unfinished(file: impl Into<PathBuf>, text: &str) -> Result<SeedList, SeedListError> {
+    pub fn parse_partial_keys(file: impl Into<PathBuf>, text: &str) -> Result<SeedList, SeedListError> {
         let file = file.into();
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let placed = match text.trim_start().chars().next() {
+        let located = match text.trim_start().chars().next() {
             Some('{') => parse_json(text),
             // A line can also begin with a bracket, as `[::1]:5011` does.
             Some('[') if serde_json::from_str::<de::IgnoredAny>(text).is_ok() => {
@@ -89,8 +89,9 @@ impl SeedList {
             }
             Some(_) | None => parse_lines(text),
         };
-        let placed = placed.map_err(|(line, problem)| SeedListError { file: file.clone(), line, problem })?;
-        let list = without_duplicates(&file, placed);
+        let located =
+            located.map_err(|(line, problem)| SeedListError { file: file.clone(), line, problem })?;
+        let list = without_duplicates(&file, located);
         match list.seeds.len() {
             0 => Err(SeedListError {
                 file,
@@ -106,26 +107,26 @@ impl SeedList {
     }
 
     /// Returns whether the list has keys, which makes the cluster secure.
-    pub fn is_closed(&self) -> bool {
+    pub fn is_secure(&self) -> bool {
         self.seeds.iter().any(|s| s.key.is_some())
     }
 }
 
 /// A seed and its line number, if the format has one.
-type Placed = (Option<usize>, SeedEntry);
+type LocatedSeed = (Option<usize>, SeedEntry);
 type Problem = (Option<usize>, String);
 
-fn without_duplicates(file: &std::path::Path, placed: Vec<Placed>) -> SeedList {
+fn without_duplicates(file: &std::path::Path, located: Vec<LocatedSeed>) -> SeedList {
     let mut list = SeedList { seeds: Vec::new(), warnings: Vec::new() };
     let mut first_seen = BTreeMap::new();
-    for (line, seed) in placed {
+    for (line, seed) in located {
         let name = seed.to_string();
         if first_seen.insert(name.clone(), ()).is_none() {
             list.seeds.push(seed);
         } else {
-            let place = line.map(|l| format!(":{l}")).unwrap_or_default();
+            let location = line.map(|l| format!(":{l}")).unwrap_or_default();
             list.warnings.push(format!(
-                "{}{place}: seed {name} is listed twice; ignoring the duplicate",
+                "{}{location}: seed {name} is listed twice; ignoring the duplicate",
                 file.display()
             ));
         }
@@ -134,30 +135,30 @@ fn without_duplicates(file: &std::path::Path, placed: Vec<Placed>) -> SeedList {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Spelling {
+enum LineFormat {
     Columns,
     Words,
 }
 
-fn parse_lines(text: &str) -> Result<Vec<Placed>, Problem> {
+fn parse_lines(text: &str) -> Result<Vec<LocatedSeed>, Problem> {
     let mut seeds = Vec::new();
-    let mut spelling = None;
+    let mut file_format = None;
     for (index, line) in text.lines().enumerate() {
         let number = Some(index + 1);
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {
             continue;
         }
-        let here = if line.contains(',') { Spelling::Columns } else { Spelling::Words };
-        if *spelling.get_or_insert(here) != here {
+        let line_format = if line.contains(',') { LineFormat::Columns } else { LineFormat::Words };
+        if *file_format.get_or_insert(line_format) != line_format {
             return Err((
                 number,
                 format!("{line:?} mixes `ip,port` and `ip:port` in one file; use one format"),
             ));
         }
-        match here {
-            Spelling::Columns => seeds.push((number, parse_columns(line).map_err(|p| (number, p))?)),
-            Spelling::Words => {
+        match line_format {
+            LineFormat::Columns => seeds.push((number, parse_columns(line).map_err(|p| (number, p))?)),
+            LineFormat::Words => {
                 for word in line.split_whitespace() {
                     let (host, port) = split_host_port(word).map_err(|p| (number, p))?;
                     seeds.push((number, entry(host, port, None).map_err(|p| (number, p))?));
@@ -333,21 +334,21 @@ impl<'de> Deserialize<'de> for JsonPort {
     }
 }
 
-fn parse_json(text: &str) -> Result<Vec<Placed>, Problem> {
+fn parse_json(text: &str) -> Result<Vec<LocatedSeed>, Problem> {
     let JsonList { num_seeds, addresses } =
-        serde_json::from_str(text).map_err(|e| (Some(e.line()), without_place(&e)))?;
+        serde_json::from_str(text).map_err(|e| (Some(e.line()), without_position(&e)))?;
     let Some(JsonSeeds(seeds)) = addresses else { return Err((None, JSON_FORMAT.to_owned())) };
-    if let Some(promised) = num_seeds.filter(|&n| n != seeds.len() as u64) {
-        return Err((None, format!("num_seeds is {promised}, but Seed_addresses lists {}", seeds.len())));
+    if let Some(declared) = num_seeds.filter(|&n| n != seeds.len() as u64) {
+        return Err((None, format!("num_seeds is {declared}, but Seed_addresses lists {}", seeds.len())));
     }
     Ok(seeds.into_iter().map(|seed| (None, seed)).collect())
 }
 
 /// Returns the error's message without its position, which `SeedListError` adds.
-fn without_place(error: &serde_json::Error) -> String {
+fn without_position(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    let place = format!(" at line {} column {}", error.line(), error.column());
-    text.strip_suffix(&place).unwrap_or(&text).to_owned()
+    let location = format!(" at line {} column {}", error.line(), error.column());
+    text.strip_suffix(&location).unwrap_or(&text).to_owned()
 }
 
 #[cfg(test)]
@@ -363,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn all_spellings_of_a_list_are_read() {
+    fn all_list_formats_are_parsed() {
         let expected = ["127.0.0.1:5011", "127.0.0.1:5012"];
         assert_eq!(names("127.0.0.1,5011\n127.0.0.1,5012\n"), expected);
         assert_eq!(names("127.0.0.1:5011\n127.0.0.1:5012"), expected);
@@ -381,26 +382,26 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_more_seeds_than_a_cluster_has_is_refused() {
+    fn too_many_seeds_are_rejected() {
         let list = |count: usize| (1..=count).map(|port| format!("127.0.0.1:{port}\n")).collect::<String>();
         assert_eq!(names(&list(SEEDS_MAX)).len(), SEEDS_MAX);
         assert_eq!(error(&list(SEEDS_MAX + 1)), "config.csv: lists 65 seeds; the limit is 64");
     }
 
     #[test]
-    fn names_of_hosts_are_the_same_in_capitals() {
+    fn host_names_are_case_insensitive() {
         assert_eq!(names("Seed-1:5011 seed-1:5011"), ["seed-1:5011"]);
     }
 
     #[test]
-    fn a_key_in_the_third_column_closes_the_cluster() {
+    fn key_column_makes_cluster_secure() {
         let key = crate::SecretKey::from_bytes([1; 32]).public();
         let list = SeedList::parse("config.csv", &format!("127.0.0.1,1,{key}\n")).unwrap();
         assert_eq!(list.seeds[0].key, Some(key));
-        assert!(list.is_closed());
-        let said = error(&format!("10.0.0.1,1,{key}\n10.0.0.2,2"));
+        assert!(list.is_secure());
+        let message = error(&format!("10.0.0.1,1,{key}\n10.0.0.2,2"));
         assert_eq!(
-            said,
+            message,
             "config.csv: 10.0.0.2:2 has no key, but other seeds do; create it with `coterie keygen`"
         );
         assert_eq!(
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_file_the_line_and_the_value() {
+    fn errors_name_file_line_and_value() {
         assert_eq!(error(""), "config.csv: lists no seeds; add one `ip,port` line per seed");
         assert_eq!(error("# nothing\n\n"), "config.csv: lists no seeds; add one `ip,port` line per seed");
         assert_eq!(
@@ -457,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_listed_twice_is_counted_once_with_a_warning() {
+    fn duplicate_seed_is_ignored_with_warning() {
         let list = SeedList::parse("config.csv", "127.0.0.1,1\n127.0.0.1,1\n").unwrap();
         assert_eq!(list.seeds.len(), 1);
         assert_eq!(list.warnings, ["config.csv:2: seed 127.0.0.1:1 is listed twice; ignoring the duplicate"]);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::codec::{from_bytes, to_bytes};
-use crate::line::{hex, unhex};
+use crate::log_event::{hex, unhex};
 use crate::{PublicKey, SecretKey, Signature, Timestamp};
 
 /// A join token, written in hexadecimal.
@@ -43,7 +43,7 @@ impl Token {
     }
 
     /// Returns whether the key in `seed` signed the token.
-    pub fn is_genuine(&self) -> bool {
+    pub fn has_valid_signature(&self) -> bool {
         self.seed.has_signed(&text(self.number, self.until, self.uses), &self.signature)
     }
 
@@ -91,12 +91,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_it_is_written_and_nobody_makes_more_of_it() {
+    fn token_round_trips_and_detects_tampering() {
         let token = Token::signed(&SecretKey::from_bytes([1; 32]), 7, Timestamp::from_micros(5), 3);
         let text = token.to_string();
         assert_eq!(text.parse(), Ok(token.clone()));
-        assert!(token.is_genuine() && !Token { uses: 4, ..token.clone() }.is_genuine());
-        assert!(!Token { seed: SecretKey::from_bytes([2; 32]).public(), ..token.clone() }.is_genuine());
+        assert!(token.has_valid_signature() && !Token { uses: 4, ..token.clone() }.has_valid_signature());
+        assert!(
+            !Token { seed: SecretKey::from_bytes([2; 32]).public(), ..token.clone() }.has_valid_signature()
+        );
         assert_ne!(token.id(), Token { uses: 4, ..token.clone() }.id());
         assert_eq!(format!("{token:?}"), "Token(3 until 1970-01-01T00:00:00.000005Z)");
         for text in [&text[1..], &text[2..], "", "xy"] {

@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 
 use crate::codec::to_bytes;
 use crate::limits::SUCCESSOR_INDEX_GAP;
-use crate::line::hex;
-use crate::{Address, Certainty, Epoch, Line, Member, MemberId, Tags, Timestamp};
+use crate::log_event::hex;
+use crate::{Address, Certainty, Epoch, EventLine, Member, MemberId, Tags, Timestamp};
 
 /// A change to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,15 +139,15 @@ impl View {
     /// removes it.
     pub fn apply(&mut self, epoch: Epoch, changes: Vec<Change>) -> Vec<Change> {
         let from = self.epoch;
-        let mut news: Vec<Change> = changes.into_iter().filter(|c| c.epoch > from).collect();
-        for change in &mut news {
-            self.take(&mut change.event);
+        let mut applied: Vec<Change> = changes.into_iter().filter(|c| c.epoch > from).collect();
+        for change in &mut applied {
+            self.apply_event(&mut change.event);
         }
         self.epoch = self.epoch.max(epoch);
-        news
+        applied
     }
 
-    fn take(&mut self, event: &mut Event) {
+    fn apply_event(&mut self, event: &mut Event) {
         match event {
             Event::Joined(new) | Event::Replaced { new, .. } => {
                 let new = new.clone();
@@ -192,8 +192,8 @@ impl View {
     }
 
     /// Returns the `VIEW` line for the event log. `since` counts the changes since the previous such line.
-    pub fn line(&self, since: Tally) -> Line {
-        let line = Line::new("VIEW").with("epoch", self.epoch).with("members", self.len());
+    pub fn line(&self, since: Tally) -> EventLine {
+        let line = EventLine::new("VIEW").with("epoch", self.epoch).with("members", self.len());
         let line = line.with("joined", since.joined).with("left", since.left);
         line.with("died", since.died).with("replaced", since.replaced)
     }
@@ -259,8 +259,8 @@ impl fmt::Display for View {
     /// Formats the view as `epoch 9: 10.0.0.7:6001#4 role=cache, 10.0.0.8:6001#9`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}:", self.epoch)?;
-        for (place, member) in self.members().enumerate() {
-            write!(f, "{} {member}", if place == 0 { "" } else { "," })?;
+        for (index, member) in self.members().enumerate() {
+            write!(f, "{} {member}", if index == 0 { "" } else { "," })?;
         }
         Ok(())
     }
@@ -269,14 +269,14 @@ impl fmt::Display for View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Incarnation, Life, Tags, Wire};
+    use crate::{Incarnation, RunId, Tags, Wire};
 
     fn member(port: u16, incarnation: u64) -> Arc<Member> {
         let address = Address::new([127, 0, 0, 1].into(), port);
         let id = MemberId { address, incarnation: Incarnation(incarnation) };
         Arc::new(Member {
             id,
-            life: Life(incarnation),
+            life: RunId(incarnation),
             wire: Wire::Native,
             tags: Tags::new(),
             updated: Epoch(incarnation),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_arrives_twice_is_taken_once() {
+    fn repeated_change_is_applied_once() {
         let mut view = View::default();
         let joined = vec![Change { epoch: Epoch(4), event: Event::Joined(member(1, 4)) }];
         assert_eq!(view.apply(Epoch(4), joined.clone()), joined);
@@ -293,23 +293,23 @@ mod tests {
     }
 
     #[test]
-    fn a_life_that_is_displaced_without_a_word_has_been_replaced() {
-        let said = [
+    fn displaced_member_is_reported_as_replaced() {
+        let events = [
             Event::Joined(member(1, 9)),
             Event::Replaced { old: member(2, 5).id, new: member(1, 9) },
             Event::Replaced { old: member(1, 3).id, new: member(1, 9) },
         ];
-        for event in said {
+        for event in events {
             let mut view = View::new(Epoch(8), [member(1, 4), member(2, 5)]);
-            let news = view.apply(Epoch(9), vec![Change { epoch: Epoch(9), event }]);
-            let came_true = Event::Replaced { old: member(1, 4).id, new: member(1, 9) };
-            assert_eq!(news, [Change { epoch: Epoch(9), event: came_true }]);
+            let applied = view.apply(Epoch(9), vec![Change { epoch: Epoch(9), event }]);
+            let expected_event = Event::Replaced { old: member(1, 4).id, new: member(1, 9) };
+            assert_eq!(applied, [Change { epoch: Epoch(9), event: expected_event }]);
             assert_eq!(view, View::new(Epoch(9), [member(1, 9), member(2, 5)]));
         }
     }
 
     #[test]
-    fn an_old_death_does_not_remove_a_new_life() {
+    fn old_death_spares_new_incarnation() {
         let mut view = View::new(Epoch(9), [member(1, 9)]);
         let old = Change { epoch: Epoch(10), event: Event::Died(member(1, 4).id, Certainty::Silent) };
         view.apply(Epoch(10), vec![old]);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_view_tells_the_ended_first_and_then_the_new() {
+    fn difference_lists_departures_before_joins() {
         let before = View::new(Epoch(9), [member(1, 4), member(2, 5), member(3, 6), member(4, 7)]);
         let after = View::new(Epoch(20), [member(1, 15), member(3, 6), member(4, 18), member(5, 12)]);
         let ended = [
@@ -353,7 +353,7 @@ mod tests {
     #[test]
     fn views_of_different_histories_are_inconsistent() {
         let view = View::new(Epoch(9), [member(1, 4), member(2, 5)]);
-        let other_run = Arc::new(Member { life: Life(77), ..(*member(2, 5)).clone() });
+        let other_run = Arc::new(Member { life: RunId(77), ..(*member(2, 5)).clone() });
         let ended_early = [Ended { id: member(2, 5).id, epoch: Epoch(7), how: Ending::Left }];
         let others = [
             (View::new(Epoch(9), [member(1, 4)]), &[][..]),
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_is_a_line_to_read() {
+    fn view_formats_as_one_line() {
         let zone =
             Member { tags: [("zone".to_owned(), "b".to_owned())].into(), ..Member::clone(&member(2, 5)) };
         let view = View::new(Epoch(9), [member(1, 4), Arc::new(zone)]);

@@ -11,16 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, DeathProposal, DeathReport, DirectoryState,
-    Evidence, ForwardedRequest, History, JurorVote, Lease, LinkMessage, Links, LogHello, LogMessage,
-    LogPosition, Means, MemberProgress, MeshMessage, OwnRequest, OwnWish, Pass, RegisterProposal,
-    Registration, Revocation, Revoked, Roster, Rumor, RumorId, Seat, SeedChange, SeedFinding, SeedHello,
-    SeedId, SeedNumbers, SeedStatus, SessionMessage, SharedRoster, SoftState, Stages, Subject, TagUpdate,
-    Vote, VoteReply,
+    Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, Credentials, DeathProposal, DeathReport,
+    DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lease, LinkMessage, Links, LogHello,
+    LogMessage, LogPosition, MemberProgress, MeshMessage, OwnAction, OwnRequest, ProbeCapacity,
+    RegisterProposal, Registration, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding,
+    SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster, SoftState, Stages,
+    Subject, TagUpdate, Vote, VoteReply,
 };
 use coterie_common::{
     Address, Certainty, Change, Ended, Ending, Epoch, Event, Finding, Histogram, HostEvidence, Incarnation,
-    Life, Member, MemberId, Message, Past, Refusal, SecretKey, SeedKey, Timestamp, Token, Why, Wire,
+    Member, MemberId, Message, Past, RejectReason, Rejection, RunId, SecretKey, SeedKey, Timestamp, Token,
+    Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -36,25 +37,25 @@ fn tags() -> BTreeMap<String, String> {
 }
 
 fn member() -> Arc<Member> {
-    Arc::new(Member { id: id(6001), life: Life(7), wire: Wire::Native, tags: tags(), updated: Epoch(9) })
+    Arc::new(Member { id: id(6001), life: RunId(7), wire: Wire::Native, tags: tags(), updated: Epoch(9) })
 }
 
 fn update() -> TagUpdate {
     TagUpdate { member: id(6001), after: Epoch(9), tags: tags() }
 }
 
-fn own(wish: OwnWish) -> OwnRequest {
-    OwnRequest::new(&SecretKey::from_bytes([9; 32]), wish)
+fn own(action: OwnAction) -> OwnRequest {
+    OwnRequest::new(&SecretKey::from_bytes([9; 32]), action)
 }
 
 fn candidate() -> Candidate {
     let token = Token::signed(&SecretKey::from_bytes([1; 32]), 9, Timestamp::from_micros(5), 3);
     let token = Some(Box::new(token));
-    Candidate { wire: Wire::Json, tags: tags(), token, ..Candidate::new(at(6001), Life(7)) }
+    Candidate { wire: Wire::Json, tags: tags(), token, ..Candidate::new(at(6001), RunId(7)) }
 }
 
-fn refusal() -> Refusal {
-    Refusal::new(Why::NotAnswering, "silent")
+fn rejection() -> Rejection {
+    Rejection::new(RejectReason::NotAnswering, "silent")
 }
 
 fn report() -> DeathReport {
@@ -81,7 +82,7 @@ fn vote(subject: Subject) -> Vote {
         seed: SeedId(1),
         ballot: ballot(),
         subject,
-        finding: Finding::OtherLife(Life(8)),
+        finding: Finding::OtherLife(RunId(8)),
         host: HostEvidence::Answers,
         signature: None,
     }
@@ -103,9 +104,9 @@ fn links() -> Vec<LinkMessage> {
     vec![
         LinkMessage::Hello {
             address: at(6001),
-            life: Life(7),
+            run_id: RunId(7),
             incarnation: Incarnation(3),
-            mending: true,
+            is_repair: true,
             cluster: Some(CLUSTER),
         },
         LinkMessage::Gossip(rumor),
@@ -146,9 +147,9 @@ fn evidence() -> Evidence {
 fn status() -> SeedStatus {
     SeedStatus {
         cluster: Some(CLUSTER),
-        as_of: Some(Duration::from_secs(4)),
+        stale_for: Some(Duration::from_secs(4)),
         last: LogPosition { term: 2, index: 13 },
-        troubles: vec![("no quorum".to_owned(), Duration::from_secs(3))],
+        warnings: vec![("no quorum".to_owned(), Duration::from_secs(3))],
         seed: "s1:5001".to_owned(),
         seeds: vec![("s1:5001".to_owned(), true)],
         available: 1,
@@ -158,11 +159,11 @@ fn status() -> SeedStatus {
         epoch: Epoch(9),
         members: 1,
         sessions: 2,
-        doubted: vec![at(6001)],
-        numbers: SeedNumbers {
+        suspected: vec![at(6001)],
+        metrics: SeedMetrics {
             counters: vec![("hints".to_owned(), 3)],
-            measured: vec![("log_write".to_owned(), Histogram::default())],
-            health: 2,
+            histograms: vec![("log_write".to_owned(), Histogram::default())],
+            health_score: 2,
             probes: 1,
             clock: Timestamp::from_micros(9),
         },
@@ -176,10 +177,10 @@ fn sessions() -> Vec<SessionMessage> {
     vec![
         SessionMessage::Register(candidate()),
         SessionMessage::Registered(Registration::Admitted { incarnation: Incarnation(3), roster: roster() }),
-        SessionMessage::Registered(Registration::Refused(refusal())),
-        SessionMessage::Open { member: id(6001), life: Life(7), epoch: Epoch(9) },
+        SessionMessage::Registered(Registration::Rejected(rejection())),
+        SessionMessage::Open { member: id(6001), run_id: RunId(7), epoch: Epoch(9) },
         SessionMessage::Observe { linearizable: true },
-        SessionMessage::ListRequest { asker: Some(at(6001)) },
+        SessionMessage::ListRequest { requester: Some(at(6001)) },
         SessionMessage::List(roster()),
         SessionMessage::Changes {
             previous: Epoch(8),
@@ -199,24 +200,24 @@ fn sessions() -> Vec<SessionMessage> {
         },
         SessionMessage::Hint { suspect: id(6001), cause: Cause::Asked },
         SessionMessage::Report(report()),
-        SessionMessage::Rejected { dead: id(6001), refusal: refusal() },
-        SessionMessage::Own(own(OwnWish::Leave(id(6001)))),
-        SessionMessage::Own(own(OwnWish::Update(update()))),
-        SessionMessage::TagsRefused { tags: tags(), refusal: Why::Limit.into() },
+        SessionMessage::Rejected { dead: id(6001), rejection: rejection() },
+        SessionMessage::Own(own(OwnAction::Leave(id(6001)))),
+        SessionMessage::Own(own(OwnAction::Update(update()))),
+        SessionMessage::TagsRejected { tags: tags(), rejection: RejectReason::Limit.into() },
         SessionMessage::Confirm(id(6001)),
         SessionMessage::Confirmed { member: id(6001), epoch: Epoch(9), is_member: true },
         SessionMessage::Neighbours(Links { number: 4, to: vec![at(6002)] }),
         SessionMessage::Dial(at(6002)),
-        SessionMessage::Say { content: Bytes::from_static(b"hello"), via: "test".to_owned() },
-        SessionMessage::Said(Ok(at(6001))),
-        SessionMessage::Said(Err("nobody".to_owned())),
+        SessionMessage::Broadcast { content: Bytes::from_static(b"hello"), via: "test".to_owned() },
+        SessionMessage::BroadcastResult(Ok(at(6001))),
+        SessionMessage::BroadcastResult(Err("nobody".to_owned())),
         SessionMessage::EvidenceRequest(id(6001)),
         SessionMessage::Evidence(Some(Box::new(evidence()))),
         SessionMessage::Seeds { since: 4, seeds: vec!["s1:5001".to_owned()], keys: BTreeMap::new() },
         SessionMessage::ChangeSeeds(SeedChange::Add { address: "s4:5004".to_owned(), key: None }),
         SessionMessage::ChangeSeeds(SeedChange::Remove("s4:5004".to_owned())),
         SessionMessage::ChangeSeeds(SeedChange::Replace { address: "s4:5004".to_owned(), force: true }),
-        SessionMessage::SeedsChanged(Err(refusal())),
+        SessionMessage::SeedsChanged(Err(rejection())),
         SessionMessage::StatusRequest,
         SessionMessage::Status(Box::new(status())),
         SessionMessage::Cluster(Some(CLUSTER)),
@@ -226,9 +227,13 @@ fn sessions() -> Vec<SessionMessage> {
         SessionMessage::OverlayRequest,
         SessionMessage::Overlay(vec![(at(6001), vec![at(6002)])]),
         SessionMessage::ProgressRequest,
-        SessionMessage::Progress(vec![MemberProgress { address: at(6001), epoch: Epoch(9), unwell: 2 }]),
-        SessionMessage::Unwell(2),
-        SessionMessage::Lease(Lease { nonce: 7, time, promised: None, by: SeedId(1), voters }),
+        SessionMessage::Progress(vec![MemberProgress {
+            address: at(6001),
+            epoch: Epoch(9),
+            health_score: 2,
+        }]),
+        SessionMessage::HealthScore(2),
+        SessionMessage::Lease(Lease { nonce: 7, time, granted: None, by: SeedId(1), voters }),
         SessionMessage::PastRequest,
         SessionMessage::Past(vec![Past {
             epoch: Epoch(8),
@@ -239,9 +244,9 @@ fn sessions() -> Vec<SessionMessage> {
 }
 
 /// Returns the session messages that only secure clusters use.
-fn closed_sessions() -> Vec<SessionMessage> {
+fn secure_sessions() -> Vec<SessionMessage> {
     vec![
-        SessionMessage::Show(Box::new(Pass { member: Some(at(6001)), token: None })),
+        SessionMessage::Authorize(Box::new(Credentials { member: Some(at(6001)), token: None })),
         SessionMessage::Revoke(Revoked::Member(id(6001))),
         SessionMessage::Revocation(Ok(1)),
     ]
@@ -255,7 +260,7 @@ fn mesh() -> Vec<MeshMessage> {
     let position = |index| LogPosition { term: 2, index };
     let directory =
         DirectoryState { run: 3, process: 11, term: 2, committed: position(8), last: position(9) };
-    let seat = Seat { address: "s1:5001".to_owned(), directory_id: Some(77), key: None };
+    let record = SeedRecord { address: "s1:5001".to_owned(), directory_id: Some(77), key: None };
     let hello = SeedHello {
         version: codec::VERSION,
         id: SeedId(1),
@@ -264,33 +269,33 @@ fn mesh() -> Vec<MeshMessage> {
         list: BTreeMap::from([("s1:5001".to_owned(), Some(SecretKey::from_bytes([1; 32]).public()))]),
         history: Some(History {
             cluster: CLUSTER,
-            seats: BTreeMap::from([(SeedId(1), seat)]),
+            seeds: BTreeMap::from([(SeedId(1), record)]),
             removed: BTreeMap::from([(SeedId(0), None)]),
             predecessors: vec![ClusterId([0xcd; 16])],
         }),
         directory,
         key_changes: SeedKey::from(SecretKey::from_bytes([1; 32]))
-            .exchanged(SecretKey::from_bytes([2; 32]))
+            .rotated(SecretKey::from_bytes([2; 32]))
             .changes,
     };
     let admission = Subject::admission(&candidate(), Incarnation(2));
     let request = |forwarded| MeshMessage::Request { number: 4, forwarded };
     let reply = |answer| MeshMessage::Reply { number: 4, answer };
-    let no = VoteReply { vote: vote(Subject::Death(id(6001))), refusal: Some(refusal()), age_ms: 0 };
+    let no = VoteReply { vote: vote(Subject::Death(id(6001))), rejection: Some(rejection()), age_ms: 0 };
     vec![
         MeshMessage::Hello(Box::new(hello)),
         request(ForwardedRequest::Register(candidate())),
-        request(ForwardedRequest::Own(own(OwnWish::Leave(id(6001))))),
-        request(ForwardedRequest::Own(own(OwnWish::Update(update())))),
+        request(ForwardedRequest::Own(own(OwnAction::Leave(id(6001))))),
+        request(ForwardedRequest::Own(own(OwnAction::Update(update())))),
         request(ForwardedRequest::Report { report: report(), reporter: id(6002) }),
         request(ForwardedRequest::Seeds {
             change: SeedChange::Remove("s4:5004".to_owned()),
-            seat: Some(SeedId(3)),
+            seed_id: Some(SeedId(3)),
         }),
         request(ForwardedRequest::Revoke(revocation())),
         reply(Answer::Admitted { incarnation: Incarnation(3), index: 9 }),
         reply(Answer::Recorded { index: 9 }),
-        reply(Answer::Refused(refusal())),
+        reply(Answer::Rejected(rejection())),
         MeshMessage::RegisterProposal(RegisterProposal {
             ballot: ballot(),
             candidate: candidate(),
@@ -303,7 +308,7 @@ fn mesh() -> Vec<MeshMessage> {
             commit: 9,
             cause: Cause::ConnectionLost,
         }),
-        MeshMessage::Vote(VoteReply { vote: vote(admission), refusal: None, age_ms: 12 }),
+        MeshMessage::Vote(VoteReply { vote: vote(admission), rejection: None, age_ms: 12 }),
         MeshMessage::Vote(no),
         MeshMessage::Soft(SoftState {
             whole: true,
@@ -312,9 +317,9 @@ fn mesh() -> Vec<MeshMessage> {
             links: vec![(id(6001), Links { number: 4, to: vec![at(6002)] })],
             term: 2,
             at: Timestamp::from_micros(9),
-            means: Some(Means { probes: 64, is_cut_off: true }),
+            capacity: Some(ProbeCapacity { probes: 64, is_cut_off: true }),
         }),
-        MeshMessage::Mend { member: id(6001), dials: at(6002) },
+        MeshMessage::Repair { member: id(6001), target: at(6002) },
         MeshMessage::LeaderGone { term: 3, last: LogPosition { term: 3, index: 9 } },
         MeshMessage::VotePending { member: id(6001), number: 4 },
         MeshMessage::NoVotePending { member: id(6001), number: 4, term: 3 },
@@ -346,10 +351,10 @@ fn reasons() -> Vec<CloseReason> {
         CloseReason::Rejoining,
         CloseReason::Silent,
         CloseReason::Protocol("odd".to_owned()),
-        CloseReason::Refused("other list".to_owned()),
+        CloseReason::Rejected("other list".to_owned()),
         CloseReason::Removed(SeedId(1)),
         CloseReason::OtherCluster(CLUSTER),
-        CloseReason::Succeeded(CLUSTER),
+        CloseReason::Recovered(CLUSTER),
         CloseReason::Replaced(SeedId(3)),
         CloseReason::DirectoryCopy("it forgot".to_owned()),
     ]
@@ -362,7 +367,7 @@ fn messages() -> Vec<Message> {
         Message::Pong {
             nonce: 4,
             address: at(6001),
-            life: Some(Life(7)),
+            run_id: Some(RunId(7)),
             incarnation: Some(Incarnation(3)),
             ready: true,
         },
@@ -372,7 +377,7 @@ fn messages() -> Vec<Message> {
         [Message::ConfirmedRequest(id(6001)), Message::ConfirmedAt { at, clock: Timestamp::from_micros(11) }];
     let close = reasons().into_iter().map(Message::Close);
     let links = links().into_iter().map(Message::Link);
-    let sessions = sessions().into_iter().chain(closed_sessions()).map(Message::Session);
+    let sessions = sessions().into_iter().chain(secure_sessions()).map(Message::Session);
     ping.into_iter()
         .chain(close)
         .chain(links)
@@ -410,7 +415,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn every_message_has_the_bytes_that_it_had() {
+fn encodings_match_released_bytes() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages.txt");
     let released = std::fs::read_to_string(path).unwrap();
     assert_eq!(messages().len(), released.lines().count());
@@ -419,14 +424,14 @@ fn every_message_has_the_bytes_that_it_had() {
         let (name, released_bytes) = line.split_once(' ').unwrap();
         let frames = codec::encode(message, Wire::Native, at(1));
         assert_eq!(hex(&frames[4..]), released_bytes, "the released encoding of {name} has changed");
-        let Decoded { wire, message: again } = codec::decode(&frames[4..]).unwrap();
-        assert_eq!((wire, again.as_ref()), (Wire::Native, Some(message)), "the message must round-trip");
+        let Decoded { wire, message: decoded } = codec::decode(&frames[4..]).unwrap();
+        assert_eq!((wire, decoded.as_ref()), (Wire::Native, Some(message)), "the message must round-trip");
     }
 }
 
 /// A new kind of message changes the protocol, so it must not be added without recorded bytes.
 #[test]
-fn every_kind_of_message_is_there() {
+fn every_message_kind_is_covered() {
     let count = |prefix: &str| {
         let kinds: BTreeSet<String> = messages().iter().map(kind).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()

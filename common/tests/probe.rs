@@ -5,26 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::net::icmp::Pinger;
-use coterie_common::net::{Guard, Prober};
-use coterie_common::{Address, Effort, Finding, Life, ProbeOrder, Wire};
+use coterie_common::net::{Authenticator, Prober};
+use coterie_common::{Address, Effort, Finding, ProbeOrder, RunId, Wire};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_millis(300);
+const TIMEOUT: Duration = Duration::from_millis(300);
 
 fn order(address: Address) -> ProbeOrder {
     ProbeOrder {
         address,
-        life: Life::NONE,
+        run_id: RunId::NONE,
         wire: Wire::Native,
-        patience: PATIENCE,
-        open_within: PATIENCE,
+        timeout: TIMEOUT,
+        connect_timeout: TIMEOUT,
         round_trip: Duration::ZERO,
         effort: Effort::Whole,
     }
 }
 
 fn prober(me: Address) -> Prober {
-    Prober::new(me, Arc::new(Pinger::new().0), Guard::default())
+    Prober::new(me, Arc::new(Pinger::new().0), Authenticator::default())
 }
 
 /// Returns a listener that never answers. The kernel still completes its connections.
@@ -37,12 +37,12 @@ fn mute() -> (TcpListener, Address) {
 /// Probes a mute listener until the finding is `Silent` and `is_expected` accepts the number of connections.
 ///
 /// A prober that is scheduled late abstains, and it opens fewer connections, so one attempt does not decide.
-async fn probe_until_silent(patience: Duration, is_expected: impl Fn(usize) -> bool) {
+async fn probe_until_silent(timeout: Duration, is_expected: impl Fn(usize) -> bool) {
     let mut attempts = Vec::new();
     let repeat = async {
         loop {
             let (listener, address) = mute();
-            let order = ProbeOrder { patience, open_within: patience, ..order(address) };
+            let order = ProbeOrder { timeout, connect_timeout: timeout, ..order(address) };
             let (finding, _) = prober(address).probe(order).await;
             listener.set_nonblocking(true).unwrap();
             let opened = std::iter::from_fn(|| listener.accept().ok()).count();
@@ -54,20 +54,20 @@ async fn probe_until_silent(patience: Duration, is_expected: impl Fn(usize) -> b
         }
     };
     let result = tokio::time::timeout(DEADLINE, repeat).await;
-    assert!(result.is_ok(), "findings and connections within {patience:?}: {attempts:?}");
+    assert!(result.is_ok(), "findings and connections within {timeout:?}: {attempts:?}");
 }
 
 #[tokio::test]
-async fn who_accepts_and_says_nothing_is_silent() {
-    probe_until_silent(PATIENCE, |opened| opened > 0).await;
+async fn mute_listener_is_found_silent() {
+    probe_until_silent(TIMEOUT, |opened| opened > 0).await;
 }
 
 /// A busy suspect must not get more load. A probe that is too short for retransmissions opens all eight connections.
 #[tokio::test]
-async fn no_further_connection_is_opened_while_three_are_open_and_silent() {
-    for (patience, expected) in [(Duration::from_millis(700), 3), (Duration::from_millis(300), 8)] {
-        probe_until_silent(patience, |opened| {
-            assert!(opened <= expected, "{opened} connections within {patience:?}");
+async fn probe_stops_at_three_silent_connections() {
+    for (timeout, expected) in [(Duration::from_millis(700), 3), (Duration::from_millis(300), 8)] {
+        probe_until_silent(timeout, |opened| {
+            assert!(opened <= expected, "{opened} connections within {timeout:?}");
             opened == expected
         })
         .await;
@@ -75,24 +75,24 @@ async fn no_further_connection_is_opened_while_three_are_open_and_silent() {
 }
 
 #[tokio::test]
-async fn where_nobody_listens_the_probe_is_refused() {
+async fn closed_port_is_found_refused() {
     // A bound socket that does not listen refuses connections and keeps other tests off the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = Address::from(socket.local_addr().unwrap());
-    let order = ProbeOrder { patience: DEADLINE, open_within: DEADLINE, ..order(address) };
+    let order = ProbeOrder { timeout: DEADLINE, connect_timeout: DEADLINE, ..order(address) };
     assert_eq!(prober(address).probe(order).await.0, Finding::Refused);
 }
 
 /// The prober's thread stalls past the timeout. An answer may be waiting unread, so the silence is not evidence.
 #[tokio::test]
-async fn a_prober_that_stood_still_has_found_nothing() {
+async fn stalled_prober_abstains() {
     let (_listener, address) = mute();
-    let standing_still = async {
+    let stall = async {
         tokio::task::yield_now().await;
-        std::thread::park_timeout(PATIENCE * 3);
+        std::thread::park_timeout(TIMEOUT * 3);
     };
     let prober = prober(address);
-    let ((finding, _), ()) = tokio::join!(prober.probe(order(address)), standing_still);
+    let ((finding, _), ()) = tokio::join!(prober.probe(order(address)), stall);
     assert_eq!(finding, Finding::CannotProbe);
 }

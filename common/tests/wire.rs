@@ -9,8 +9,8 @@ use coterie_common::message::{
     SessionMessage,
 };
 use coterie_common::{
-    Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Life, Member, MemberId, Message,
-    Refusal, Tags, Timestamp, Why, Wire,
+    Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Message,
+    RejectReason, Rejection, RunId, Tags, Timestamp, Wire,
 };
 use proptest::prelude::*;
 
@@ -27,9 +27,9 @@ fn member_id() -> impl Strategy<Value = MemberId> {
 
 fn member() -> impl Strategy<Value = Arc<Member>> {
     let tags = prop::collection::btree_map("[a-z]{0,8}", ".{0,8}", 0..3);
-    (member_id(), any::<u64>(), any::<bool>(), tags).prop_map(|(id, life, json, tags)| {
+    (member_id(), any::<u64>(), any::<bool>(), tags).prop_map(|(id, run_id, json, tags)| {
         let wire = if json { Wire::Json } else { Wire::Native };
-        Arc::new(Member { id, life: Life(life), wire, tags, updated: Epoch(life) })
+        Arc::new(Member { id, life: RunId(run_id), wire, tags, updated: Epoch(run_id) })
     })
 }
 
@@ -95,10 +95,10 @@ fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
         any::<u64>().prop_map(|nonce| Message::Ping { nonce }),
         (any::<u64>(), address(), any::<Option<u64>>(), any::<Option<u64>>(), any::<bool>()).prop_map(
-            |(nonce, address, life, incarnation, ready)| Message::Pong {
+            |(nonce, address, run_id, incarnation, ready)| Message::Pong {
                 nonce,
                 address,
-                life: life.map(Life),
+                run_id: run_id.map(RunId),
                 incarnation: incarnation.map(Incarnation),
                 ready,
             }
@@ -109,10 +109,10 @@ fn message() -> impl Strategy<Value = Message> {
             Message::Link(LinkMessage::SuspectRequest { suspect, cause, requester, cluster })
         }),
         (address(), any::<u64>(), any::<bool>(), cluster()).prop_map(
-            |(address, number, mending, cluster)| {
-                let life = Life(number);
+            |(address, number, is_repair, cluster)| {
+                let run_id = RunId(number);
                 let incarnation = Incarnation(number / 2);
-                Message::Link(LinkMessage::Hello { address, life, incarnation, mending, cluster })
+                Message::Link(LinkMessage::Hello { address, run_id, incarnation, is_repair, cluster })
             }
         ),
         cluster().prop_map(|cluster| Message::Session(SessionMessage::Cluster(cluster))),
@@ -131,8 +131,8 @@ fn message() -> impl Strategy<Value = Message> {
             SessionMessage::Whole { roster: roster.into(), ended }
         )),
         ".{0,20}".prop_map(|detail| {
-            let refusal = Refusal::new(Why::Limit, detail);
-            Message::Session(SessionMessage::Registered(Registration::Refused(refusal)))
+            let rejection = Rejection::new(RejectReason::Limit, detail);
+            Message::Session(SessionMessage::Registered(Registration::Rejected(rejection)))
         }),
         report().prop_map(|report| Message::Session(SessionMessage::Report(report))),
     ]
@@ -151,13 +151,13 @@ fn payload(message: &Message, wire: Wire) -> Bytes {
 
 proptest! {
     #[test]
-    fn what_our_nodes_say_is_what_they_hear(message in message()) {
-        let heard = decode(&payload(&message, Wire::Native)).unwrap();
-        prop_assert_eq!(heard, Decoded { wire: Wire::Native, message: Some(message) });
+    fn binary_messages_round_trip(message in message()) {
+        let decoded = decode(&payload(&message, Wire::Native)).unwrap();
+        prop_assert_eq!(decoded, Decoded { wire: Wire::Native, message: Some(message) });
     }
 
     #[test]
-    fn a_message_cut_at_any_byte_is_an_error_and_never_another_message(message in message()) {
+    fn truncated_or_padded_message_is_rejected(message in message()) {
         let whole = payload(&message, Wire::Native);
         for cut in 0..whole.len() {
             prop_assert!(decode(&whole[..cut]).is_err(), "cut at {} of {}", cut, whole.len());
@@ -175,24 +175,24 @@ proptest! {
     }
 
     #[test]
-    fn gossip_of_text_survives_json(rumor in rumor(), text in ".{0,40}") {
+    fn text_gossip_round_trips_in_json(rumor in rumor(), text in ".{0,40}") {
         let content = Bytes::from(text);
         let id = RumorId::of(rumor.origin, rumor.incarnation, rumor.sequence, &content);
-        let said = Message::Link(LinkMessage::Gossip(Rumor { id, content, ..rumor }));
-        let heard = decode(&payload(&said, Wire::Json)).unwrap();
-        prop_assert_eq!(heard, Decoded { wire: Wire::Json, message: Some(said) });
+        let sent = Message::Link(LinkMessage::Gossip(Rumor { id, content, ..rumor }));
+        let decoded = decode(&payload(&sent, Wire::Json)).unwrap();
+        prop_assert_eq!(decoded, Decoded { wire: Wire::Json, message: Some(sent) });
     }
 }
 
 #[test]
-fn another_version_is_refused_by_its_number() {
+fn unknown_version_is_rejected() {
     assert!(matches!(decode(&[9, 1, 2]), Err(CodecError::Version(9))));
     assert!(matches!(decode(&[]), Err(CodecError::Empty)));
 }
 
 #[test]
-fn unknown_types_and_fields_are_passed_over_and_wrong_types_are_not() {
-    let message = |text: &str| decode(text.as_bytes()).map(|heard| heard.message);
+fn json_ignores_unknowns_and_rejects_malformed() {
+    let message = |text: &str| decode(text.as_bytes()).map(|decoded| decoded.message);
     assert_eq!(message(r#"{"type":"DANCE","how":"wildly"}"#).unwrap(), None);
     assert_eq!(
         message(r#"{"type":"PING","from_ip":"127.0.0.1","from_port":1,"mood":"good"}"#).unwrap(),
@@ -204,25 +204,25 @@ fn unknown_types_and_fields_are_passed_over_and_wrong_types_are_not() {
 }
 
 #[test]
-fn a_gossip_message_with_a_wrong_hash_is_no_message() {
+fn gossip_with_wrong_hash_is_rejected() {
     let gossip = |hash: &str| {
         let text = format!(
             r#"{{"type":"GOSSIP","content":"hi","hash":"{hash}","origin_ip":"127.0.0.1","origin_port":1}}"#
         );
-        decode(text.as_bytes()).map(|heard| heard.message)
+        decode(text.as_bytes()).map(|decoded| decoded.message)
     };
     let right = RumorId::of_content(b"hi").to_string();
     assert!(
-        matches!(gossip(&right), Ok(Some(Message::Link(LinkMessage::Gossip(rumor)))) if rumor.is_sound())
+        matches!(gossip(&right), Ok(Some(Message::Link(LinkMessage::Gossip(rumor)))) if rumor.has_valid_id())
     );
     assert!(gossip(&"0".repeat(64)).is_err());
 }
 
 #[test]
-fn deaths_are_the_only_changes_that_json_tells() {
+fn json_clients_receive_only_deaths() {
     let id = MemberId { address: me(), incarnation: Incarnation(4) };
     let member =
-        Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) });
+        Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) });
     let change = |event| Change { epoch: Epoch(5), event };
     let changes = vec![
         change(Event::Left(id)),
@@ -230,7 +230,7 @@ fn deaths_are_the_only_changes_that_json_tells() {
         change(Event::Joined(member)),
     ];
     let message = SessionMessage::Changes { previous: Epoch(4), epoch: Epoch(5), changes };
-    let said = payload(&Message::Session(message), Wire::Json);
+    let sent = payload(&Message::Session(message), Wire::Json);
     let expected = br#"{"type":"DEAD_CONFIRMED","dead_ip":"127.0.0.1","dead_port":6001}"#;
-    assert_eq!(&said[..], &expected[..]);
+    assert_eq!(&sent[..], &expected[..]);
 }

@@ -18,9 +18,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::select! {
             // Apply pending invalidations before serving the next command.
             biased;
-            Some(heard) = messages.next() => {
-                cache.remove(&*String::from_utf8_lossy(&heard.content));
-                if heard.missed > 0 {
+            Some(delivery) = messages.next() => {
+                cache.remove(&*String::from_utf8_lossy(&delivery.content));
+                if delivery.missed > 0 {
                     cache.clear();
                 }
             }
@@ -34,15 +34,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
                     ["get", name] if cache.contains_key(name) => println!("{} (cached)", cache[name]),
                     ["get", name] => {
-                        let words = std::fs::read_to_string(directory.join(name))?;
-                        println!("{words} (read)");
-                        cache.insert(name.to_owned(), words);
+                        let value = std::fs::read_to_string(directory.join(name))?;
+                        println!("{value} (read)");
+                        cache.insert(name.to_owned(), value);
                     }
-                    ["set", name, words] => {
-                        std::fs::write(directory.join(name), words)?;
+                    ["set", name, value] => {
+                        std::fs::write(directory.join(name), value)?;
                         cache.remove(name);
                         member.broadcast(name.to_owned()).await?;
-                        println!("{words} (written)");
+                        println!("{value} (written)");
                     }
                     _ => println!("commands: get NAME, set NAME VALUE"),
                 }

@@ -16,7 +16,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 Some(line) => member.broadcast(format!("{name}: {line}")).await?,
                 None => break,
             },
-            Some(heard) = messages.next() => println!("{}", String::from_utf8_lossy(&heard.content)),
+            Some(delivery) = messages.next() => println!("{}", String::from_utf8_lossy(&delivery.content)),
             Some(change) = changes.next() => println!("{change}"),
         }
     }

@@ -9,12 +9,12 @@ fn serve(mut stream: TcpStream, newest: &mut u64) -> std::io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
     let mut line = String::new();
     BufReader::new(&stream).read_line(&mut line)?;
-    let (epoch, words) = line.trim().split_once(' ').unwrap_or_default();
+    let (epoch, value) = line.trim().split_once(' ').unwrap_or_default();
     match epoch.parse::<u64>() {
         Ok(epoch) if epoch < *newest => writeln!(stream, "rejected: epoch {epoch} is older than {newest}"),
         Ok(epoch) => {
             *newest = epoch;
-            writeln!(stream, "stored at epoch {epoch}: {words}")
+            writeln!(stream, "stored at epoch {epoch}: {value}")
         }
         Err(_) => writeln!(stream, "rejected: expected EPOCH VALUE, got {line:?}"),
     }

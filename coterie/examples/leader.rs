@@ -8,10 +8,10 @@ use std::time::Duration;
 use coterie::Epoch;
 
 /// Sends one write to the store and returns the reply.
-fn write(store: &str, epoch: Epoch, words: &str) -> std::io::Result<String> {
+fn write(store: &str, epoch: Epoch, value: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(store)?;
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-    writeln!(stream, "{epoch} {words}")?;
+    writeln!(stream, "{epoch} {value}")?;
     let mut answer = String::new();
     BufReader::new(stream).read_line(&mut answer)?;
     Ok(answer.trim().to_owned())

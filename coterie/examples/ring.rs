@@ -7,19 +7,20 @@ use coterie::{Address, View};
 use sha2::{Digest, Sha256};
 
 /// Virtual nodes per member. More of them spread the keys more evenly.
-const PLACES: usize = 64;
+const VIRTUAL_NODES: usize = 64;
 
 struct Ring(BTreeMap<[u8; 32], Address>);
 
 impl Ring {
-    fn of(view: &View) -> Self {
-        let places =
-            |member: Address| (0..PLACES).map(move |place| (hash(&format!("{member} {place}")), member));
-        Ring(view.members().flat_map(|member| places(member.id.address)).collect())
+    fn from_view(view: &View) -> Self {
+        let points = |member: Address| {
+            (0..VIRTUAL_NODES).map(move |index| (hash(&format!("{member} {index}")), member))
+        };
+        Ring(view.members().flat_map(|member| points(member.id.address)).collect())
     }
 
     /// Returns the owner of `key`: the next member on the ring, wrapping around at the end.
-    fn keeper(&self, key: &str) -> Option<Address> {
+    fn owner(&self, key: &str) -> Option<Address> {
         self.0.range(hash(key)..).chain(&self.0).next().map(|(_, member)| *member)
     }
 }
@@ -36,9 +37,9 @@ async fn main() -> Result<(), coterie::Error> {
     let mut view = member.view();
     let mut before = Ring(BTreeMap::new());
     loop {
-        let ring = Ring::of(&view);
-        let moved = keys.into_iter().filter(|key| ring.keeper(key) != before.keeper(key));
-        let moves = moved.filter_map(|key| ring.keeper(key).map(|keeper| format!(" {key} to {keeper}")));
+        let ring = Ring::from_view(&view);
+        let moved = keys.into_iter().filter(|key| ring.owner(key) != before.owner(key));
+        let moves = moved.filter_map(|key| ring.owner(key).map(|owner| format!(" {key} to {owner}")));
         println!("epoch {}:{}", view.epoch, moves.collect::<String>());
         before = ring;
         let Some(change) = changes.next().await else { return Ok(()) };

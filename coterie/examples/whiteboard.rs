@@ -22,8 +22,8 @@ struct Whiteboard {
 
 async fn draw(State(board): State<Arc<Whiteboard>>, Json(stroke): Json<Stroke>) -> Result<(), String> {
     board.strokes.send_modify(|all| all.push(stroke));
-    let said = serde_json::to_vec(&stroke).map_err(|e| e.to_string())?;
-    board.member.broadcast(said).await.map_err(|e| e.to_string())
+    let encoded = serde_json::to_vec(&stroke).map_err(|e| e.to_string())?;
+    board.member.broadcast(encoded).await.map_err(|e| e.to_string())
 }
 
 /// Streams the existing strokes, and then each new one, as server-sent events.
@@ -45,8 +45,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let page = get(|| async { Html(include_str!("whiteboard.html")) });
     let routes = Router::new().route("/", page).route("/draw", post(draw)).route("/strokes", get(strokes));
     tokio::spawn(serve(listener, routes.with_state(Arc::clone(&board))).into_future());
-    while let Some(heard) = messages.next().await {
-        if let Ok(stroke) = serde_json::from_slice(&heard.content) {
+    while let Some(delivery) = messages.next().await {
+        if let Ok(stroke) = serde_json::from_slice(&delivery.content) {
             board.strokes.send_modify(|all| all.push(stroke));
         }
     }

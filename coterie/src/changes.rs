@@ -8,13 +8,13 @@ use std::task::{Context, Poll};
 use coterie_common::{Certainty, Epoch, Event, Member, MemberId, View};
 use futures_core::Stream;
 
-use crate::feed::{FeedReader, Item};
+use crate::feed::{FeedItem, FeedReader};
 
 /// Total members in the views queued for one reader, about 60 MB. Beyond this the oldest changes are dropped.
-const MEMBERS_WAIT_MAX: usize = 1 << 20;
+const QUEUED_MEMBERS_MAX: usize = 1 << 20;
 
 /// Changes queued for one reader, however small their views are.
-const CHANGES_WAIT_MAX: usize = 4_096;
+const QUEUED_CHANGES_MAX: usize = 4_096;
 
 /// One membership change, with the view that resulted from it.
 #[derive(Clone, Debug)]
@@ -105,18 +105,18 @@ impl Stream for Changes {
     }
 }
 
-impl Item for ViewChange {
-    const WAITS_MAX: usize = MEMBERS_WAIT_MAX;
+impl FeedItem for ViewChange {
+    const QUEUED_SIZE_MAX: usize = QUEUED_MEMBERS_MAX;
 
     /// Counts a view only once if adjacent changes share it.
-    fn size(&self, beside: Option<&Self>) -> usize {
-        let is_shared = beside.is_some_and(|beside| Arc::ptr_eq(&beside.view, &self.view));
-        MEMBERS_WAIT_MAX / CHANGES_WAIT_MAX + if is_shared { 0 } else { self.view.len() }
+    fn size(&self, adjacent: Option<&Self>) -> usize {
+        let is_shared = adjacent.is_some_and(|adjacent| Arc::ptr_eq(&adjacent.view, &self.view));
+        QUEUED_MEMBERS_MAX / QUEUED_CHANGES_MAX + if is_shared { 0 } else { self.view.len() }
     }
 
     /// Turns this change into `Missed`, or keeps a reset visible. Its view already includes the dropped change.
-    fn follows_lost(&mut self, lost: &Self) {
-        let is_reset = [&self.event, &lost.event].contains(&&ViewEvent::EpochsReset);
+    fn absorb_dropped(&mut self, dropped: &Self) {
+        let is_reset = [&self.event, &dropped.event].contains(&&ViewEvent::EpochsReset);
         self.event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
     }
 }
@@ -155,7 +155,7 @@ impl fmt::Display for ViewChange {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Incarnation, Life, Tags, Wire};
+    use coterie_common::{Address, Incarnation, RunId, Tags, Wire};
 
     use super::*;
     use crate::feed::Feed;
@@ -177,24 +177,24 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_is_told_once_that_it_missed_something() {
+    fn slow_reader_gets_missed_once() {
         let feed = Feed::new();
         let mut changes = Changes::new(feed.subscribe());
-        (1..=3).for_each(|epoch| feed.tell(&change(epoch)));
+        (1..=3).for_each(|epoch| feed.publish(&change(epoch)));
         assert_eq!(read(&mut changes), [1, 2, 3].map(|epoch| (Epoch(epoch), false)));
-        let many = CHANGES_WAIT_MAX as u64 + 7;
-        (4..=many).for_each(|epoch| feed.tell(&change(epoch)));
+        let many = QUEUED_CHANGES_MAX as u64 + 7;
+        (4..=many).for_each(|epoch| feed.publish(&change(epoch)));
         let left = read(&mut changes);
         assert_eq!(left[..2], [(Epoch(8), true), (Epoch(9), false)]);
-        assert_eq!((left.len(), left.last()), (CHANGES_WAIT_MAX, Some(&(Epoch(many), false))));
+        assert_eq!((left.len(), left.last()), (QUEUED_CHANGES_MAX, Some(&(Epoch(many), false))));
     }
 
     #[test]
     fn slow_reader_still_sees_a_reset_and_then_missed() {
         let feed = Feed::new();
         let mut changes = Changes::new(feed.subscribe());
-        feed.tell(&ViewChange { event: ViewEvent::EpochsReset, ..change(1) });
-        (2..CHANGES_WAIT_MAX as u64 + 9).for_each(|epoch| feed.tell(&change(epoch)));
+        feed.publish(&ViewChange { event: ViewEvent::EpochsReset, ..change(1) });
+        (2..QUEUED_CHANGES_MAX as u64 + 9).for_each(|epoch| feed.publish(&change(epoch)));
         let cx = Context::from_waker(std::task::Waker::noop());
         let events = [(); 2].map(|()| changes.poll(&cx).map(|change| change.unwrap().event));
         assert_eq!(events, [Poll::Ready(ViewEvent::EpochsReset), Poll::Ready(ViewEvent::Missed)]);
@@ -202,22 +202,23 @@ mod tests {
 
     /// Without a limit on members, 4,096 queued views of 10,000 members would take 2 GB.
     #[test]
-    fn of_large_views_fewer_wait_and_one_that_is_shared_counts_once() {
+    fn queue_limit_counts_shared_view_once() {
         let member = |port| {
             let id =
                 MemberId { address: Address::new([127, 0, 0, 1].into(), port), incarnation: Incarnation(1) };
-            Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) })
+            Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) })
         };
         let members: Vec<Arc<Member>> = (1..=1_000).map(member).collect();
         let view = |epoch| Arc::new(View::new(Epoch(epoch), members.iter().cloned()));
         let feed = Feed::new();
         let mut changes = Changes::new(feed.subscribe());
         let shared = view(2_000);
-        (1..=2_000).for_each(|epoch| feed.tell(&ViewChange { view: Arc::clone(&shared), ..change(epoch) }));
+        (1..=2_000)
+            .for_each(|epoch| feed.publish(&ViewChange { view: Arc::clone(&shared), ..change(epoch) }));
         assert_eq!(read(&mut changes), [(Epoch(2_000), false); 2_000]);
-        (2_001..=4_000).for_each(|epoch| feed.tell(&ViewChange { view: view(epoch), ..change(epoch) }));
+        (2_001..=4_000).for_each(|epoch| feed.publish(&ViewChange { view: view(epoch), ..change(epoch) }));
         let left = read(&mut changes);
-        assert!(left.len() * members.len() <= MEMBERS_WAIT_MAX, "{} views", left.len());
+        assert!(left.len() * members.len() <= QUEUED_MEMBERS_MAX, "{} views", left.len());
         assert_eq!((left[0].1, left.last()), (true, Some(&(Epoch(4_000), false))));
     }
 }

@@ -52,7 +52,7 @@ impl DeathCursor {
     }
 
     /// Advances past an ordinary change, and queues it if it is a new death.
-    pub(crate) fn take(&mut self, change: &ViewChange) {
+    pub(crate) fn handle_change(&mut self, change: &ViewChange) {
         self.view = Arc::clone(&change.view);
         let previous = Epoch(change.epoch.0.saturating_sub(1));
         if previous > self.through {
@@ -76,18 +76,18 @@ impl DeathCursor {
             self.pending.push_back(Pending::Gap { after: self.through });
         }
         self.recorded.clear();
-        for (ended, _) in record.past.iter().flat_map(|past| &past.ended) {
-            if self.view.get(ended.id).is_some() && ended.epoch <= change.view.epoch {
-                self.recorded.insert(ended.id);
+        for (tombstone, _) in record.past.iter().flat_map(|past| &past.ended) {
+            if self.view.get(tombstone.id).is_some() && tombstone.epoch <= change.view.epoch {
+                self.recorded.insert(tombstone.id);
             }
             // After a reset the old position is invalid. No member of the old view has been delivered as dead yet.
             let is_new = if is_reset {
-                self.view.get(ended.id).is_some()
+                self.view.get(tombstone.id).is_some()
             } else {
-                ended.epoch > self.through && !self.queued.contains(&ended.id)
+                tombstone.epoch > self.through && !self.queued.contains(&tombstone.id)
             };
-            if is_new && ended.epoch <= change.view.epoch && matches!(ended.how, Ending::Died(_)) {
-                self.pending.push_back(Pending::Death(ended.id));
+            if is_new && tombstone.epoch <= change.view.epoch && matches!(tombstone.how, Ending::Died(_)) {
+                self.pending.push_back(Pending::Death(tombstone.id));
             }
         }
         self.through = change.view.epoch;
@@ -98,9 +98,9 @@ impl DeathCursor {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::limits::ENDED_KEPT;
+    use coterie_common::limits::TOMBSTONES_KEPT;
     use coterie_common::message::ClusterId;
-    use coterie_common::{Ended, Incarnation, Life, Member, Past, Tags, Wire};
+    use coterie_common::{Ended, Incarnation, Member, Past, RunId, Tags, Wire};
 
     use super::*;
 
@@ -128,9 +128,9 @@ mod tests {
     }
 
     #[test]
-    fn missed_deaths_come_from_the_record_once_each() {
+    fn missed_deaths_are_recovered_once() {
         let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(10), [])));
-        cursor.take(&change(12, ViewEvent::Died(id(2), Certainty::Refused)));
+        cursor.handle_change(&change(12, ViewEvent::Died(id(2), Certainty::Refused)));
         // 3 died in the same epoch as 2. 13 joined and died inside the gap. 6 dies after the view.
         let record = record([
             (9, 1, DIED),
@@ -144,14 +144,14 @@ mod tests {
         assert!(cursor.needs_record(&missed));
         cursor.catch_up(&missed, &record);
         assert!(!cursor.needs_record(&missed));
-        cursor.take(&change(14, ViewEvent::Died(id(13), Certainty::Refused)));
-        cursor.take(&change(17, ViewEvent::Died(id(6), Certainty::Refused)));
+        cursor.handle_change(&change(14, ViewEvent::Died(id(13), Certainty::Refused)));
+        cursor.handle_change(&change(17, ViewEvent::Died(id(6), Certainty::Refused)));
         assert_eq!(drain(&mut cursor), [2, 3, 13, 6].map(|number| Pending::Death(id(number))));
     }
 
     #[test]
-    fn gap_is_reported_if_the_seeds_have_forgotten_departures() {
-        let last = 20 + ENDED_KEPT as u64;
+    fn forgotten_departures_cause_gap() {
+        let last = 20 + TOMBSTONES_KEPT as u64;
         let record = record((21..last).map(|epoch| (epoch, epoch, Ending::Left)).chain([(last, 7, DIED)]));
         for (start, gap) in [(10, Some(Pending::Gap { after: Epoch(10) })), (21, None)] {
             let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(start), [])));
@@ -165,10 +165,10 @@ mod tests {
 
     /// The full view that comes with an admission does not show how the missing members departed.
     #[test]
-    fn record_overrides_ends_that_a_whole_view_left_open() {
+    fn record_resolves_removals_of_unknown_cause() {
         let member = |number: u16| {
             let id = MemberId { address: format!("10.0.0.1:{number}").parse().unwrap(), ..id(number.into()) };
-            Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) })
+            Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) })
         };
         let members = [1, 2, 3].map(member);
         let [died, left, unknown] = [0, 1, 2].map(|index| members[index].id);
@@ -178,18 +178,18 @@ mod tests {
         let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(10), members)));
         cursor.catch_up(&change(12, ViewEvent::Missed), &record);
         for member in [died, left, unknown] {
-            cursor.take(&change(12, ViewEvent::Died(member, Certainty::Forgotten)));
+            cursor.handle_change(&change(12, ViewEvent::Died(member, Certainty::Forgotten)));
         }
         assert_eq!(drain(&mut cursor), [Pending::Death(died), Pending::Death(unknown)]);
     }
 
     #[test]
-    fn reset_reports_a_gap_and_continues_at_the_lower_epoch() {
+    fn epoch_reset_reports_gap_and_continues() {
         let known =
-            Member { id: id(4), life: Life(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(4) };
+            Member { id: id(4), life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(4) };
         let mut cursor = DeathCursor::new(Arc::new(View::new(Epoch(50), [Arc::new(known)])));
         cursor.catch_up(&change(8, ViewEvent::EpochsReset), &record([(3, 2, DIED), (8, 4, DIED)]));
-        cursor.take(&change(9, ViewEvent::Died(id(5), Certainty::Silent)));
+        cursor.handle_change(&change(9, ViewEvent::Died(id(5), Certainty::Silent)));
         assert_eq!(
             drain(&mut cursor),
             [Pending::Gap { after: Epoch(50) }, Pending::Death(id(4)), Pending::Death(id(5))]

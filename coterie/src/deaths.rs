@@ -101,10 +101,10 @@ impl Reader {
             let change = self.changes.next().await?;
             if self.cursor.needs_record(&change) {
                 let read = |mut seed| async move { Departures::read_linearizable(&mut seed).await };
-                let record = self.retry(|| self.member.ask_seeds(read)).await?;
+                let record = self.retry(|| self.member.query_seeds(read)).await?;
                 self.cursor.catch_up(&change, &record);
             } else {
-                self.cursor.take(&change);
+                self.cursor.handle_change(&change);
             }
         }
     }

@@ -6,24 +6,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
 /// An item that a [`Feed`] can queue.
-pub(crate) trait Item: Clone {
+pub(crate) trait FeedItem: Clone {
     /// The capacity of one reader's queue, in the unit of [`size`](Self::size).
-    const WAITS_MAX: usize;
+    const QUEUED_SIZE_MAX: usize;
 
     /// Returns this item's share of the capacity. Data shared with the adjacent item `beside` is not counted again.
-    fn size(&self, beside: Option<&Self>) -> usize;
+    fn size(&self, adjacent: Option<&Self>) -> usize;
 
     /// Records in this item that the preceding item `lost` was dropped.
-    fn follows_lost(&mut self, lost: &Self);
+    fn absorb_dropped(&mut self, dropped: &Self);
 }
 
 /// One reader's queue.
 #[derive(Debug)]
 struct Backlog<T> {
-    waiting: VecDeque<T>,
+    items: VecDeque<T>,
     /// The total size of the queued items.
     size: usize,
-    reader: Option<Waker>,
+    waker: Option<Waker>,
     has_ended: bool,
 }
 
@@ -47,7 +47,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<T: Item> Feed<T> {
+impl<T: FeedItem> Feed<T> {
     pub(crate) fn new() -> Self {
         Feed(Mutex::new(Readers { all: Vec::new(), have_ended: false }))
     }
@@ -56,7 +56,7 @@ impl<T: Item> Feed<T> {
     pub(crate) fn subscribe(&self) -> FeedReader<T> {
         let mut readers = lock(&self.0);
         let has_ended = readers.have_ended;
-        let queue = Backlog { waiting: VecDeque::new(), size: 0, reader: None, has_ended };
+        let queue = Backlog { items: VecDeque::new(), size: 0, waker: None, has_ended };
         let queue = Arc::new(Mutex::new(queue));
         // Prune here too. Otherwise dropped readers would accumulate while nothing is sent.
         readers.all.retain(|reader| reader.strong_count() > 0);
@@ -65,22 +65,22 @@ impl<T: Item> Feed<T> {
     }
 
     /// Queues `item` for every reader.
-    pub(crate) fn tell(&self, item: &T) {
-        self.each(|queue| queue.push(item.clone()));
+    pub(crate) fn publish(&self, item: &T) {
+        self.update_backlogs(|queue| queue.push(item.clone()));
     }
 
     /// Closes the feed. Readers get their queued items and then `None`.
     pub(crate) fn end(&self) {
         lock(&self.0).have_ended = true;
-        self.each(|queue| queue.has_ended = true);
+        self.update_backlogs(|queue| queue.has_ended = true);
     }
 
-    fn each(&self, change: impl Fn(&mut Backlog<T>)) {
+    fn update_backlogs(&self, change: impl Fn(&mut Backlog<T>)) {
         lock(&self.0).all.retain(|reader| {
             let Some(queue) = reader.upgrade() else { return false };
             let mut queue = lock(&queue);
             change(&mut queue);
-            if let Some(reader) = queue.reader.take() {
+            if let Some(reader) = queue.waker.take() {
                 reader.wake();
             }
             true
@@ -88,27 +88,27 @@ impl<T: Item> Feed<T> {
     }
 }
 
-impl<T: Item> Backlog<T> {
+impl<T: FeedItem> Backlog<T> {
     /// Appends `item`, and evicts the oldest items while the queue is over capacity.
     fn push(&mut self, item: T) {
-        self.size += item.size(self.waiting.back());
-        self.waiting.push_back(item);
-        while self.size > T::WAITS_MAX
-            && let Some(lost) = self.pop()
-            && let Some(next) = self.waiting.front_mut()
+        self.size += item.size(self.items.back());
+        self.items.push_back(item);
+        while self.size > T::QUEUED_SIZE_MAX
+            && let Some(dropped) = self.pop()
+            && let Some(next) = self.items.front_mut()
         {
-            next.follows_lost(&lost);
+            next.absorb_dropped(&dropped);
         }
     }
 
     fn pop(&mut self) -> Option<T> {
-        let item = self.waiting.pop_front()?;
-        self.size -= item.size(self.waiting.front());
+        let item = self.items.pop_front()?;
+        self.size -= item.size(self.items.front());
         Some(item)
     }
 }
 
-impl<T: Item> FeedReader<T> {
+impl<T: FeedItem> FeedReader<T> {
     /// Polls for the next item. Yields `None` when the feed is closed and the queue is empty.
     pub(crate) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<T>> {
         let mut queue = lock(&self.0);
@@ -116,7 +116,7 @@ impl<T: Item> FeedReader<T> {
             Some(item) => Poll::Ready(Some(item)),
             None if queue.has_ended => Poll::Ready(None),
             None => {
-                queue.reader = Some(cx.waker().clone());
+                queue.waker = Some(cx.waker().clone());
                 Poll::Pending
             }
         }
@@ -129,7 +129,7 @@ mod tests {
     use crate::messages::Delivery;
 
     #[test]
-    fn readers_that_have_gone_are_forgotten_though_nothing_is_told() {
+    fn subscribe_prunes_dropped_readers() {
         let feed = Feed::<Delivery>::new();
         (0..100).for_each(|_| drop(feed.subscribe()));
         assert_eq!(lock(&feed.0).all.len(), 1, "only the last dropped reader awaits pruning");

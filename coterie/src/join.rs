@@ -9,13 +9,13 @@ use std::time::Duration;
 use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::net::tcp::Bound;
 use coterie_common::network::NetworkKind;
-use coterie_common::{Patience, Tags, patience, tag_bytes};
+use coterie_common::{Tags, Timeouts, tag_bytes, timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::shell::Options;
 
 use crate::error::Error;
 use crate::member::LocalMember;
-use crate::site::{Found, Site};
+use crate::node_config::{NodeConfig, ResolvedNode};
 use crate::thread;
 
 /// Returns a builder that joins a cluster when it is awaited.
@@ -30,7 +30,7 @@ use crate::thread;
 /// # Ok(()) }
 /// ```
 pub fn join(address: impl Into<String>) -> Join {
-    Join { site: Site::new(address.into()), core: Config::default(), token: None }
+    Join { node: NodeConfig::new(address.into()), core: Config::default(), token: None }
 }
 
 /// A builder for a member, created by [`join`](fn@join). Await it to join the cluster and get a [`LocalMember`].
@@ -53,7 +53,7 @@ pub fn join(address: impl Into<String>) -> Join {
 #[derive(Clone, Debug)]
 #[must_use = "a `Join` does nothing until it is awaited"]
 pub struct Join {
-    site: Site,
+    node: NodeConfig,
     core: Config,
     token: Option<String>,
 }
@@ -63,7 +63,7 @@ impl Join {
     ///
     /// They do not all have to be running. If any seeds are given here, no seed list file is read.
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
-        self.site.seeds.extend(seeds.into_iter().map(Into::into));
+        self.node.seeds.extend(seeds.into_iter().map(Into::into));
         self
     }
 
@@ -72,7 +72,7 @@ impl Join {
     /// If neither this method nor [`seeds`](Self::seeds) is called, the environment variable `COTERIE_CONFIG` must name
     /// the file.
     pub fn seed_list(mut self, file: impl Into<PathBuf>) -> Self {
-        self.site.seed_list = Some(file.into());
+        self.node.seed_list = Some(file.into());
         self
     }
 
@@ -96,7 +96,7 @@ impl Join {
     ///
     /// Use this behind NAT or in a container.
     pub fn listen(mut self, address: SocketAddr) -> Self {
-        self.site.listen = Some(address);
+        self.node.listen = Some(address);
         self
     }
 
@@ -113,7 +113,7 @@ impl Join {
     /// The default is 800 ms. The value is clamped to between 50 ms and 60 s. Use the same value on all nodes of a
     /// cluster. Call this method after [`network`](Self::network), which overwrites the timeout.
     pub fn failure_timeout(mut self, timeout: Duration) -> Self {
-        self.core.patience = Patience::new(timeout.clamp(*patience::RANGE.start(), *patience::RANGE.end()));
+        self.core.patience = Timeouts::new(timeout.clamp(*timeouts::RANGE.start(), *timeouts::RANGE.end()));
         self
     }
 
@@ -137,7 +137,7 @@ impl Join {
     ///
     /// `{ip}` and `{port}` in `pattern` expand to the member's address. Each call adds a file.
     pub fn log_file(mut self, pattern: impl Into<String>) -> Self {
-        self.site.log_files.push(pattern.into());
+        self.node.log_files.push(pattern.into());
         self
     }
 
@@ -149,10 +149,20 @@ impl Join {
             let problem = "the join token is malformed; pass the text that `coterie token` prints";
             self.core.token = Some(token.map_err(|()| Error::Usage(problem.to_owned()))?);
         }
-        let Found { address, listener, seeds, config, journal, guard, .. } = self.site.find().await?;
+        let ResolvedNode { address, listener, seeds, config, event_log, auth, .. } =
+            self.node.resolve().await?;
         Ok((
             listener,
-            Options { address, seeds, config, http: None, journal, console: false, core: self.core, guard },
+            Options {
+                address,
+                seeds,
+                config,
+                http: None,
+                journal: event_log,
+                console: false,
+                core: self.core,
+                auth,
+            },
         ))
     }
 }

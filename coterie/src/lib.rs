@@ -9,19 +9,20 @@ mod feed;
 mod join;
 mod member;
 mod messages;
+mod node_config;
 #[cfg(feature = "seed")]
 mod seed;
 #[cfg(all(feature = "testing", coterie_simulated))]
 mod simulated;
-mod site;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod thread;
 
 pub use changes::{Changes, ViewChange, ViewEvent};
-pub use coterie_common::Life as RunId;
+/// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
+pub use coterie_common::RunId as Life;
 pub use coterie_common::network::NetworkKind;
-pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Life, Member, MemberId, Tags, View, Wire};
+pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
 pub use deaths::{DeathEvent, Deaths};
 pub use error::Error;
 pub use join::{Join, join};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coterie_common::limits::CONTENT_BYTES_MAX;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Failure, Guard};
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, MemberId, Tags, View};
 use coterie_peer::shell::Handle;
 use tokio::runtime;
@@ -16,15 +16,15 @@ use tokio::sync::{Mutex, oneshot, watch};
 use crate::changes::{Changes, ViewChange};
 use crate::error::Error;
 use crate::evidence::Evidence;
-use crate::feed::{Feed, Item};
+use crate::feed::{Feed, FeedItem};
 use crate::join::check_tags;
 use crate::messages::{Delivery, Messages};
 
 /// How long one seed may take to accept a connection and answer a request.
-const ASK_SEED_TIME_MAX: Duration = Duration::from_secs(15);
+const SEED_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long [`LocalMember::set_tags`] waits for the seeds. It matches their own limit for a request.
-const SET_TAGS_TIME_MAX: Duration = Duration::from_secs(10);
+const SET_TAGS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle to a cluster member that runs in this process, returned by awaiting [`Join`](crate::Join).
 ///
@@ -37,11 +37,11 @@ const SET_TAGS_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct LocalMember {
     address: Address,
-    guard: Guard,
+    auth: Authenticator,
     handle: Handle,
     runtime: runtime::Handle,
     view: watch::Receiver<Arc<View>>,
-    told: Arc<Feeds>,
+    feeds: Arc<Feeds>,
     /// Closes when the last clone is dropped, which stops the member's thread.
     _alive: Arc<oneshot::Sender<()>>,
 }
@@ -52,38 +52,38 @@ pub(crate) struct Feeds {
     pub(crate) changes: Feed<ViewChange>,
     pub(crate) messages: Feed<Delivery>,
     /// Tag updates that the seeds rejected, each with the reason.
-    pub(crate) refusals: Feed<(Tags, String)>,
+    pub(crate) rejections: Feed<(Tags, String)>,
     /// Serializes tag updates. A second request would replace the first, whose caller would never see its tags.
-    pub(crate) wishes: Mutex<()>,
+    pub(crate) set_tags_lock: Mutex<()>,
 }
 
 impl Feeds {
     pub(crate) fn end(&self) {
         self.changes.end();
         self.messages.end();
-        self.refusals.end();
+        self.rejections.end();
     }
 }
 
-impl Item for (Tags, String) {
-    const WAITS_MAX: usize = 8;
+impl FeedItem for (Tags, String) {
+    const QUEUED_SIZE_MAX: usize = 8;
 
     fn size(&self, _: Option<&Self>) -> usize {
         1
     }
 
-    fn follows_lost(&mut self, _: &Self) {}
+    fn absorb_dropped(&mut self, _: &Self) {}
 }
 
 impl LocalMember {
     pub(crate) fn new(
-        (address, guard): (Address, Guard),
+        (address, auth): (Address, Authenticator),
         handle: Handle,
         runtime: runtime::Handle,
-        (view, told): (watch::Receiver<Arc<View>>, Arc<Feeds>),
+        (view, feeds): (watch::Receiver<Arc<View>>, Arc<Feeds>),
         alive: oneshot::Sender<()>,
     ) -> Self {
-        LocalMember { address, guard, handle, runtime, view, told, _alive: Arc::new(alive) }
+        LocalMember { address, auth, handle, runtime, view, feeds, _alive: Arc::new(alive) }
     }
 
     /// Returns the address at which other nodes reach this member, with the actual port if port 0 was requested.
@@ -133,12 +133,12 @@ impl LocalMember {
     /// To miss no change, call this method before [`view`](Self::view). The first changes may then already be part of
     /// that view.
     pub fn changes(&self) -> Changes {
-        Changes::new(self.told.changes.subscribe())
+        Changes::new(self.feeds.changes.subscribe())
     }
 
     /// Returns a stream of the messages that other members broadcast from now on.
     pub fn messages(&self) -> Messages {
-        Messages(self.told.messages.subscribe())
+        Messages(self.feeds.messages.subscribe())
     }
 
     /// Sends a message of up to 1 MiB to all other members by gossip.
@@ -185,7 +185,7 @@ impl LocalMember {
     ///
     /// Dropping the future is safe. The read finishes in the background and changes nothing.
     pub async fn confirm(&self, member: MemberId) -> Result<bool, Error> {
-        self.ask_seeds(move |mut seed| async move { is_member(&mut seed, member).await }).await
+        self.query_seeds(move |mut seed| async move { is_member(&mut seed, member).await }).await
     }
 
     /// Asks the seeds how the death of `dead` was detected.
@@ -203,41 +203,41 @@ impl LocalMember {
     ///
     /// Dropping the future is safe. The read finishes in the background and changes nothing.
     pub async fn evidence(&self, dead: MemberId) -> Result<Option<Evidence>, Error> {
-        self.ask_seeds(move |mut seed| async move {
+        self.query_seeds(move |mut seed| async move {
             // The linearizable read makes this seed catch up, so it has any death that another seed announced.
             is_member(&mut seed, dead).await?;
             let is_answer = |message| match message {
                 SessionMessage::Evidence(evidence) => Some(evidence.map(|evidence| *evidence)),
                 _ => None,
             };
-            seed.ask(SessionMessage::EvidenceRequest(dead), is_answer).await
+            seed.request(SessionMessage::EvidenceRequest(dead), is_answer).await
         })
         .await
     }
 
     /// Runs `ask` against each seed in turn, on the member's runtime, and returns the first answer.
-    pub(crate) async fn ask_seeds<T: Send + 'static, F>(
+    pub(crate) async fn query_seeds<T: Send + 'static, F>(
         &self,
-        ask: impl Fn(Observer) -> F + Send + Sync + 'static,
+        query: impl Fn(Observer) -> F + Send + Sync + 'static,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Failure>> + Send,
     {
         let handle = self.handle.clone();
-        let guard = self.guard.clone();
-        let asked = self.runtime.spawn(async move {
+        let auth = self.auth.clone();
+        let task = self.runtime.spawn(async move {
             let mut problem = "no seeds are known".to_owned();
             for seed in handle.seeds().await.ok_or(Error::Ended)? {
-                let answer = async { ask(Observer::open(&guard, &seed).await?).await };
-                match tokio::time::timeout(ASK_SEED_TIME_MAX, answer).await {
+                let answer = async { query(Observer::open(&auth, &seed).await?).await };
+                match tokio::time::timeout(SEED_QUERY_TIMEOUT, answer).await {
                     Ok(Ok(answer)) => return Ok(answer),
                     Ok(Err(failure)) => problem = failure.to_string(),
-                    Err(_) => problem = format!("{seed}: timed out after {ASK_SEED_TIME_MAX:?}"),
+                    Err(_) => problem = format!("{seed}: timed out after {SEED_QUERY_TIMEOUT:?}"),
                 }
             }
             Err(Error::Unsure(problem))
         });
-        asked.await.unwrap_or(Err(Error::Ended))
+        task.await.unwrap_or(Err(Error::Ended))
     }
 
     /// Reports that `member` appears to have failed, which starts a suspicion.
@@ -291,38 +291,38 @@ impl LocalMember {
         tokio::select! {
             biased;
             result = self.commit_tags(tags) => result,
-            slept = self.sleep(SET_TAGS_TIME_MAX) => {
+            slept = self.sleep(SET_TAGS_TIMEOUT) => {
                 slept?;
-                let why = format!("the tags were not committed within {SET_TAGS_TIME_MAX:?}; the member keeps retrying");
-                Err(Error::Unsure(why))
+                let reason = format!("the tags were not committed within {SET_TAGS_TIMEOUT:?}; the member keeps retrying");
+                Err(Error::Unsure(reason))
             }
         }
     }
 
     /// Requests `tags`, and waits without a time limit until the view has them or the seeds reject them.
     async fn commit_tags(&self, tags: Tags) -> Result<Epoch, Error> {
-        let _turn = self.told.wishes.lock().await;
-        let refusals = self.told.refusals.subscribe();
-        self.handle.carry(tags.clone()).await;
+        let _lock = self.feeds.set_tags_lock.lock().await;
+        let rejections = self.feeds.rejections.subscribe();
+        self.handle.set_tags(tags.clone()).await;
         let mut view = self.view.clone();
-        let refused = async {
+        let rejected = async {
             // Skip rejections of earlier requests.
             loop {
-                match std::future::poll_fn(|cx| refusals.poll_next(cx)).await {
-                    Some((refused, why)) if refused == tags => return why,
+                match std::future::poll_fn(|cx| rejections.poll_next(cx)).await {
+                    Some((rejected, reason)) if rejected == tags => return reason,
                     Some(_) => {}
                     // The member has stopped. The other branch reports that when the view's channel closes.
                     None => std::future::pending().await,
                 }
             }
         };
-        let is_carried = |view: &Arc<View>| view.at(self.address).is_some_and(|own| own.tags == tags);
+        let has_tags = |view: &Arc<View>| view.at(self.address).is_some_and(|own| own.tags == tags);
         tokio::select! {
-            carried = view.wait_for(is_carried) => {
-                let carried = carried.map_err(|_| Error::Ended)?;
-                carried.at(self.address).map(|own| own.updated).ok_or(Error::Ended)
+            committed = view.wait_for(has_tags) => {
+                let committed = committed.map_err(|_| Error::Ended)?;
+                committed.at(self.address).map(|own| own.updated).ok_or(Error::Ended)
             }
-            why = refused => Err(Error::Refused(why)),
+            reason = rejected => Err(Error::Refused(reason)),
         }
     }
 
@@ -360,10 +360,10 @@ impl LocalMember {
 }
 
 /// Asks `seed` whether `about` is a member, with a linearizable read.
-async fn is_member(seed: &mut Observer, about: MemberId) -> Result<bool, Failure> {
+async fn is_member(seed: &mut Observer, subject: MemberId) -> Result<bool, Failure> {
     let is_answer = |message| match message {
-        SessionMessage::Confirmed { member, is_member, .. } if member == about => Some(is_member),
+        SessionMessage::Confirmed { member, is_member, .. } if member == subject => Some(is_member),
         _ => None,
     };
-    seed.ask(SessionMessage::Confirm(about), is_answer).await
+    seed.request(SessionMessage::Confirm(subject), is_answer).await
 }

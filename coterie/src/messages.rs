@@ -8,10 +8,10 @@ use coterie_common::MemberId;
 use coterie_common::message::Rumor;
 use futures_core::Stream;
 
-use crate::feed::{FeedReader, Item};
+use crate::feed::{FeedItem, FeedReader};
 
 /// Bytes queued for one reader before the oldest messages are dropped: about 16 messages of the maximum size.
-const MESSAGE_BYTES_WAIT_MAX: usize = 16 << 20;
+const QUEUED_BYTES_MAX: usize = 16 << 20;
 
 /// Approximate overhead of a queued message in bytes. Counting it also bounds a queue of empty messages.
 const ENVELOPE_BYTES: usize = 128;
@@ -59,15 +59,15 @@ impl Stream for Messages {
     }
 }
 
-impl Item for Delivery {
-    const WAITS_MAX: usize = MESSAGE_BYTES_WAIT_MAX;
+impl FeedItem for Delivery {
+    const QUEUED_SIZE_MAX: usize = QUEUED_BYTES_MAX;
 
     fn size(&self, _: Option<&Self>) -> usize {
         self.content.len() + ENVELOPE_BYTES
     }
 
-    fn follows_lost(&mut self, lost: &Self) {
-        self.missed += lost.missed + 1;
+    fn absorb_dropped(&mut self, dropped: &Self) {
+        self.missed += dropped.missed + 1;
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::Address;
-use coterie_common::limits::LEASES;
+use coterie_common::limits::LEASE_RANGE;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::network::NetworkKind;
 use coterie_seed::raft;
@@ -15,7 +15,7 @@ use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 use tokio::sync::{oneshot, watch};
 
 use crate::error::Error;
-use crate::site::{Found, Site};
+use crate::node_config::{NodeConfig, ResolvedNode};
 use crate::thread::{Started, spawn};
 
 /// Returns a builder that starts a seed in this process when it is awaited. Requires the `seed` feature.
@@ -26,7 +26,7 @@ use crate::thread::{Started, spawn};
 /// and cancellation.
 pub fn seed(address: impl Into<String>) -> StartSeed {
     StartSeed {
-        site: Site::new(address.into()),
+        node: NodeConfig::new(address.into()),
         data: None,
         key_file: None,
         lease: Duration::ZERO,
@@ -53,7 +53,7 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
 #[derive(Clone, Debug)]
 #[must_use = "a `StartSeed` does nothing until it is awaited"]
 pub struct StartSeed {
-    site: Site,
+    node: NodeConfig,
     data: Option<PathBuf>,
     key_file: Option<PathBuf>,
     lease: Duration,
@@ -65,7 +65,7 @@ impl StartSeed {
     ///
     /// List all seeds of the cluster, including this one. If any seeds are given here, no seed list file is read.
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
-        self.site.seeds.extend(seeds.into_iter().map(Into::into));
+        self.node.seeds.extend(seeds.into_iter().map(Into::into));
         self
     }
 
@@ -74,7 +74,7 @@ impl StartSeed {
     /// If neither this method nor [`seeds`](Self::seeds) is called, the environment variable `COTERIE_CONFIG` must name
     /// the file.
     pub fn seed_list(mut self, file: impl Into<PathBuf>) -> Self {
-        self.site.seed_list = Some(file.into());
+        self.node.seed_list = Some(file.into());
         self
     }
 
@@ -117,57 +117,57 @@ impl StartSeed {
     ///
     /// `{ip}` and `{port}` in `pattern` expand to the seed's address. Each call adds a file.
     pub fn log_file(mut self, pattern: impl Into<String>) -> Self {
-        self.site.log_files.push(pattern.into());
+        self.node.log_files.push(pattern.into());
         self
     }
 
     async fn run(self, started: Started<LocalSeed>) {
-        let begun = async {
-            let Found { own, address, listener, seeds: list, config, journal, guard } =
-                self.site.find().await?;
-            if !self.lease.is_zero() && !LEASES.contains(&self.lease) {
-                let least = LEASES.start();
-                let most = LEASES.end();
+        let startup = async {
+            let ResolvedNode { own, address, listener, seeds: list, config, event_log, auth } =
+                self.node.resolve().await?;
+            if !self.lease.is_zero() && !LEASE_RANGE.contains(&self.lease) {
+                let min = LEASE_RANGE.start();
+                let max = LEASE_RANGE.end();
                 return Err(Error::Usage(format!(
-                    "invalid lease duration {:?}: use {least:?} to {most:?}, or zero for no leases",
+                    "invalid lease duration {:?}: use {min:?} to {max:?}, or zero for no leases",
                     self.lease
                 )));
             }
             let key_file = self.key_file.unwrap_or_else(|| key_file_of(SEED_KEY_FILE, &own.host, own.port));
             let key = own_key(&key_file, &own).map_err(|failure| Error::Usage(failure.to_string()))?;
             if let Some(key) = &key {
-                guard.go_by(key);
+                auth.set_key(key);
             }
-            let named = || PathBuf::from(format!("coterie_data_{}_{}", own.host, own.port));
+            let default_dir = || PathBuf::from(format!("coterie_data_{}_{}", own.host, own.port));
             let options = Options {
-                data: self.data.unwrap_or_else(named),
+                data: self.data.unwrap_or_else(default_dir),
                 own,
                 address,
                 list,
                 config,
                 http: None,
-                journal,
+                journal: event_log,
                 patience: self.network.patience(),
                 lease: self.lease,
-                raft: raft::Options::of(self.network.patience()),
+                raft: raft::Options::from_timeouts(self.network.patience()),
                 probe_mode: ProbeMode::Sockets,
-                form_without: Vec::new(),
+                bootstrap_without: Vec::new(),
                 directories: Vec::new(),
                 force_new_cluster: None,
                 changes_from: ChangesFrom::Host,
-                wants_tokens: true,
+                requires_tokens: true,
                 key,
-                guard,
+                auth,
             };
             let (handle, running) = start(listener, options).map_err(|e| Error::System(e.to_string()))?;
             Ok((address, handle, running))
         };
-        let (address, handle, mut running) = match begun.await {
-            Ok(begun) => begun,
+        let (address, handle, mut running) = match startup.await {
+            Ok(startup) => startup,
             Err(error) => return drop(started.send(Err(error))),
         };
         let (alive, abandoned) = oneshot::channel();
-        let (runs, ended) = watch::channel(());
+        let (running_sender, ended) = watch::channel(());
         if started.send(Ok(LocalSeed { address, handle, ended, _alive: Arc::new(alive) })).is_ok() {
             tokio::select! {
                 _ = &mut running => {}
@@ -175,7 +175,7 @@ impl StartSeed {
             }
             running.abort();
         }
-        drop(runs);
+        drop(running_sender);
     }
 }
 

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, UNIX_EPOCH};
 
-use coterie_common::clock::draw_entropy_from;
+use coterie_common::clock::seed_entropy;
 use tempfile::TempDir;
 
 use crate::join::{Join, join};
@@ -20,7 +20,7 @@ use crate::seed::seed;
 const PORT: u16 = 5_000;
 
 /// The simulated wall-clock time at the start, as an offset from the Unix epoch.
-const DAY: Duration = Duration::from_secs(1_800_000_000);
+const START_TIME: Duration = Duration::from_secs(1_800_000_000);
 
 /// A cluster on simulated time and a simulated network, for deterministic fault tests.
 ///
@@ -38,7 +38,7 @@ pub struct SimulatedCluster {
     /// The partitioned pairs of hosts, as indices into `hosts`.
     cuts: BTreeSet<(usize, usize)>,
     /// The pairs of hosts whose messages turmoil currently holds back.
-    holding: BTreeSet<(usize, usize)>,
+    held: BTreeSet<(usize, usize)>,
     /// The seeds' data directories. They survive a restart of a seed and are deleted with the cluster.
     logs: TempDir,
 }
@@ -46,14 +46,14 @@ pub struct SimulatedCluster {
 struct SimulatedHost {
     name: String,
     ip: IpAddr,
-    runs: Rc<Cell<bool>>,
+    is_running: Rc<Cell<bool>>,
     pause: Rc<Pause>,
 }
 
 /// Whether a host's program is paused, and the waker that resumes it.
 #[derive(Default)]
 struct Pause {
-    lasts: Cell<bool>,
+    is_paused: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -65,11 +65,11 @@ impl SimulatedCluster {
     /// # Panics
     ///
     /// Panics if the temporary directory for the seeds' data cannot be created.
-    pub fn new(number: u64, seeds: usize) -> Self {
-        draw_entropy_from(number);
+    pub fn new(rng_seed: u64, seeds: usize) -> Self {
+        seed_entropy(rng_seed);
         let sim = turmoil::Builder::new()
-            .rng_seed(number)
-            .epoch(UNIX_EPOCH + DAY)
+            .rng_seed(rng_seed)
+            .epoch(UNIX_EPOCH + START_TIME)
             .tick_duration(Duration::from_millis(1))
             .simulation_duration(Duration::MAX)
             .min_message_latency(Duration::ZERO)
@@ -80,17 +80,17 @@ impl SimulatedCluster {
         let logs = logs.unwrap_or_else(|error| panic!("cannot create a temporary directory: {error}"));
         let hosts = Vec::new();
         let cuts = BTreeSet::new();
-        let holding = BTreeSet::new();
-        let addresses = (0..seeds).map(|place| format!("{}:{PORT}", ip(place))).collect();
-        let mut cluster = SimulatedCluster { sim, seeds: addresses, hosts, cuts, holding, logs };
-        for place in 0..seeds {
-            let own = cluster.seeds[place].clone();
+        let held = BTreeSet::new();
+        let addresses = (0..seeds).map(|index| format!("{}:{PORT}", ip(index))).collect();
+        let mut cluster = SimulatedCluster { sim, seeds: addresses, hosts, cuts, held, logs };
+        for index in 0..seeds {
+            let own = cluster.seeds[index].clone();
             let all = cluster.seeds.clone();
-            let data = cluster.logs.path().join(place.to_string());
-            cluster.add(&format!("seed{}", place + 1), move |_| {
-                let starts = seed(own.clone()).seeds(all.clone()).data_dir(&data);
+            let data = cluster.logs.path().join(index.to_string());
+            cluster.add(&format!("seed{}", index + 1), move |_| {
+                let start_seed = seed(own.clone()).seeds(all.clone()).data_dir(&data);
                 async move {
-                    let _seed = starts.await?;
+                    let _seed = start_seed.await?;
                     pending().await
                 }
             });
@@ -112,19 +112,19 @@ impl SimulatedCluster {
     {
         assert!(self.hosts.iter().all(|host| host.name != name), "a host named {name} already exists");
         let ip = ip(self.hosts.len());
-        let runs = Rc::new(Cell::new(true));
+        let is_running = Rc::new(Cell::new(true));
         let pause = Rc::new(Pause::default());
         self.hosts.push(SimulatedHost {
             name: name.to_owned(),
             ip,
-            runs: Rc::clone(&runs),
+            is_running: Rc::clone(&is_running),
             pause: Rc::clone(&pause),
         });
         let name = name.to_owned();
         let seeds = self.seeds.clone();
         self.sim.host(ip, move || {
             let member = join(format!("{ip}:{PORT}")).seeds(&seeds);
-            let program = runs.get().then(|| Box::pin(program(member)));
+            let program = is_running.get().then(|| Box::pin(program(member)));
             let name = name.clone();
             let pause = Rc::clone(&pause);
             async move {
@@ -157,12 +157,12 @@ impl SimulatedCluster {
     ///
     /// # Panics
     ///
-    /// Panics if the condition is still false after `most`, or if a host's program fails.
-    pub fn run_until(&mut self, most: Duration, mut is_so: impl FnMut() -> bool) -> Duration {
+    /// Panics if the condition is still false after `timeout`, or if a host's program fails.
+    pub fn run_until(&mut self, timeout: Duration, mut condition: impl FnMut() -> bool) -> Duration {
         let begin = self.sim.elapsed();
-        while !is_so() {
+        while !condition() {
             let took = self.sim.elapsed() - begin;
-            assert!(took < most, "the condition is still false after {most:?} of simulated time");
+            assert!(took < timeout, "the condition is still false after {timeout:?} of simulated time");
             self.step();
         }
         self.sim.elapsed() - begin
@@ -184,7 +184,7 @@ impl SimulatedCluster {
     pub fn cut(&mut self, one: &str, other: &str) {
         let pair = self.pair(one, other);
         self.cuts.insert(pair);
-        self.hold();
+        self.update_held_links();
     }
 
     /// Removes the partition between two hosts that [`cut`](Self::cut) created.
@@ -195,7 +195,7 @@ impl SimulatedCluster {
     pub fn heal(&mut self, one: &str, other: &str) {
         let pair = self.pair(one, other);
         self.cuts.remove(&pair);
-        self.hold();
+        self.update_held_links();
     }
 
     /// Removes the partition between two hosts. This is the former name of [`heal`](Self::heal).
@@ -208,68 +208,68 @@ impl SimulatedCluster {
     ///
     /// Tasks that the program has spawned keep running.
     pub fn pause(&mut self, name: &str) {
-        let place = self.place(name);
-        self.hosts[place].pause.lasts.set(true);
-        self.hold();
+        let index = self.index(name);
+        self.hosts[index].pause.is_paused.set(true);
+        self.update_held_links();
     }
 
     /// Resumes a paused host and delivers the traffic that was held back.
     pub fn resume(&mut self, name: &str) {
-        let place = self.place(name);
-        let pause = &self.hosts[place].pause;
-        pause.lasts.set(false);
+        let index = self.index(name);
+        let pause = &self.hosts[index].pause;
+        pause.is_paused.set(false);
         if let Some(waker) = pause.waker.take() {
             waker.wake();
         }
-        self.hold();
+        self.update_held_links();
     }
 
     /// Kills a host's program and its tasks abruptly. The host stays up and refuses connections.
     pub fn kill(&mut self, name: &str) {
-        let place = self.place(name);
-        self.hosts[place].runs.set(false);
-        self.sim.bounce(self.hosts[place].ip);
+        let index = self.index(name);
+        self.hosts[index].is_running.set(false);
+        self.sim.bounce(self.hosts[index].ip);
     }
 
     /// Restarts a host's program from the beginning. A seed keeps its data directory.
     pub fn start(&mut self, name: &str) {
-        let place = self.place(name);
-        self.hosts[place].runs.set(true);
-        self.sim.bounce(self.hosts[place].ip);
+        let index = self.index(name);
+        self.hosts[index].is_running.set(true);
+        self.sim.bounce(self.hosts[index].ip);
     }
 
-    fn place(&self, name: &str) -> usize {
-        let place = self.hosts.iter().position(|host| host.name == name);
-        place.unwrap_or_else(|| panic!("there is no host named {name}"))
+    fn index(&self, name: &str) -> usize {
+        let index = self.hosts.iter().position(|host| host.name == name);
+        index.unwrap_or_else(|| panic!("there is no host named {name}"))
     }
 
     fn pair(&self, one: &str, other: &str) -> (usize, usize) {
-        let one = self.place(one);
-        let other = self.place(other);
+        let one = self.index(one);
+        let other = self.index(other);
         assert_ne!(one, other, "cannot partition a host from itself");
         (one.min(other), one.max(other))
     }
 
     /// Makes turmoil hold back exactly the traffic of partitioned pairs and paused hosts.
-    fn hold(&mut self) {
-        let stands = |place: usize| self.hosts[place].pause.lasts.get();
+    fn update_held_links(&mut self) {
+        let is_paused = |index: usize| self.hosts[index].pause.is_paused.get();
         let all = self.hosts.len();
         let pairs = (0..all).flat_map(|one| (one + 1..all).map(move |other| (one, other)));
         let wanted: BTreeSet<_> =
-            pairs.filter(|pair| self.cuts.contains(pair) || stands(pair.0) || stands(pair.1)).collect();
+            pairs.filter(|pair| self.cuts.contains(pair) || is_paused(pair.0) || is_paused(pair.1)).collect();
         let between = |&(one, other): &(usize, usize)| (self.hosts[one].ip, self.hosts[other].ip);
-        for (one, other) in wanted.difference(&self.holding).map(between) {
+        for (one, other) in wanted.difference(&self.held).map(between) {
             self.sim.hold(one, other);
         }
-        for (one, other) in self.holding.difference(&wanted).map(between) {
+        for (one, other) in self.held.difference(&wanted).map(between) {
             self.sim.release(one, other);
         }
-        self.holding = wanted;
+        self.held = wanted;
     }
 }
 
-fn ip(place: usize) -> IpAddr {
-    let [.., high, low] = (place + 1).to_be_bytes();
+fn ip(index: usize) -> IpAddr {
+    let [.., high, low] = (index + 1).to_be_bytes();
     Ipv4Addr::new(10, 0, high, low).into()
 }
 
@@ -283,7 +283,7 @@ impl<F: Future> Future for Paused<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        if self.pause.lasts.get() {
+        if self.pause.is_paused.get() {
             self.pause.waker.replace(Some(context.waker().clone()));
             return Poll::Pending;
         }

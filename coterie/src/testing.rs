@@ -33,7 +33,7 @@ pub struct TestCluster {
     /// The running seeds. Remove and drop one to simulate a crash.
     pub seeds: Vec<LocalSeed>,
     addresses: Vec<String>,
-    _logs: TempDir,
+    _data_dir: TempDir,
 }
 
 impl TestCluster {
@@ -70,7 +70,7 @@ impl TestCluster {
             let data = logs.path().join(number.to_string());
             started.push(seed(address).seeds(&addresses).data_dir(data).lease(time).await?);
         }
-        Ok(TestCluster { seeds: started, addresses, _logs: logs })
+        Ok(TestCluster { seeds: started, addresses, _data_dir: logs })
     }
 
     /// Returns a [`Join`] for a new member of this cluster, on a free loopback port.

@@ -25,19 +25,19 @@ pub(crate) type Started<T> = oneshot::Sender<Result<T, Error>>;
 
 /// Starts a member on its own thread, and waits until it has joined.
 pub(crate) async fn start(join: Join) -> Result<LocalMember, Error> {
-    spawn(async |started| take_part(join, started).await).await
+    spawn(async |started| run_member(join, started).await).await
 }
 
 /// Runs `live` on a new thread with its own runtime, and returns the result that `live` sends.
 #[cfg(not(coterie_simulated))]
 pub(crate) async fn spawn<T: Send + 'static>(
-    live: impl AsyncFnOnce(Started<T>) + Send + 'static,
+    run: impl AsyncFnOnce(Started<T>) + Send + 'static,
 ) -> Result<T, Error> {
     let (started, result) = oneshot::channel();
     let thread = std::thread::Builder::new().name("coterie".to_owned());
     let spawned = thread.spawn(move || match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
-            runtime.block_on(live(started));
+            runtime.block_on(run(started));
             // Dropping the runtime would block on pending DNS lookups.
             runtime.shutdown_background();
         }
@@ -59,36 +59,36 @@ pub(crate) async fn spawn<T: Send + 'static>(
 }
 
 /// Joins the cluster, and runs the member until it leaves or its last handle is dropped.
-async fn take_part(join: Join, mut started: Started<LocalMember>) {
-    let begun = async {
+async fn run_member(join: Join, mut started: Started<LocalMember>) {
+    let startup = async {
         let (listener, options) = join.prepare().await?;
         let address = options.address;
-        let guard = options.guard.clone();
+        let auth = options.auth.clone();
         let (handle, running) = peer::start(listener, options).map_err(|e| Error::System(e.to_string()))?;
-        Ok((address, guard, handle, running))
+        Ok((address, auth, handle, running))
     };
-    let (address, guard, handle, mut running) = match begun.await {
-        Ok(begun) => begun,
+    let (address, auth, handle, mut running) = match startup.await {
+        Ok(startup) => startup,
         Err(error) => return drop(started.send(Err(error))),
     };
     // Subscribe before the peer's task first runs, so that no event is missed.
     let mut events = handle.subscribe();
-    let told = Arc::new(Feeds {
+    let feeds = Arc::new(Feeds {
         changes: Feed::new(),
         messages: Feed::new(),
-        refusals: Feed::new(),
-        wishes: Mutex::default(),
+        rejections: Feed::new(),
+        set_tags_lock: Mutex::default(),
     });
-    let mut follower = Follower {
+    let mut forwarder = EventForwarder {
         view: watch::Sender::default(),
-        told,
+        feeds,
         handle: handle.clone(),
         lost: 0,
         epoch_resets: 0,
         has_skipped: false,
     };
     let not_admitted = tokio::select! {
-        () = follower.first_view(&mut events) => None,
+        () = forwarder.wait_for_first_view(&mut events) => None,
         ended = &mut running => match ended {
             Ok(Err(failure)) => Some(Error::NotAdmitted(failure.to_string())),
             Ok(Ok(())) | Err(_) => Some(Error::Ended),
@@ -101,26 +101,26 @@ async fn take_part(join: Join, mut started: Started<LocalMember>) {
     }
     let (alive, abandoned) = oneshot::channel();
     let runtime = tokio::runtime::Handle::current();
-    let told = Arc::clone(&follower.told);
+    let feeds = Arc::clone(&forwarder.feeds);
     let member =
-        LocalMember::new((address, guard), handle, runtime, (follower.view.subscribe(), told), alive);
+        LocalMember::new((address, auth), handle, runtime, (forwarder.view.subscribe(), feeds), alive);
     if started.send(Ok(member)).is_err() {
         return;
     }
     tokio::select! {
-        () = follower.follow(&mut events) => {}
+        () = forwarder.forward_events(&mut events) => {}
         _ = &mut running => {}
         // The last handle was dropped. The connections close without a leave, so the cluster records a death.
         _ = abandoned => {}
     }
     running.abort();
-    follower.told.end();
+    forwarder.feeds.end();
 }
 
 /// Turns the peer's events into the current view and the readers' streams.
-struct Follower {
+struct EventForwarder {
     view: watch::Sender<Arc<View>>,
-    told: Arc<Feeds>,
+    feeds: Arc<Feeds>,
     handle: peer::Handle,
     /// Events dropped since the last message because this thread lagged. Any of them may have been a message.
     lost: u64,
@@ -130,32 +130,32 @@ struct Follower {
     has_skipped: bool,
 }
 
-impl Follower {
+impl EventForwarder {
     /// Waits for the first view, which contains this member.
-    async fn first_view(&mut self, events: &mut Receiver<PeerEvent>) {
+    async fn wait_for_first_view(&mut self, events: &mut Receiver<PeerEvent>) {
         while self.view.borrow().is_empty() {
-            self.take(events.recv().await).await;
+            self.handle_event(events.recv().await).await;
         }
     }
 
-    async fn follow(&mut self, events: &mut Receiver<PeerEvent>) {
+    async fn forward_events(&mut self, events: &mut Receiver<PeerEvent>) {
         loop {
-            self.take(events.recv().await).await;
+            self.handle_event(events.recv().await).await;
         }
     }
 
-    async fn take(&mut self, event: Result<PeerEvent, RecvError>) {
+    async fn handle_event(&mut self, event: Result<PeerEvent, RecvError>) {
         match event {
-            Ok(PeerEvent::Changed { epoch, changes, .. }) => self.change(epoch, &changes),
-            Ok(PeerEvent::Anew) => self.catch_up().await,
+            Ok(PeerEvent::Changed { epoch, changes, .. }) => self.apply_changes(epoch, &changes),
+            Ok(PeerEvent::Reset) => self.catch_up().await,
             Ok(PeerEvent::Skipped) => self.has_skipped = true,
             Ok(PeerEvent::Message(rumor)) => {
                 let missed = std::mem::take(&mut self.lost);
-                self.told.messages.tell(&Delivery { missed, ..rumor.into() });
+                self.feeds.messages.publish(&Delivery { missed, ..rumor.into() });
             }
-            Ok(PeerEvent::TagsRefused { tags, why }) => self.told.refusals.tell(&(tags, why)),
-            Err(RecvError::Lagged(many)) => {
-                self.lost += many;
+            Ok(PeerEvent::TagsRejected { tags, reason }) => self.feeds.rejections.publish(&(tags, reason)),
+            Err(RecvError::Lagged(count)) => {
+                self.lost += count;
                 self.catch_up().await;
             }
             // The peer has stopped. The caller sees that through the peer's task.
@@ -163,31 +163,31 @@ impl Follower {
         }
     }
 
-    fn change(&mut self, epoch: Epoch, changes: &[Change]) {
+    fn apply_changes(&mut self, epoch: Epoch, changes: &[Change]) {
         let mut view = View::clone(&self.view.borrow());
-        let news = view.apply(epoch, changes.to_vec());
+        let applied = view.apply(epoch, changes.to_vec());
         let view = Arc::new(view);
         // Publish the view first, so that a reader that subscribes and then reads the view misses nothing.
         self.view.send_replace(Arc::clone(&view));
         if std::mem::take(&mut self.has_skipped) {
-            self.told.changes.tell(&ViewChange {
+            self.feeds.changes.publish(&ViewChange {
                 epoch: view.epoch,
                 event: ViewEvent::Missed,
                 view: Arc::clone(&view),
             });
         }
-        for Change { epoch, event } in news {
-            self.told.changes.tell(&ViewChange { epoch, event: event.into(), view: Arc::clone(&view) });
+        for Change { epoch, event } in applied {
+            self.feeds.changes.publish(&ViewChange { epoch, event: event.into(), view: Arc::clone(&view) });
         }
     }
 
     /// Replaces the view with the peer's current one, after events were skipped or epochs were reset.
     async fn catch_up(&mut self) {
-        let Some(look) = self.handle.look().await else { return };
-        let view = Arc::new(look.view);
+        let Some(status) = self.handle.status().await else { return };
+        let view = Arc::new(status.view);
         self.view.send_replace(Arc::clone(&view));
-        let is_reset = std::mem::replace(&mut self.epoch_resets, look.epoch_resets) != look.epoch_resets;
+        let is_reset = std::mem::replace(&mut self.epoch_resets, status.epoch_resets) != status.epoch_resets;
         let event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
-        self.told.changes.tell(&ViewChange { epoch: view.epoch, event, view });
+        self.feeds.changes.publish(&ViewChange { epoch: view.epoch, event, view });
     }
 }

@@ -27,17 +27,17 @@ impl Deadline {
 }
 
 /// A cluster and a directory with its seed list, which the examples find through `COTERIE_CONFIG`.
-struct Site {
+struct ExampleCluster {
     _cluster: TestCluster,
     directory: tempfile::TempDir,
 }
 
-impl Site {
+impl ExampleCluster {
     async fn new() -> Self {
         let cluster = TestCluster::start(1).await.unwrap();
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("config.txt"), cluster.seeds[0].address().to_string()).unwrap();
-        Site { _cluster: cluster, directory }
+        ExampleCluster { _cluster: cluster, directory }
     }
 
     fn path(&self) -> &Path {
@@ -52,10 +52,10 @@ impl Site {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("{name}: {error}"));
-        let (says, said) = channel();
+        let (sender, output) = channel();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| says.send(line)));
-        Example { name: name.to_owned(), child, said }
+        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Example { name: name.to_owned(), child, output }
     }
 }
 
@@ -72,23 +72,23 @@ fn program(name: &str) -> PathBuf {
 struct Example {
     name: String,
     child: Child,
-    said: Receiver<String>,
+    output: Receiver<String>,
 }
 
 impl Example {
     /// Waits for an output line that contains `words`, and returns the rest of that line.
-    fn says(&self, words: &str) -> String {
+    fn wait_for_output(&self, text: &str) -> String {
         let deadline = Deadline::new();
         loop {
-            let line = self.said.recv_timeout(deadline.left());
-            let line = line.unwrap_or_else(|_| panic!("{} never printed {words:?}", self.name));
-            if let Some((_, rest)) = line.split_once(words) {
+            let line = self.output.recv_timeout(deadline.left());
+            let line = line.unwrap_or_else(|_| panic!("{} never printed {text:?}", self.name));
+            if let Some((_, rest)) = line.split_once(text) {
                 return rest.to_owned();
             }
         }
     }
 
-    fn told(&mut self, line: &str) {
+    fn write_stdin(&mut self, line: &str) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
 
@@ -105,7 +105,7 @@ impl Drop for Example {
 }
 
 /// Sends `lines`, closes the write half, and returns the response.
-fn ask(address: &str, lines: &str) -> String {
+fn send_lines(address: &str, lines: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(lines.as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
@@ -134,7 +134,7 @@ fn get(address: &str, path: &str) -> String {
 
 /// The README shows the three lines that distinguish `words.rs` from `words_alone.rs`.
 #[tokio::test]
-async fn a_server_joins_in_three_lines() {
+async fn words_example_joins_in_three_lines() {
     let source = |name: &str| {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name);
         std::fs::read_to_string(path).unwrap()
@@ -150,42 +150,42 @@ async fn a_server_joins_in_three_lines() {
             "missing from the README: {line}"
         );
     }
-    let site = Site::new().await;
-    let one = site.run("words", &[]);
-    let other = site.run("words", &[]);
-    let one = one.says("listening on ");
-    let other = other.says("listening on ");
-    assert_eq!(ask(&one, "set a b\nget a\n"), "\nb\n");
+    let cluster = ExampleCluster::new().await;
+    let one = cluster.run("words", &[]);
+    let other = cluster.run("words", &[]);
+    let one = one.wait_for_output("listening on ");
+    let other = other.wait_for_output("listening on ");
+    assert_eq!(send_lines(&one, "set a b\nget a\n"), "\nb\n");
     let deadline = Deadline::new();
-    while !ask(&one, "servers\n").contains(&format!("endpoint={other}")) {
+    while !send_lines(&one, "servers\n").contains(&format!("endpoint={other}")) {
         assert!(!deadline.left().is_zero(), "{other} never appeared in the view");
     }
 }
 
 #[tokio::test]
-async fn who_chats_is_heard_and_seen() {
-    let site = Site::new().await;
-    let mut ada = site.run("chat", &["ada"]);
-    ada.says("members online: ");
-    let mut bob = site.run("chat", &["bob"]);
-    ada.says(" joined");
-    bob.told("hello");
-    ada.says("bob: hello");
-    ada.told("hi");
-    bob.says("ada: hi");
+async fn chat_example_delivers_messages_and_changes() {
+    let cluster = ExampleCluster::new().await;
+    let mut ada = cluster.run("chat", &["ada"]);
+    ada.wait_for_output("members online: ");
+    let mut bob = cluster.run("chat", &["bob"]);
+    ada.wait_for_output(" joined");
+    bob.write_stdin("hello");
+    ada.wait_for_output("bob: hello");
+    ada.write_stdin("hi");
+    bob.wait_for_output("ada: hi");
     drop(bob.child.stdin.take());
-    ada.says(" left; 1 member");
+    ada.wait_for_output(" left; 1 member");
 }
 
 #[tokio::test]
-async fn a_death_moves_the_keys_of_the_dead_alone() {
-    let site = Site::new().await;
-    let one = site.run("ring", &[]);
-    assert_eq!(one.says("epoch ").matches(" to ").count(), 8, "the first member owns all keys");
-    let other = site.run("ring", &[]);
-    let gone = one.says("epoch ");
+async fn ring_example_moves_only_dead_members_keys() {
+    let cluster = ExampleCluster::new().await;
+    let one = cluster.run("ring", &[]);
+    assert_eq!(one.wait_for_output("epoch ").matches(" to ").count(), 8, "the first member owns all keys");
+    let other = cluster.run("ring", &[]);
+    let gone = one.wait_for_output("epoch ");
     drop(other);
-    let back = one.says("epoch ");
+    let back = one.wait_for_output("epoch ");
     let names = |moves: &str| -> Vec<String> {
         moves.split(' ').filter(|word| word.chars().all(char::is_alphabetic)).map(str::to_owned).collect()
     };
@@ -193,67 +193,70 @@ async fn a_death_moves_the_keys_of_the_dead_alone() {
 }
 
 #[tokio::test]
-async fn a_store_refuses_whoever_led_before() {
-    let site = Site::new().await;
-    let store = site.run("fenced_store", &[]);
-    let address = store.says("listening on ");
-    let first = site.run("leader", &[&address]);
-    let (own, _) =
-        first.says("").split_once(' ').map(|(own, rest)| (own.to_owned(), rest.to_owned())).unwrap();
-    first.says(&format!("by {own}"));
-    let second = site.run("leader", &[&address]);
-    second.says(" joined the cluster");
+async fn fenced_store_rejects_former_leader() {
+    let cluster = ExampleCluster::new().await;
+    let store = cluster.run("fenced_store", &[]);
+    let address = store.wait_for_output("listening on ");
+    let first = cluster.run("leader", &[&address]);
+    let (own, _) = first
+        .wait_for_output("")
+        .split_once(' ')
+        .map(|(own, rest)| (own.to_owned(), rest.to_owned()))
+        .unwrap();
+    first.wait_for_output(&format!("by {own}"));
+    let second = cluster.run("leader", &[&address]);
+    second.wait_for_output(" joined the cluster");
     first.signal(Signal::STOP);
     // The second process leads once the first is declared dead. Whether the first writes again before it learns of its
     // removal depends on timing, so the test sends the stale write itself.
-    let kept = second.says("stored at epoch ");
+    let kept = second.wait_for_output("stored at epoch ");
     let epoch: u64 = kept.split(':').next().unwrap().parse().unwrap();
-    assert!(ask(&address, &format!("{} too late\n", epoch - 1)).starts_with("rejected: epoch "));
+    assert!(send_lines(&address, &format!("{} too late\n", epoch - 1)).starts_with("rejected: epoch "));
     first.signal(Signal::CONT);
-    assert!(ask(&address, "none\n").starts_with("rejected: expected EPOCH VALUE"));
+    assert!(send_lines(&address, "none\n").starts_with("rejected: expected EPOCH VALUE"));
 }
 
 #[tokio::test]
-async fn what_one_writes_the_others_forget() {
-    let site = Site::new().await;
-    let directory = site.path().to_str().unwrap().to_owned();
-    let mut one = site.run("cache", &[&directory]);
-    let mut other = site.run("cache", &[&directory]);
-    one.says("get NAME");
-    other.says("get NAME");
-    one.told("set fruit pear");
-    one.says("pear (written)");
+async fn cache_example_invalidates_on_write() {
+    let cluster = ExampleCluster::new().await;
+    let directory = cluster.path().to_str().unwrap().to_owned();
+    let mut one = cluster.run("cache", &[&directory]);
+    let mut other = cluster.run("cache", &[&directory]);
+    one.wait_for_output("get NAME");
+    other.wait_for_output("get NAME");
+    one.write_stdin("set fruit pear");
+    one.wait_for_output("pear (written)");
     let deadline = Deadline::new();
     let mut answer = String::new();
     while !answer.contains("(cached)") {
         assert!(!deadline.left().is_zero(), "the value was never cached: {answer}");
-        other.told("get fruit");
-        answer = other.says("pear ");
+        other.write_stdin("get fruit");
+        answer = other.wait_for_output("pear ");
     }
-    one.told("set fruit plum");
-    one.says("plum (written)");
+    one.write_stdin("set fruit plum");
+    one.wait_for_output("plum (written)");
     while !answer.contains("plum") {
         assert!(!deadline.left().is_zero(), "the value was never invalidated: {answer}");
-        other.told("get fruit");
-        answer = other.says("");
+        other.write_stdin("get fruit");
+        answer = other.wait_for_output("");
     }
 }
 
 #[tokio::test]
-async fn a_service_answers_only_while_it_is_a_member() {
-    let site = Site::new().await;
-    let service = site.run("service", &[]);
-    let address = service.says("listening on ");
+async fn service_example_answers_as_member() {
+    let cluster = ExampleCluster::new().await;
+    let service = cluster.run("service", &[]);
+    let address = service.wait_for_output("listening on ");
     assert!(get(&address, "/").contains("hello from a cluster of 1 at epoch "));
 }
 
 #[tokio::test]
-async fn what_is_drawn_at_one_page_is_seen_at_the_other() {
-    let site = Site::new().await;
-    let one = site.run("whiteboard", &[]);
-    let other = site.run("whiteboard", &[]);
-    let one = one.says("open http://");
-    let other = other.says("open http://");
+async fn whiteboard_example_shares_strokes() {
+    let cluster = ExampleCluster::new().await;
+    let one = cluster.run("whiteboard", &[]);
+    let other = cluster.run("whiteboard", &[]);
+    let one = one.wait_for_output("open http://");
+    let other = other.wait_for_output("open http://");
     assert!(get(&one, "/").contains("<canvas"));
     let mut strokes = TcpStream::connect(&other).unwrap();
     strokes.set_read_timeout(Some(DEADLINE)).unwrap();

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{LocalMember, MemberId, ViewEvent};
-use coterie_common::clock::{counting_sleep, wall};
+use coterie_common::clock::{time_including_suspend, wall};
 use coterie_common::message::{Revoked, SessionMessage};
-use coterie_common::net::key_file::{make_key, read_key};
+use coterie_common::net::key_file::{generate_key, read_key};
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Guard, ports};
-use coterie_common::{Token, Why};
+use coterie_common::net::{Authenticator, ports};
+use coterie_common::{RejectReason, Token};
 
-use crate::member::{DEADLINE, find, soon};
+use crate::member::{DEADLINE, wait_for_change, with_deadline};
 
 const LEASE: Duration = Duration::from_secs(2);
 
 /// Waits for a lease that was granted after the seeds' first lease period, in which they withhold every vote anyway.
 /// Returns the member and the end of the lease.
 async fn fresh_lease(member: &LocalMember) -> (MemberId, Duration) {
-    let earliest_end = counting_sleep() + 2 * LEASE;
+    let earliest_end = time_including_suspend() + 2 * LEASE;
     let granted = async {
         loop {
             match member.active_until() {
@@ -27,20 +27,24 @@ async fn fresh_lease(member: &LocalMember) -> (MemberId, Duration) {
             }
         }
     };
-    soon("a lease", granted).await
+    with_deadline("a lease", granted).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn death_waits_for_the_lease_although_the_port_refuses() {
     let cluster = TestCluster::start_with_leases(3, LEASE).await.unwrap();
-    let observer = soon("joining", cluster.join().into_future()).await.unwrap();
-    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let observer = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
     let mut changes = observer.changes();
     let (id, until) = fresh_lease(&member).await;
     drop(member);
-    find(&mut changes, "the death", |change| matches!(change.event, ViewEvent::Died(dead, _) if dead == id))
-        .await;
-    assert!(counting_sleep() >= until);
+    wait_for_change(
+        &mut changes,
+        "the death",
+        |change| matches!(change.event, ViewEvent::Died(dead, _) if dead == id),
+    )
+    .await;
+    assert!(time_including_suspend() >= until);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,41 +59,42 @@ async fn join_at_the_same_address_waits_for_the_lease() {
             joined => return joined.unwrap(),
         }
     };
-    let first = soon("joining", join()).await;
+    let first = with_deadline("joining", join()).await;
     let (id, until) = fresh_lease(&first).await;
     drop(first);
-    let second = soon("joining again", join()).await;
-    assert!(counting_sleep() >= until);
+    let second = with_deadline("joining again", join()).await;
+    assert!(time_including_suspend() >= until);
     assert!(second.view().get(id).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_waits_for_the_lease() {
-    let place = tempfile::tempdir().unwrap();
-    let key_file = place.path().join("seed.key");
-    let list = place.path().join("seeds.csv");
+    let directory = tempfile::tempdir().unwrap();
+    let key_file = directory.path().join("seed.key");
+    let list = directory.path().join("seeds.csv");
     let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0];
-    let public = make_key(&key_file).unwrap();
+    let public = generate_key(&key_file).unwrap();
     std::fs::write(&list, format!("{},{},{public}\n", address.ip(), address.port())).unwrap();
     let name = address.to_string();
     let key = read_key(&key_file).unwrap();
-    let seed = coterie::seed(&name).seed_list(&list).key_file(&key_file).data_dir(place.path().join("data"));
+    let seed =
+        coterie::seed(&name).seed_list(&list).key_file(&key_file).data_dir(directory.path().join("data"));
     let _seed = seed.lease(LEASE).await.unwrap();
     let token = Token::signed(&key.secret, 1, wall().after(10 * DEADLINE), 1);
     let join = coterie::join("127.0.0.1:0").seed_list(&list).token(token.to_string());
-    let member = soon("joining", join.into_future()).await.unwrap();
+    let member = with_deadline("joining", join.into_future()).await.unwrap();
     let mut operator =
-        Observer::open(&Guard::closed(&key, [(name.clone(), public)]).unwrap(), &name).await.unwrap();
+        Observer::open(&Authenticator::secure(&key, [(name.clone(), public)]).unwrap(), &name).await.unwrap();
     let (id, until) = fresh_lease(&member).await;
-    operator.say(SessionMessage::Revoke(Revoked::Member(id)));
+    operator.send(SessionMessage::Revoke(Revoked::Member(id)));
     let is_answer = |message| match message {
-        SessionMessage::Revocation(answer) => Some(answer.map_err(|refusal| refusal.why)),
+        SessionMessage::Revocation(answer) => Some(answer.map_err(|rejection| rejection.reason)),
         _ => None,
     };
     let mut answer = operator.wait_for(DEADLINE, is_answer).await.unwrap();
-    if answer == Err(Why::Promised) {
+    if answer == Err(RejectReason::LeaseGranted) {
         answer = operator.wait_for(DEADLINE, is_answer).await.unwrap();
     }
     assert_eq!(answer, Ok(0));
-    assert!(counting_sleep() >= until && !member.is_active());
+    assert!(time_including_suspend() >= until && !member.is_active());
 }

@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod closed;
 mod deaths;
 mod examples;
 mod leases;
 mod member;
 mod outages;
+mod secure;
 #[rustfmt::skip]
 #[path = "../../released/ca2e877/api.rs"]
 mod released_api;

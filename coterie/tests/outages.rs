@@ -7,32 +7,36 @@ use coterie::testing::TestCluster;
 use coterie::{DeathEvent, Error, LocalSeed, ViewEvent};
 use coterie_common::net::ports;
 
-use crate::member::{find, id, soon};
+use crate::member::{id, wait_for_change, with_deadline};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_tags_and_leave_return_without_a_quorum() {
     let mut cluster = TestCluster::start(3).await.unwrap();
-    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
     for seed in cluster.seeds.split_off(1) {
-        soon("a seed to stop", seed.stop()).await;
+        with_deadline("a seed to stop", seed.stop()).await;
     }
-    let outcome = soon("set_tags to give up", member.set_tags([("state", "draining")])).await;
-    assert!(matches!(&outcome, Err(Error::Unsure(why)) if why.contains("not committed")), "{outcome:?}");
+    let outcome = with_deadline("set_tags to give up", member.set_tags([("state", "draining")])).await;
+    assert!(
+        matches!(&outcome, Err(Error::Unsure(reason)) if reason.contains("not committed")),
+        "{outcome:?}"
+    );
     let (waiting, ()) =
-        soon("leave", async { tokio::join!(member.set_tags([("a", "b")]), member.clone().leave()) }).await;
+        with_deadline("leave", async { tokio::join!(member.set_tags([("a", "b")]), member.clone().leave()) })
+            .await;
     assert!(waiting.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_leave_is_still_a_leave() {
     let cluster = TestCluster::start(1).await.unwrap();
-    let observer = soon("joining", cluster.join().into_future()).await.unwrap();
-    let member = soon("joining", cluster.join().into_future()).await.unwrap();
+    let observer = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
     let mut changes = observer.changes();
     let left = id(&member);
     // Polls the call once and drops it, together with the last clone of the member.
     futures_util::FutureExt::now_or_never(member.leave());
-    let end = find(&mut changes, "the departure", |change| {
+    let end = wait_for_change(&mut changes, "the departure", |change| {
         matches!(change.event, ViewEvent::Left(_) | ViewEvent::Died(..))
     })
     .await;
@@ -49,17 +53,18 @@ async fn start_seed(address: &str, data: &Path) -> LocalSeed {
             }
         }
     };
-    soon("the seed to start", started).await
+    with_deadline("the seed to start", started).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_resets_epochs_and_later_deaths_are_delivered() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
-    let copy = place.path().join("copy");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let copy = directory.path().join("copy");
     let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
-    let join =
-        async || soon("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future()).await.unwrap();
+    let join = async || {
+        with_deadline("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future()).await.unwrap()
+    };
     let seed = start_seed(&address, &data).await;
     let member = join().await;
     // The seed is idle, so the copy is consistent.
@@ -73,12 +78,13 @@ async fn restore_resets_epochs_and_later_deaths_are_delivered() {
     let mut deaths = member.deaths();
     seed.stop().await;
     let _seed = start_seed(&address, &copy).await;
-    let reset = find(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;
+    let reset =
+        wait_for_change(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;
     assert!(reset.view.epoch < before && reset.view.at(member.address()).unwrap().tags["round"] == "9");
     assert_eq!(changes.next().await.unwrap().event, ViewEvent::Missed);
-    assert!(matches!(soon("the gap", deaths.next()).await, Some(DeathEvent::Gap { .. })));
+    assert!(matches!(with_deadline("the gap", deaths.next()).await, Some(DeathEvent::Gap { .. })));
     let victim = id(&join().await);
     assert!(victim.incarnation.0 < before.0, "the epoch is reused");
-    let death = soon("the death", deaths.next()).await;
+    let death = with_deadline("the death", deaths.next()).await;
     assert!(matches!(death, Some(DeathEvent::Died { member, .. }) if member == victim), "{death:?}");
 }

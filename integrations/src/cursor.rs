@@ -9,25 +9,25 @@ use coterie_common::Epoch;
 ///
 /// The epoch alone is not enough, because seeds that lost their data reuse epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bookmark {
+pub(crate) struct Cursor {
     pub(crate) epoch: Epoch,
     /// The random ID that `KnownMembers` generated when it last reset its history.
-    pub(crate) story: u64,
+    pub(crate) history_id: u64,
 }
 
-impl fmt::Display for Bookmark {
+impl fmt::Display for Cursor {
     /// Formats the cursor as the epoch and the history ID in hex, such as `9-4f2a77c01b3e6d58`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:x}", self.epoch, self.story)
+        write!(f, "{}-{:x}", self.epoch, self.history_id)
     }
 }
 
-impl FromStr for Bookmark {
+impl FromStr for Cursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (epoch, story) = text.split_once('-').ok_or(())?;
+        let (epoch, history_id) = text.split_once('-').ok_or(())?;
         let epoch = Epoch(epoch.parse().map_err(drop)?);
-        Ok(Bookmark { epoch, story: u64::from_str_radix(story, 16).map_err(drop)? })
+        Ok(Cursor { epoch, history_id: u64::from_str_radix(history_id, 16).map_err(drop)? })
     }
 }

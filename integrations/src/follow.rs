@@ -7,29 +7,36 @@ use std::time::Duration;
 
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
-use coterie_common::net::{Failure, Guard};
+use coterie_common::net::{Authenticator, Failure};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::known::KnownMembers;
 
 /// The pause before a session is reopened. A seed rejects sessions until it has known a leader.
-const REOPEN_EVERY: Duration = Duration::from_millis(100);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps `known` equal to the view of `seed`. Never returns.
-pub async fn follow_seed(guard: Guard, seed: String, known: std::sync::Arc<watch::Sender<KnownMembers>>) {
+pub async fn follow_seed(
+    auth: Authenticator,
+    seed: String,
+    known: std::sync::Arc<watch::Sender<KnownMembers>>,
+) {
     loop {
-        if let Ok(mut session) = Observer::open(&guard, &seed).await {
-            let Err(failure) = listen(&mut session, &known).await;
+        if let Ok(mut session) = Observer::open(&auth, &seed).await {
+            let Err(failure) = follow_session(&mut session, &known).await;
             tracing::debug!("the session that follows the view ended; reconnecting: {failure}");
         }
-        sleep(REOPEN_EVERY).await;
+        sleep(RECONNECT_INTERVAL).await;
     }
 }
 
-async fn listen(session: &mut Observer, known: &watch::Sender<KnownMembers>) -> Result<Infallible, Failure> {
-    session.say(SessionMessage::Cluster(None));
-    session.say(SessionMessage::Observe { linearizable: false });
+async fn follow_session(
+    session: &mut Observer,
+    known: &watch::Sender<KnownMembers>,
+) -> Result<Infallible, Failure> {
+    session.send(SessionMessage::Cluster(None));
+    session.send(SessionMessage::Observe { linearizable: false });
     loop {
         let Ok(message) = timeout(PING_EVERY, session.next()).await else {
             session.ping()?;
@@ -37,14 +44,14 @@ async fn listen(session: &mut Observer, known: &watch::Sender<KnownMembers>) -> 
         };
         match message? {
             SessionMessage::Whole { roster, .. } => {
-                known.send_modify(|known| known.begin(roster.view()));
+                known.send_modify(|known| known.reset(roster.view()));
             }
             SessionMessage::Changes { previous, epoch, changes } => {
-                let told = known.borrow().view().epoch;
-                if previous > told {
-                    session.say(SessionMessage::ChangesSince(told));
+                let known_epoch = known.borrow().view().epoch;
+                if previous > known_epoch {
+                    session.send(SessionMessage::ChangesSince(known_epoch));
                 } else {
-                    known.send_modify(|known| known.change(epoch, &changes));
+                    known.send_modify(|known| known.apply(epoch, &changes));
                 }
             }
             _ => {}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use coterie_common::clock::entropy;
 use coterie_common::{Change, Epoch, Event, View};
 
-use crate::cursor::Bookmark;
+use crate::cursor::Cursor;
 
 /// The maximum number of steps kept for readers that fall behind.
 const STEPS_KEPT: usize = 1_024;
@@ -25,7 +25,7 @@ pub(crate) struct Step {
 
 /// The next update for a reader.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Next {
+pub(crate) enum Update {
     /// The whole view, for a reader that is new or too far behind.
     View(Arc<View>),
     /// The step that follows the reader's cursor.
@@ -40,7 +40,7 @@ pub struct KnownMembers {
     /// The oldest epoch from which the kept steps lead on. A reader at an earlier epoch needs the whole view.
     floor: Epoch,
     /// A random ID, generated at each reset. A reader whose cursor has another ID needs the whole view.
-    story: u64,
+    history_id: u64,
     /// Whether `view` came from the node. A cluster that has never had a member has an empty view at epoch 0.
     is_loaded: bool,
     /// The last epoch after which the steps omit members that joined and ended in between.
@@ -49,17 +49,17 @@ pub struct KnownMembers {
 
 impl KnownMembers {
     /// Replaces the view and discards the steps, because the changes that led to `view` are unknown.
-    pub fn begin(&mut self, view: View) {
+    pub fn reset(&mut self, view: View) {
         self.is_loaded = true;
         // If the view is unchanged, keep the readers' cursors valid.
         if *self.view == view {
             return;
         }
-        let chance = entropy();
-        let story = u64::from_le_bytes(std::array::from_fn(|place| chance[place]));
+        let random_bytes = entropy();
+        let history_id = u64::from_le_bytes(std::array::from_fn(|index| random_bytes[index]));
         *self = KnownMembers {
             floor: view.epoch,
-            story,
+            history_id,
             view: Arc::new(view),
             is_loaded: true,
             ..KnownMembers::default()
@@ -67,19 +67,19 @@ impl KnownMembers {
     }
 
     /// Applies the changes up to `epoch` and records them as one step.
-    pub fn change(&mut self, epoch: Epoch, changes: &[Change]) {
+    pub fn apply(&mut self, epoch: Epoch, changes: &[Change]) {
         if self.view.epoch == Epoch(0) {
             // This is the first view. Reset, so that a reader with an earlier process's cursor gets the whole view.
             let mut view = View::default();
             view.apply(epoch, changes.to_vec());
-            return self.begin(view);
+            return self.reset(view);
         }
         let view = Arc::make_mut(&mut self.view);
-        let news = view.apply(epoch, changes.to_vec());
-        if news.is_empty() {
+        let applied = view.apply(epoch, changes.to_vec());
+        if applied.is_empty() {
             return;
         }
-        self.steps.push_back(Step { epoch: view.epoch, changes: news.into(), members: view.len() });
+        self.steps.push_back(Step { epoch: view.epoch, changes: applied.into(), members: view.len() });
         if self.steps.len() > STEPS_KEPT
             && let Some(oldest) = self.steps.pop_front()
         {
@@ -88,7 +88,7 @@ impl KnownMembers {
     }
 
     /// Records that the next change omits members that joined and ended since the present view.
-    pub fn skip(&mut self) {
+    pub fn mark_gap(&mut self) {
         self.skipped_after = Some(self.view.epoch);
     }
 
@@ -103,33 +103,33 @@ impl KnownMembers {
     }
 
     /// Returns the cursor of a reader that is up to date.
-    pub(crate) fn newest(&self) -> Bookmark {
-        Bookmark { epoch: self.view.epoch, story: self.story }
+    pub(crate) fn cursor(&self) -> Cursor {
+        Cursor { epoch: self.view.epoch, history_id: self.history_id }
     }
 
-    fn has_steps_since(&self, told: &Bookmark) -> bool {
-        told.story == self.story && (self.floor..=self.view.epoch).contains(&told.epoch)
+    fn has_steps_since(&self, cursor: &Cursor) -> bool {
+        cursor.history_id == self.history_id && (self.floor..=self.view.epoch).contains(&cursor.epoch)
     }
 
     /// Whether a member has died since `cursor`. Also returns `true` if steps are missing.
-    pub(crate) fn may_have_died_since(&self, told: Option<Bookmark>) -> bool {
-        let Some(told) = told.filter(|told| self.has_steps_since(told)) else { return true };
-        if self.skipped_after >= Some(told.epoch) {
+    pub(crate) fn may_have_died_since(&self, cursor: Option<Cursor>) -> bool {
+        let Some(cursor) = cursor.filter(|cursor| self.has_steps_since(cursor)) else { return true };
+        if self.skipped_after >= Some(cursor.epoch) {
             return true;
         }
-        let later = self.steps.iter().rev().take_while(|step| step.epoch > told.epoch);
+        let later = self.steps.iter().rev().take_while(|step| step.epoch > cursor.epoch);
         later.flat_map(|step| step.changes.iter()).any(|change| matches!(change.event, Event::Died(..)))
     }
 
     /// Returns the next update after `cursor`, with the new cursor. Returns `None` if the reader is up to date.
-    pub(crate) fn after(&self, told: Option<Bookmark>) -> Option<(Bookmark, Next)> {
-        match told.filter(|told| self.has_steps_since(told)) {
+    pub(crate) fn next_update(&self, cursor: Option<Cursor>) -> Option<(Cursor, Update)> {
+        match cursor.filter(|cursor| self.has_steps_since(cursor)) {
             None if self.view.epoch == Epoch(0) => None,
-            None => Some((self.newest(), Next::View(Arc::clone(&self.view)))),
-            Some(told) => {
-                let next = self.steps.partition_point(|step| step.epoch <= told.epoch);
+            None => Some((self.cursor(), Update::View(Arc::clone(&self.view)))),
+            Some(cursor) => {
+                let next = self.steps.partition_point(|step| step.epoch <= cursor.epoch);
                 let step = self.steps.get(next)?.clone();
-                Some((Bookmark { epoch: step.epoch, ..told }, Next::Step(step)))
+                Some((Cursor { epoch: step.epoch, ..cursor }, Update::Step(step)))
             }
         }
     }
@@ -148,59 +148,63 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_told_each_step_or_everything() {
+    fn reader_gets_next_step_or_whole_view() {
         let mut known = KnownMembers::default();
-        assert_eq!(known.after(None), None, "there is no view yet");
-        known.begin(View::new(Epoch(4), []));
-        assert!(matches!(known.after(None), Some((_, Next::View(view))) if view.epoch == Epoch(4)));
-        (5..=7).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
-        let next = |told| match known.after(Some(Bookmark { epoch: Epoch(told), ..known.newest() })) {
-            Some((_, Next::Step(step))) => Some(step.epoch.0),
-            Some((_, Next::View(_))) => Some(0),
+        assert_eq!(known.next_update(None), None, "there is no view yet");
+        known.reset(View::new(Epoch(4), []));
+        assert!(matches!(known.next_update(None), Some((_, Update::View(view))) if view.epoch == Epoch(4)));
+        (5..=7).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
+        let next = |cursor| match known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })) {
+            Some((_, Update::Step(step))) => Some(step.epoch.0),
+            Some((_, Update::View(_))) => Some(0),
             None => None,
         };
         assert_eq!([3, 4, 5, 6, 7, 8].map(next), [Some(0), Some(5), Some(6), Some(7), None, Some(0)]);
     }
 
     #[test]
-    fn a_death_since_then_is_known_and_where_steps_are_missing_there_may_be_one() {
+    fn death_or_gap_means_possible_death() {
         let mut known = KnownMembers::default();
-        known.begin(View::new(Epoch(4), []));
-        let before = Some(known.newest());
-        known.change(Epoch(5), &left(5));
+        known.reset(View::new(Epoch(4), []));
+        let before = Some(known.cursor());
+        known.apply(Epoch(5), &left(5));
         assert!(!known.may_have_died_since(before));
         let [Change { event: Event::Left(id), .. }] = left(6) else { panic!("expected a Left event") };
-        known.change(Epoch(6), &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }]);
+        known.apply(Epoch(6), &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }]);
         assert!(known.may_have_died_since(before) && known.may_have_died_since(None));
-        let before = Some(known.newest());
+        let before = Some(known.cursor());
         assert!(!known.may_have_died_since(before));
-        known.skip();
-        known.change(Epoch(9), &left(9));
-        assert!(known.may_have_died_since(before) && !known.may_have_died_since(Some(known.newest())));
+        known.mark_gap();
+        known.apply(Epoch(9), &left(9));
+        assert!(known.may_have_died_since(before) && !known.may_have_died_since(Some(known.cursor())));
     }
 
     /// The new cluster passes the cursor's epoch. With only the later steps, the reader would keep the old members.
     #[test]
-    fn who_was_told_of_a_cluster_is_told_everything_of_the_next_though_it_counts_past_that_epoch() {
+    fn cursor_from_old_cluster_gets_whole_view() {
         let mut known = KnownMembers::default();
-        known.begin(View::new(Epoch(500), []));
-        let told = known.newest();
-        assert_eq!(told.to_string().parse(), Ok(told));
-        assert_eq!("500".parse::<Bookmark>(), Err(()), "an older node's cursor has no history ID");
-        known.begin(View::new(Epoch(500), []));
-        assert_eq!(known.after(Some(told)), None, "an identical view keeps the cursor valid");
-        known.begin(View::new(Epoch(40), []));
-        (41..=700).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
-        assert_eq!(known.after(Some(told)), Some((known.newest(), Next::View(Arc::clone(known.view())))));
+        known.reset(View::new(Epoch(500), []));
+        let cursor = known.cursor();
+        assert_eq!(cursor.to_string().parse(), Ok(cursor));
+        assert_eq!("500".parse::<Cursor>(), Err(()), "an older node's cursor has no history ID");
+        known.reset(View::new(Epoch(500), []));
+        assert_eq!(known.next_update(Some(cursor)), None, "an identical view keeps the cursor valid");
+        known.reset(View::new(Epoch(40), []));
+        (41..=700).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
+        assert_eq!(
+            known.next_update(Some(cursor)),
+            Some((known.cursor(), Update::View(Arc::clone(known.view()))))
+        );
     }
 
     #[test]
-    fn no_more_steps_are_kept_than_the_limit() {
+    fn oldest_steps_are_evicted_at_the_limit() {
         let mut known = KnownMembers::default();
         let last = STEPS_KEPT as u64 + 3;
-        (1..=last).for_each(|epoch| known.change(Epoch(epoch), &left(epoch)));
-        let next = |told| known.after(Some(Bookmark { epoch: Epoch(told), ..known.newest() })).unwrap().1;
-        assert!(matches!(next(2), Next::View(_)));
-        assert!(matches!(next(3), Next::Step(step) if step.epoch == Epoch(4)));
+        (1..=last).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
+        let next =
+            |cursor| known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })).unwrap().1;
+        assert!(matches!(next(2), Update::View(_)));
+        assert!(matches!(next(3), Update::Step(step) if step.epoch == Epoch(4)));
     }
 }

@@ -21,13 +21,13 @@ mod options;
 mod runtime;
 mod ui;
 
-pub use confirmed::when_confirmed;
+pub use confirmed::query_confirmation_times;
 pub use follow::follow_seed;
 pub use http::deaths::EvidenceJson;
 pub use http::members::MemberJson;
 pub use http::metrics::common_metric_catalog;
 pub use known::KnownMembers;
-pub use metric::{MetricDescription, Number, standard_metric_name};
-pub use node::{AskedNode, Later};
-pub use options::OutletArgs;
-pub use runtime::Outlets;
+pub use metric::{Metric, MetricDescription, standard_metric_name};
+pub use node::{NodeApi, NodeFuture};
+pub use options::IntegrationArgs;
+pub use runtime::Integrations;

@@ -52,17 +52,17 @@ pub fn standard_metric_name(name: &str) -> &str {
 
 /// The current value of one metric.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Number {
+pub struct Metric {
     name: String,
     help: String,
-    value: NumberValue,
+    value: MetricValue,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum NumberValue {
+enum MetricValue {
     Counter(u64),
     Gauge(u64),
-    Times(Histogram),
+    Histogram(Histogram),
 }
 
 /// A metric as the reference page lists it.
@@ -78,29 +78,29 @@ pub struct MetricDescription {
     pub help: String,
 }
 
-impl Number {
+impl Metric {
     /// Creates a counter, which starts at zero with the process and only rises.
     pub fn counter(name: &str, help: &str, value: u64) -> Self {
-        Number { name: name.to_owned(), help: help.to_owned(), value: NumberValue::Counter(value) }
+        Metric { name: name.to_owned(), help: help.to_owned(), value: MetricValue::Counter(value) }
     }
 
     /// Creates a gauge.
     pub fn gauge(name: &str, help: &str, value: u64) -> Self {
-        Number { name: name.to_owned(), help: help.to_owned(), value: NumberValue::Gauge(value) }
+        Metric { name: name.to_owned(), help: help.to_owned(), value: MetricValue::Gauge(value) }
     }
 
     /// Creates a histogram of durations. `name` is the name under which a core records them.
-    pub fn times(name: &str, times: Histogram) -> Self {
+    pub fn histogram(name: &str, times: Histogram) -> Self {
         let help = HISTOGRAMS.iter().find(|(known, _)| *known == name).map_or(name, |(_, help)| help);
-        Number { name: name.to_owned(), help: help.to_owned(), value: NumberValue::Times(times) }
+        Metric { name: name.to_owned(), help: help.to_owned(), value: MetricValue::Histogram(times) }
     }
 
     /// Returns the metric's exported names, type and help text.
     pub fn describe(&self) -> MetricDescription {
         let (kind, suffix) = match self.value {
-            NumberValue::Counter(_) => ("counter", "_total"),
-            NumberValue::Gauge(_) => ("gauge", ""),
-            NumberValue::Times(_) => ("histogram", "_seconds"),
+            MetricValue::Counter(_) => ("counter", "_total"),
+            MetricValue::Gauge(_) => ("gauge", ""),
+            MetricValue::Histogram(_) => ("histogram", "_seconds"),
         };
         let exported = |name: &str| format!("{PREFIX}_{name}{suffix}");
         let standard = standard_metric_name(&self.name);
@@ -120,15 +120,15 @@ impl Number {
 
     fn encode_as(&self, name: &str, help: &str, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         match &self.value {
-            NumberValue::Counter(value) => {
+            MetricValue::Counter(value) => {
                 let counter = ConstCounter::new(*value);
                 counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)
             }
-            NumberValue::Gauge(value) => {
+            MetricValue::Gauge(value) => {
                 let gauge = ConstGauge::new(i64::try_from(*value).unwrap_or(i64::MAX));
                 gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
             }
-            NumberValue::Times(times) => {
+            MetricValue::Histogram(times) => {
                 // The encoder makes the counts cumulative, and writes infinity as `+Inf`.
                 let bound =
                     |bound: Option<Duration>| bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64());

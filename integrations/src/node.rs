@@ -9,28 +9,28 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::known::KnownMembers;
-use crate::metric::Number;
+use crate::metric::Metric;
 
 /// A boxed future with a node's answer.
-pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type NodeFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The operations that a seed or peer provides to the integrations.
-pub trait AskedNode: fmt::Debug + Send + Sync + 'static {
+pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     /// Keeps `known` up to date, for as long as the node runs.
-    fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> Later<()>;
+    fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()>;
 
     /// Returns the node's current metrics.
-    fn numbers(&self) -> Later<Vec<Number>>;
+    fn metrics(&self) -> NodeFuture<Vec<Metric>>;
 
     /// Returns the addresses of the seeds to query, in the order in which to try them.
-    fn seeds(&self) -> Later<Vec<String>>;
+    fn seeds(&self) -> NodeFuture<Vec<String>>;
 
     /// Broadcasts `content` to all members.
-    fn say(&self, content: Bytes) -> Later<Result<(), String>>;
+    fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>>;
 
     /// Sets the node's health warning about `subject`, or clears it if `reason` is `None`.
-    fn set_warning(&self, what: String, why: Option<String>) -> Later<()>;
+    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;
 
     /// Shuts the node down gracefully. A peer leaves the cluster first.
-    fn leave(&self) -> Later<()>;
+    fn leave(&self) -> NodeFuture<()>;
 }

@@ -4,16 +4,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use coterie_common::net::{Failure, Guard, tcp};
+use coterie_common::net::{Authenticator, Failure, tcp};
 
-use crate::files::managed_file::KeptFile;
+use crate::files::managed_file::ManagedFile;
 use crate::hooks::death_command::DeathCommand;
-use crate::hooks::view_hooks::Keeper;
-use crate::runtime::{BoundHttp, Outlets};
+use crate::hooks::view_hooks::ViewHooks;
+use crate::runtime::{BoundHttp, Integrations};
 
 /// Options for the HTTP server and the hooks.
 #[derive(Args, Clone, Debug)]
-pub struct OutletArgs {
+pub struct IntegrationArgs {
     /// Serve health, metrics, membership and the web page over HTTP [default: off]
     ///
     /// A bare port, such as 8080, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
@@ -74,12 +74,12 @@ pub struct OutletArgs {
     on_death_file: Option<PathBuf>,
 }
 
-impl OutletArgs {
+impl IntegrationArgs {
     /// Binds the HTTP port and reads the token, the templates and the checkpoint.
     ///
     /// A secure cluster may serve HTTP only on loopback, because HTTP is not encrypted.
-    pub fn prepare(&self, guard: &Guard) -> Result<Outlets, Failure> {
-        if let Some(at) = self.http.filter(|at| guard.is_closed() && !at.ip().is_loopback()) {
+    pub fn prepare(&self, auth: &Authenticator) -> Result<Integrations, Failure> {
+        if let Some(at) = self.http.filter(|at| auth.is_secure() && !at.ip().is_loopback()) {
             return Err(Failure::usage(format!(
                 "--http {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; use --http {} \
                  behind a proxy on this host that adds TLS and authenticates its clients",
@@ -90,19 +90,20 @@ impl OutletArgs {
         let bind =
             |at| tcp::bind(at).map_err(|e| Failure::running(format!("--http {at}: cannot listen: {e}")));
         let templates = self.template.iter().map(|names| {
-            KeptFile::of_template(names).map_err(|why| Failure::usage(format!("--template {names}: {why}")))
+            ManagedFile::from_template(names)
+                .map_err(|reason| Failure::usage(format!("--template {names}: {reason}")))
         });
-        let hosts = self.hosts_file.iter().map(|file| Ok(KeptFile::of_hosts(file.clone())));
+        let hosts = self.hosts_file.iter().map(|file| Ok(ManagedFile::hosts(file.clone())));
         let files = hosts.chain(templates).collect::<Result<_, Failure>>()?;
         let orders = self.orders.clone();
         let http = self.http.map(bind).transpose()?.map(|listener| BoundHttp { listener, token, orders });
         let file = &self.on_death_file;
         let on_death = self.on_death.as_ref().map(|run| DeathCommand::new(run.clone(), file.clone()));
-        let on_death = on_death.transpose().map_err(|why| {
+        let on_death = on_death.transpose().map_err(|reason| {
             let file = file.as_deref().unwrap_or(Path::new("")).display();
-            Failure::usage(format!("--on-death-file {file}: {why}"))
+            Failure::usage(format!("--on-death-file {file}: {reason}"))
         })?;
-        Ok(Outlets::new(http, Keeper::new(files, self.on_event.clone()), on_death))
+        Ok(Integrations::new(http, ViewHooks::new(files, self.on_event.clone()), on_death))
     }
 }
 

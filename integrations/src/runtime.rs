@@ -6,23 +6,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use coterie_common::Role;
-use coterie_common::net::platform::give_way;
+use coterie_common::net::platform::lower_thread_priority;
 use coterie_common::net::tcp::{self, Bound};
-use coterie_common::net::{Failure, Guard};
+use coterie_common::net::{Authenticator, Failure};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::health::HookHealth;
-use crate::hooks::view_hooks::Keeper;
+use crate::hooks::view_hooks::ViewHooks;
 use crate::http::server::{HttpOptions, serve};
-use crate::node::AskedNode;
+use crate::node::NodeApi;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
 #[derive(Debug)]
-pub struct Outlets {
+pub struct Integrations {
     http: Option<BoundHttp>,
-    keeper: Keeper,
+    view_hooks: ViewHooks,
     on_death: Option<DeathCommand>,
 }
 
@@ -36,9 +36,13 @@ pub(crate) struct BoundHttp {
     pub(crate) orders: Option<PathBuf>,
 }
 
-impl Outlets {
-    pub(crate) fn new(http: Option<BoundHttp>, keeper: Keeper, on_death: Option<DeathCommand>) -> Self {
-        Outlets { http, keeper, on_death }
+impl Integrations {
+    pub(crate) fn new(
+        http: Option<BoundHttp>,
+        view_hooks: ViewHooks,
+        on_death: Option<DeathCommand>,
+    ) -> Self {
+        Integrations { http, view_hooks, on_death }
     }
 
     /// Returns the HTTP server's address, if HTTP is enabled.
@@ -47,46 +51,50 @@ impl Outlets {
     }
 
     /// Starts the integrations for `node`, whose cluster address is `local`. They run until the process exits.
-    pub fn open(
+    pub fn start(
         self,
         role: Role,
         local: SocketAddr,
-        guard: Guard,
-        node: Arc<dyn AskedNode>,
+        auth: Authenticator,
+        node: Arc<dyn NodeApi>,
     ) -> Result<(), Failure> {
-        if self.http.is_none() && self.keeper.is_idle() && self.on_death.is_none() {
+        if self.http.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
             return Ok(());
         }
         let new_runtime = || Builder::new_current_thread().enable_all().build();
         let known = Arc::new(watch::Sender::default());
         let hooks = Arc::new(HookHealth::default());
-        if !self.keeper.is_idle() {
+        if !self.view_hooks.is_idle() {
             // Use a separate thread, so that a slow disk does not delay HTTP requests.
-            run_aside("keeper", new_runtime()?, self.keeper.follow(known.subscribe(), Arc::clone(&hooks)))?;
+            spawn_thread(
+                "keeper",
+                new_runtime()?,
+                self.view_hooks.follow(known.subscribe(), Arc::clone(&hooks)),
+            )?;
         }
         if let Some(command) = self.on_death {
-            let asked = (guard.clone(), Arc::clone(&node));
-            run_aside(
+            let seed_access = (auth.clone(), Arc::clone(&node));
+            spawn_thread(
                 "on-death",
                 new_runtime()?,
-                command.follow(asked, known.subscribe(), Arc::clone(&hooks)),
+                command.follow(seed_access, known.subscribe(), Arc::clone(&hooks)),
             )?;
         }
         let runtime = new_runtime()?;
         let _inside = runtime.enter();
         if let Some(BoundHttp { listener, token, orders }) = self.http {
-            let options = HttpOptions { role, local, token, orders, guard, hooks: Arc::clone(&hooks) };
+            let options = HttpOptions { role, local, token, orders, auth, hooks: Arc::clone(&hooks) };
             runtime.spawn(serve(tcp::adopt(listener)?, options, Arc::clone(&node), Arc::clone(&known)));
         }
         let warned = Arc::clone(&node);
         runtime.spawn(async move { hooks.warn(&*warned).await });
-        run_aside("integrations", runtime, async move { node.follow(known).await })?;
+        spawn_thread("integrations", runtime, async move { node.follow(known).await })?;
         Ok(())
     }
 }
 
 /// Runs `work` in a new low-priority thread called `name`.
-fn run_aside(
+fn spawn_thread(
     name: &str,
     runtime: Runtime,
     work: impl Future<Output = ()> + Send + 'static,
@@ -94,7 +102,7 @@ fn run_aside(
     let thread = std::thread::Builder::new().name(name.to_owned());
     let spawned = thread.spawn(move || {
         // Announcing a death must not take CPU from the nodes that are still detecting it.
-        give_way();
+        lower_thread_priority();
         runtime.block_on(work);
     });
     spawned.map(drop)

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::limits::{
-    CONTENT_BYTES_MAX, HELD_BYTES_MAX, HELD_MAX, HELLO_WAITS, LINKS_MAX, PROBES_MAX, SUSPICIONS_MAX,
+    CONTENT_BYTES_MAX, HELD_BYTES_MAX, HELD_MAX, HELLO_WAIT_MAX, LINKS_MAX, PROBES_MAX, SUSPICIONS_MAX,
     VIA_BYTES_MAX,
 };
 use coterie_common::message::{
     Cause, CloseReason, ClusterId, LinkMessage, Registration, Roster, Rumor, RumorId, SessionMessage,
 };
 use coterie_common::{
-    Address, Change, Epoch, Event, Finding, HostEvidence, Incarnation, Instant, Life, Member, MemberId,
-    Message, Tags, Wire,
+    Address, Change, Epoch, Event, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message,
+    RunId, Tags, Wire,
 };
 use coterie_peer::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
 /// The maximum number of vote requests that one probe answers.
-const ASKERS: usize = 64;
+const REQUESTERS_MAX: usize = 64;
 
 fn id(number: usize) -> MemberId {
     let [_, _, middle, low] = (number as u32).to_be_bytes();
@@ -32,11 +32,11 @@ fn member_among(count: usize) -> Peer {
     let seed = SeedSlot(0);
     peer.step(Instant::START, Input::Start);
     peer.step(Instant::START, Input::SessionUp { seed });
-    let greeting = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
-    peer.step(Instant::START, Input::Session { seed, message: greeting });
+    let handshake = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
+    peer.step(Instant::START, Input::Session { seed, message: handshake });
     let member = |number| Member {
         id: id(number),
-        life: if number == 0 { peer.life() } else { Life::NONE },
+        life: if number == 0 { peer.run_id() } else { RunId::NONE },
         wire: if number == 0 { Wire::Native } else { Wire::Json },
         tags: Tags::new(),
         updated: Epoch(id(number).incarnation.0),
@@ -54,9 +54,9 @@ fn hello(peer: &mut Peer, number: usize) -> Vec<Effect> {
     let MemberId { address, .. } = id(number);
     let hello = LinkMessage::Hello {
         address,
-        life: Life::NONE,
+        run_id: RunId::NONE,
         incarnation: Incarnation::NONE,
-        mending: false,
+        is_repair: false,
         cluster: None,
     };
     let connection = ConnectionId(number as u64);
@@ -64,7 +64,7 @@ fn hello(peer: &mut Peer, number: usize) -> Vec<Effect> {
 }
 
 #[test]
-fn one_link_too_many_is_closed_and_the_others_stay() {
+fn link_over_limit_is_closed() {
     let mut peer = member_among(LINKS_MAX + 1);
     (1..=LINKS_MAX).for_each(|number| drop(hello(&mut peer, number)));
     assert_eq!(peer.neighbours().len(), LINKS_MAX);
@@ -79,7 +79,7 @@ fn one_link_too_many_is_closed_and_the_others_stay() {
 
 /// A repair dial may exceed the desired number of neighbours, but not `LINKS_MAX`.
 #[test]
-fn a_dial_that_mends_the_overlay_is_one_link_too_many_too() {
+fn repair_dial_respects_hard_link_limit() {
     let mut peer = member_among(LINKS_MAX + 1);
     (1..=LINKS_MAX).for_each(|number| drop(hello(&mut peer, number)));
     let address = id(LINKS_MAX + 1).address;
@@ -96,7 +96,7 @@ fn a_dial_that_mends_the_overlay_is_one_link_too_many_too() {
 
 /// The core must not rely on its shell to stop delivering input after it has exited.
 #[test]
-fn an_admission_that_comes_after_the_end_makes_no_member() {
+fn admission_after_exit_is_ignored() {
     let config = Config { seeds: vec!["seed".to_owned()], ..Config::default() };
     let mut peer = Peer::new(id(0).address, config, [7; 32]);
     let seed = SeedSlot(0);
@@ -112,19 +112,19 @@ fn an_admission_that_comes_after_the_end_makes_no_member() {
 }
 
 #[test]
-fn suspicions_beyond_the_limit_are_left_to_the_seeds_and_counted() {
+fn suspicions_over_limit_are_counted() {
     let mut peer = member_among(SUSPICIONS_MAX.get() + 10);
     for number in 1..=SUSPICIONS_MAX.get() + 10 {
         hello(&mut peer, number);
-        peer.step(Instant::START, Input::Ended { connection: ConnectionId(number as u64) });
+        peer.step(Instant::START, Input::ConnectionEnded { connection: ConnectionId(number as u64) });
     }
     assert_eq!(peer.counters().get("suspicions_over_limit"), Some(&10));
 }
 
 #[test]
-fn one_probe_answers_so_many_askers_and_no_more() {
+fn requesters_per_probe_are_limited() {
     let mut peer = member_among(3);
-    for number in 0..ASKERS + 1 {
+    for number in 0..REQUESTERS_MAX + 1 {
         let request = LinkMessage::SuspectRequest {
             suspect: id(2),
             cause: Cause::Asked,
@@ -144,7 +144,7 @@ fn one_probe_answers_so_many_askers_and_no_more() {
             Effect::Send { message: Message::Link(LinkMessage::SuspectResponse { alive: false, .. }), .. }
         )
     };
-    assert_eq!(effects.iter().filter(is_answer).count(), ASKERS);
+    assert_eq!(effects.iter().filter(is_answer).count(), REQUESTERS_MAX);
     assert_eq!(peer.counters().get("suspect_requests_over_limit"), Some(&1));
 }
 
@@ -165,7 +165,7 @@ fn gossip(peer: &mut Peer, connection: u64, content: Bytes) -> Vec<Effect> {
 }
 
 #[test]
-fn a_message_that_is_too_long_is_neither_said_nor_passed_on() {
+fn oversized_message_is_not_sent_or_forwarded() {
     let mut peer = member_among(3);
     hello(&mut peer, 1);
     hello(&mut peer, 2);
@@ -183,7 +183,7 @@ fn a_message_that_is_too_long_is_neither_said_nor_passed_on() {
 }
 
 #[test]
-fn a_greeter_that_waits_is_listened_to_within_limits() {
+fn frames_held_during_handshake_are_limited() {
     let mut peer = member_among(3);
     hello(&mut peer, 100);
     for number in 0..=HELD_MAX.get() {
@@ -202,27 +202,27 @@ fn a_greeter_that_waits_is_listened_to_within_limits() {
 
 /// A HELLO that precedes its member's join is accepted with the join, however many other HELLOs are waiting.
 #[test]
-fn who_greets_early_is_let_in_among_thousands_that_nobody_knows() {
+fn early_hello_survives_thousands_of_unknown_hellos() {
     let mut peer = member_among(3);
     for number in 100..5_000 {
         assert_eq!(hello(&mut peer, number), []);
     }
     peer.verify();
     let member =
-        Member { id: id(3_000), life: Life::NONE, wire: Wire::Json, tags: Tags::new(), updated: Epoch(1) };
+        Member { id: id(3_000), life: RunId::NONE, wire: Wire::Json, tags: Tags::new(), updated: Epoch(1) };
     let epoch = Epoch(member.id.incarnation.0);
     let changes = vec![Change { epoch, event: Event::Joined(Arc::new(member)) }];
-    let news = SessionMessage::Changes { previous: peer.view().epoch, epoch, changes };
-    peer.step(Instant::START, Input::Session { seed: SeedSlot(0), message: Message::Session(news) });
+    let push = SessionMessage::Changes { previous: peer.view().epoch, epoch, changes };
+    peer.step(Instant::START, Input::Session { seed: SeedSlot(0), message: Message::Session(push) });
     peer.verify();
     assert!(peer.neighbours().any(|neighbour| neighbour == id(3_000)));
-    let effects = peer.step(Instant::START + HELLO_WAITS.get(), Input::Wake);
+    let effects = peer.step(Instant::START + HELLO_WAIT_MAX.get(), Input::Wake);
     let closed = effects.iter().filter(|effect| matches!(effect, Effect::Close(_))).count();
     assert_eq!(closed, 4_899, "the other handshakes time out together");
 }
 
 #[test]
-fn a_name_that_is_too_long_counts_like_a_message_that_is() {
+fn oversized_via_name_is_dropped() {
     let mut peer = member_among(3);
     hello(&mut peer, 1);
     hello(&mut peer, 100);
@@ -242,14 +242,14 @@ fn a_name_that_is_too_long_counts_like_a_message_that_is() {
         peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
         assert_eq!(peer.counters().get(counter), Some(&1), "{counter}");
     }
-    let say = SessionMessage::Say { content: rumor.content, via: rumor.via.unwrap_or_default() };
+    let say = SessionMessage::Broadcast { content: rumor.content, via: rumor.via.unwrap_or_default() };
     let seed = SeedSlot(0);
     assert_eq!(peer.step(Instant::START, Input::Session { seed, message: Message::Session(say) }), []);
     assert_eq!(peer.counters().get("messages_unfit"), Some(&1));
 }
 
 #[test]
-fn a_peer_judges_so_many_suspects_at_once_and_no_more() {
+fn concurrent_juror_probes_are_limited() {
     let mut peer = member_among(PROBES_MAX.get() + 1);
     let mut probes = 0;
     for number in 1..=PROBES_MAX.get() + 1 {

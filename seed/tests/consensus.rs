@@ -8,11 +8,11 @@ use std::time::Duration;
 use coterie_common::clock::Clock;
 use coterie_common::limits::OLDER_RUN_TIME_MAX;
 use coterie_common::message::{Answer, Candidate, SeedId};
-use coterie_common::net::journal::{Events, Format};
-use coterie_common::net::{Failure, Guard};
-use coterie_common::net::{JournalOptions, ports, tcp};
+use coterie_common::net::event_log::{Events, Format};
+use coterie_common::net::{Authenticator, Failure};
+use coterie_common::net::{EventLogOptions, ports, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, Life, Patience, Why};
+use coterie_common::{Address, Instant, RejectReason, RunId, Timeouts};
 use coterie_seed::core::Registry;
 use coterie_seed::raft::store::Identity;
 use coterie_seed::raft::{self, Store};
@@ -22,15 +22,15 @@ use tokio::runtime::{Builder, Runtime};
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The interval at which a test polls the condition that it waits for.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-type Ended = tokio::task::JoinHandle<Result<(), Failure>>;
+type SeedTask = tokio::task::JoinHandle<Result<(), Failure>>;
 
 /// A running seed. It has its own runtime, so that a test can kill all its tasks at once.
 struct Running {
     handle: Handle,
     runtime: Runtime,
-    ended: Ended,
+    task: SeedTask,
 }
 
 struct Seeds {
@@ -67,7 +67,7 @@ impl Seeds {
         let started = start(socket, self.options(index));
         drop(entered);
         match started {
-            Ok((handle, ended)) => Ok(Running { handle, runtime, ended }),
+            Ok((handle, ended)) => Ok(Running { handle, runtime, task: ended }),
             Err(error) => {
                 runtime.shutdown_background();
                 Err(error)
@@ -91,21 +91,21 @@ impl Seeds {
             config: "test".to_owned(),
             http: None,
             data: self.data(index),
-            journal: JournalOptions {
+            journal: EventLogOptions {
                 files: vec![],
                 format: Format::Text,
                 events: Events::None,
                 stdout: false,
             },
-            patience: Patience::default(),
+            patience: Timeouts::default(),
             lease: Duration::ZERO,
             raft: raft::Options { snapshot_every: self.snapshot_every, ..raft::Options::default() },
             probe_mode: ProbeMode::Assumed,
             changes_from: ChangesFrom::Host,
-            wants_tokens: false,
+            requires_tokens: false,
             key: None,
-            guard: Guard::default(),
-            form_without: Vec::new(),
+            auth: Authenticator::default(),
+            bootstrap_without: Vec::new(),
             directories: Vec::new(),
             force_new_cluster: None,
         }
@@ -127,7 +127,7 @@ impl Seeds {
             let Ok(socket) = socket else {
                 // The listener of the previous run is not closed yet.
                 assert!(clock.now() < Instant::START + DEADLINE, "{socket:?}");
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
             // The tasks of the previous run release the store once they notice the kill.
@@ -138,12 +138,12 @@ impl Seeds {
                 }
                 Err(error) => assert!(clock.now() < Instant::START + DEADLINE, "{error:?}"),
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn registry(&self, index: usize) -> (Registry, Option<SeedId>) {
-        let (registry, leader, _) = self.handle(index).look().await.expect("the seed is running");
+        let (registry, leader, _) = self.handle(index).inspect().await.expect("the seed is running");
         (registry, leader)
     }
 
@@ -151,7 +151,7 @@ impl Seeds {
     async fn wait(
         &self,
         index: usize,
-        what: &str,
+        description: &str,
         done: impl Fn(&Registry, Option<SeedId>) -> bool,
     ) -> (Registry, Option<SeedId>) {
         let clock = Clock::start();
@@ -164,18 +164,18 @@ impl Seeds {
             let members = registry.members().len();
             assert!(
                 clock.now() < Instant::START + DEADLINE,
-                "waited for {what} at seed {index}: applied {applied}, {members} members, leader {leader:?}"
+                "waited for {description} at seed {index}: applied {applied}, {members} members, leader {leader:?}"
             );
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Registers a member through a seed, and retries until it is admitted. Returns the incarnation.
-    async fn register(&self, index: usize, port: u16, life: u64) -> u64 {
+    async fn register(&self, index: usize, port: u16, run_id: u64) -> u64 {
         let clock = Clock::start();
         loop {
             let address = Address::new([127, 0, 0, 9].into(), port);
-            let candidate = Candidate::new(address, Life(life));
+            let candidate = Candidate::new(address, RunId(run_id));
             match self.handle(index).register(candidate).await {
                 Some(Answer::Admitted { incarnation, .. }) => return incarnation.0,
                 other => assert!(clock.now() < Instant::START + DEADLINE, "{other:?}"),
@@ -190,7 +190,7 @@ impl Seeds {
         let clock = Clock::start();
         while let Err(error) = Store::open(&self.data(index)) {
             assert!(clock.now() < Instant::START + DEADLINE, "{error}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let copy = self.directory.path().join("copy");
         std::fs::create_dir_all(&copy).unwrap();
@@ -203,16 +203,16 @@ impl Seeds {
 
     /// Starts a second process of a seed on a copy of its directory. It binds another port, because the seed's is in
     /// use.
-    fn start_copy(&self, index: usize, data: PathBuf) -> Ended {
+    fn start_copy(&self, index: usize, data: PathBuf) -> SeedTask {
         let socket = tcp::bind((IpAddr::V4(Ipv4Addr::LOCALHOST), 0).into()).unwrap();
         let address = Address::from(socket.local_addr().unwrap());
         start(socket, Options { address, data, ..self.options(index) }).unwrap().1
     }
 
     async fn leader(&self, index: usize) -> usize {
-        let is_led =
+        let has_leader =
             |registry: &Registry, leader: Option<SeedId>| leader.is_some() && registry.cluster().is_some();
-        let (registry, leader) = self.wait(index, "a leader", is_led).await;
+        let (registry, leader) = self.wait(index, "a leader", has_leader).await;
         let name = registry.seeds()[&leader.unwrap()].address.clone();
         self.addresses.iter().position(|address| address.to_string() == name).unwrap()
     }
@@ -231,7 +231,7 @@ fn never_started() -> (Seeds, Options) {
 
 /// A seed must not keep the ID that it took from its first seed list, because it would then wait for itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_may_be_corrected_until_the_cluster_has_begun() {
+async fn seed_list_can_change_before_bootstrap() {
     let (mut seeds, alone) = never_started();
     seeds.restart(1).await;
     seeds.kill(1);
@@ -242,30 +242,30 @@ async fn a_list_may_be_corrected_until_the_cluster_has_begun() {
             Ok(running) => break running,
             Err(error) => assert!(clock.now() < Instant::START + DEADLINE, "{error}"),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
-    while handle.look().await.unwrap().0.cluster().is_none() {
+    while handle.inspect().await.unwrap().0.cluster().is_none() {
         assert!(clock.now() < Instant::START + DEADLINE, "the cluster does not bootstrap");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The log records another directory ID for the seed. It could never vote, so it must exit with the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_seed_whose_seat_belongs_to_another_directory_ends_with_the_reason() {
+async fn seed_with_wrong_directory_id_exits() {
     let (_seeds, alone) = never_started();
     let (handle, running) = start(tcp::bind(alone.address.socket()).unwrap(), alone.clone()).unwrap();
     let clock = Clock::start();
-    while handle.look().await.unwrap().0.cluster().is_none() {
+    while handle.inspect().await.unwrap().0.cluster().is_none() {
         assert!(clock.now() < Instant::START + DEADLINE, "the cluster does not bootstrap");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     handle.stop().await;
     running.await.unwrap().unwrap();
     {
         let store = Store::open(&alone.data).unwrap();
         let own = store.identity(Identity { id: SeedId(9), directory_id: 9 }).unwrap();
-        store.take_seat(Identity { directory_id: own.directory_id ^ 2, ..own }).unwrap();
+        store.save_identity(Identity { directory_id: own.directory_id ^ 2, ..own }).unwrap();
     }
     let (_, running) = start(tcp::bind(alone.address.socket()).unwrap(), alone).unwrap();
     let ended = tokio::time::timeout(DEADLINE, running).await.unwrap().unwrap();
@@ -274,7 +274,7 @@ async fn a_seed_whose_seat_belongs_to_another_directory_ends_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_the_loss_of_the_leader() {
+async fn acknowledged_writes_survive_leader_loss() {
     let mut seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
     for port in 1..=20 {
@@ -293,51 +293,51 @@ async fn what_was_acknowledged_survives_the_loss_of_the_leader() {
 
 /// Raft runs on its own thread, and must not keep a seed in the lead whose core has stalled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stands_still_is_replaced_though_its_log_goes_on() {
+async fn leader_with_stalled_core_is_replaced() {
     let seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
     let other = (leader + 1) % 3;
-    let (_, leads) = seeds.registry(leader).await;
-    seeds.wait(other, "the leader", |_, leader| leader == leads).await;
-    let (over, work) = std::sync::mpsc::channel::<()>();
-    seeds.running[leader].as_ref().unwrap().runtime.spawn(async move { work.recv() });
-    seeds.wait(other, "another leader", |_, leader| leader.is_some() && leader != leads).await;
+    let (_, leader_id) = seeds.registry(leader).await;
+    seeds.wait(other, "the leader", |_, leader| leader == leader_id).await;
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    seeds.running[leader].as_ref().unwrap().runtime.spawn(async move { released.recv() });
+    seeds.wait(other, "another leader", |_, leader| leader.is_some() && leader != leader_id).await;
     seeds.register(other, 1, 1).await;
-    drop(over);
+    drop(release);
     seeds.wait(leader, "the missed entries", |registry, _| registry.members().len() == 1).await;
 }
 
 /// Raft runs on its own thread. The core's thread is blocked for 100 ms at a time, during five election timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_sessions_keep_its_thread_busy_goes_on_leading() {
+async fn leader_with_busy_core_keeps_leading() {
     let seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
     let other = (leader + 1) % 3;
     let third = (leader + 2) % 3;
-    let (_, leads) = seeds.registry(leader).await;
-    seeds.wait(other, "the leader", |_, leader| leader == leads).await;
-    seeds.wait(third, "the leader", |_, leader| leader == leads).await;
-    let (over, work) = std::sync::mpsc::channel::<()>();
+    let (_, leader_id) = seeds.registry(leader).await;
+    seeds.wait(other, "the leader", |_, leader| leader == leader_id).await;
+    seeds.wait(third, "the leader", |_, leader| leader == leader_id).await;
+    let (release, released) = std::sync::mpsc::channel::<()>();
     let runtime = &seeds.running[leader].as_ref().unwrap().runtime;
     runtime.spawn(async move {
-        while work.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
+        while released.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
             tokio::task::yield_now().await;
         }
     });
     let clock = Clock::start();
     let until = clock.now() + raft::Options::default().election.1 * 5;
     while clock.now() < until {
-        assert_eq!(seeds.registry(other).await.1, leads);
-        assert_eq!(seeds.registry(third).await.1, leads);
-        tokio::time::sleep(LOOK_EVERY).await;
+        assert_eq!(seeds.registry(other).await.1, leader_id);
+        assert_eq!(seeds.registry(third).await.1, leader_id);
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    drop(over);
+    drop(release);
     seeds.register(other, 1, 1).await;
-    assert_eq!(seeds.registry(leader).await.1, leads);
+    assert_eq!(seeds.registry(leader).await.1, leader_id);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_life_again_is_the_same_answer_and_no_entry() {
+async fn repeated_registration_writes_no_entry() {
     let seeds = Seeds::start(5_000);
     let first = seeds.register(0, 1, 1).await;
     let epoch = seeds.registry(0).await.0.epoch();
@@ -348,15 +348,15 @@ async fn the_same_life_again_is_the_same_answer_and_no_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_seed_is_brought_up_to_date_by_a_snapshot() {
+async fn lagging_seed_catches_up_by_snapshot() {
     let mut seeds = Seeds::start(50);
     seeds.leader(0).await;
     let leader = seeds.leader(1).await;
     let late = (leader + 1) % 3;
     seeds.register(leader, 1, 1).await;
     seeds.kill(late);
-    for life in 2..=400 {
-        seeds.register(leader, 2, life).await;
+    for run_id in 2..=400 {
+        seeds.register(leader, 2, run_id).await;
     }
     seeds.restart(late).await;
     let epoch = seeds.registry(leader).await.0.epoch();
@@ -378,7 +378,7 @@ async fn many_members_restart_from_a_snapshot() {
         registering.spawn(async move {
             for number in 0..per_client {
                 let address = Address::new([127, 1, 0, 1].into(), block * per_client + number + 1);
-                let candidate = Candidate::new(address, Life(1));
+                let candidate = Candidate::new(address, RunId(1));
                 let clock = Clock::start();
                 while !matches!(handle.register(candidate.clone()).await, Some(Answer::Admitted { .. })) {
                     assert!(clock.now() < Instant::START + DEADLINE, "{address} is not admitted");
@@ -406,7 +406,7 @@ async fn many_members_restart_from_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_a_registration_times_out_and_nothing_is_written() {
+async fn registration_without_quorum_writes_nothing() {
     let mut seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
     seeds.register(leader, 1, 1).await;
@@ -415,26 +415,29 @@ async fn without_a_majority_a_registration_times_out_and_nothing_is_written() {
     seeds.kill(leader);
     seeds.kill((leader + 2) % 3);
     let address = Address::new([127, 0, 0, 9].into(), 2);
-    let candidate = Candidate::new(address, Life(1));
+    let candidate = Candidate::new(address, RunId(1));
     let answer = seeds.handle(survivor).register(candidate).await;
-    assert!(matches!(&answer, Some(Answer::Refused(refusal)) if refusal.why == Why::NoQuorum), "{answer:?}");
+    assert!(
+        matches!(&answer, Some(Answer::Rejected(rejection)) if rejection.reason == RejectReason::NoQuorum),
+        "{answer:?}"
+    );
     assert_eq!(seeds.registry(survivor).await.0.members().len(), 1);
 }
 
-async fn reason_of(ended: &mut Ended) -> String {
+async fn exit_reason(ended: &mut SeedTask) -> String {
     let ended = tokio::time::timeout(DEADLINE, ended).await.expect("the seed exits").unwrap();
     ended.expect_err("the seed exits with an error").to_string()
 }
 
 /// Two processes on up-to-date copies of one directory would both vote as the same seed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_is_started_beside_its_original_is_refused_while_that_one_answers() {
+async fn copy_of_running_seed_is_rejected() {
     let mut seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
     let original = (leader + 1) % 3;
     let other = (leader + 2) % 3;
     let copied = seeds.copy(original).await;
-    let reason = reason_of(&mut seeds.start_copy(original, copied)).await;
+    let reason = exit_reason(&mut seeds.start_copy(original, copied)).await;
     assert!(reason.contains("another running process uses the same data directory ID"), "{reason}");
     // The quorum now depends on the original, which must still vote.
     seeds.kill(leader);
@@ -445,7 +448,7 @@ async fn a_copy_that_is_started_beside_its_original_is_refused_while_that_one_an
 /// A host vanishes with its connections open, and a copy of its disk starts elsewhere. The original does not answer, so
 /// the copy takes over. When the original resumes, it exits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_takes_the_seat_of_an_original_that_does_not_answer_and_keeps_it() {
+async fn copy_replaces_unresponsive_original() {
     let mut seeds = Seeds::start(5_000);
     let leader = seeds.leader(0).await;
     let frozen = (leader + 1) % 3;
@@ -458,10 +461,10 @@ async fn a_copy_takes_the_seat_of_an_original_that_does_not_answer_and_keeps_it(
     let clock = Clock::start();
     while clock.now() < Instant::START + 3 * OLDER_RUN_TIME_MAX {
         assert!(!copy.is_finished(), "the copy exited although the original does not answer");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(thaw);
-    let reason = reason_of(&mut seeds.running[frozen].as_mut().unwrap().ended).await;
+    let reason = exit_reason(&mut seeds.running[frozen].as_mut().unwrap().task).await;
     assert!(reason.contains("is a copy of another"), "{reason}");
     assert!(!copy.is_finished());
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use coterie_common::message::{OwnRequest, OwnWish, SeedId, TagUpdate};
+use coterie_common::message::{OwnAction, OwnRequest, SeedId, TagUpdate};
 use coterie_common::{Epoch, Incarnation, MemberId, SecretKey};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
@@ -88,7 +88,7 @@ fn entry(index: u64) -> openraft::alias::EntryOf<Types> {
     let member = MemberId { address: "10.0.0.1:7000".parse().unwrap(), incarnation: Incarnation(1) };
     let update =
         TagUpdate { member, after: Epoch(index), tags: [("marker".to_owned(), "A".repeat(500))].into() };
-    let body = Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnWish::Update(update)));
+    let body = Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Update(update)));
     RaftEntry::new_normal(openraft::LogId::new(CommittedLeaderId::new(1), index), Entry::new(body))
 }
 
@@ -112,7 +112,7 @@ async fn closed_store() -> (Vec<u8>, String) {
 }
 
 /// Returns whether the store was rejected. Panics if it opened with other content, or the error is not about damage.
-async fn is_refused(opened: io::Result<Store>, expected: &str, damage: &str) -> bool {
+async fn is_rejected(opened: io::Result<Store>, expected: &str, damage: &str) -> bool {
     match opened {
         Ok(store) => {
             assert!(content(store).await == expected, "{damage}: the store opens with other content");
@@ -126,7 +126,7 @@ async fn is_refused(opened: io::Result<Store>, expected: &str, damage: &str) -> 
 }
 
 #[tokio::test]
-async fn flipped_bit_is_refused_or_harmless() {
+async fn flipped_bit_is_rejected_or_harmless() {
     let (bytes, expected) = closed_store().await;
     // Every bit of the unchecksummed start of the header, one bit of each other header byte, and a sample of the data.
     let header =
@@ -140,34 +140,34 @@ async fn flipped_bit_is_refused_or_harmless() {
         let mut damaged = bytes.clone();
         damaged[offset] ^= 1 << bit;
         let opened = Store::open_on(CachedFile::new(damaged));
-        let is_refused = is_refused(opened, &expected, &format!("bit {bit} of byte {offset}")).await;
-        refused_in_data += usize::from(is_refused && offset >= PAGE);
+        let is_rejected = is_rejected(opened, &expected, &format!("bit {bit} of byte {offset}")).await;
+        refused_in_data += usize::from(is_rejected && offset >= PAGE);
     }
     assert!(refused_in_data >= 100, "only {refused_in_data} flips hit live data");
 }
 
 #[tokio::test]
-async fn truncated_or_zeroed_file_is_refused() {
+async fn truncated_or_zeroed_file_is_rejected() {
     let (bytes, expected) = closed_store().await;
     let directory = tempfile::tempdir().unwrap();
     let open = |bytes: &[u8]| {
         std::fs::write(directory.path().join("log.redb"), bytes).unwrap();
         Store::open(directory.path())
     };
-    assert!(!is_refused(open(&bytes), &expected, "no damage").await);
-    assert!(is_refused(open(&vec![0; bytes.len()]), &expected, "all zeros").await);
+    assert!(!is_rejected(open(&bytes), &expected, "no damage").await);
+    assert!(is_rejected(open(&vec![0; bytes.len()]), &expected, "all zeros").await);
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     let lengths =
         [0, 1, 9, 64, 319, 320, used, bytes.len() - 1].into_iter().chain((0..used).step_by(PAGE / 2));
     for length in lengths {
-        let is_refused = is_refused(open(&bytes[..length]), &expected, &format!("cut at {length}")).await;
-        assert!(is_refused || length > 3 * PAGE, "{length} bytes cannot hold the log");
+        let is_rejected = is_rejected(open(&bytes[..length]), &expected, &format!("cut at {length}")).await;
+        assert!(is_rejected || length > 3 * PAGE, "{length} bytes cannot hold the log");
     }
 }
 
 /// The restarted process finds the entries of the failed commit in the page cache, and acknowledges later ones.
 #[tokio::test]
-async fn entries_of_a_failed_sync_reach_the_disk_at_the_next_start() {
+async fn restart_persists_entries_of_failed_sync() {
     let file = CachedFile::new(closed_store().await.0);
     let mut store = Store::open_on(file.clone()).unwrap();
     file.0.lock().unwrap().syncs_fail = true;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use coterie_common::codec::{decode, encode};
 use coterie_common::limits::{
-    ALL_TAGS_BYTES_MAX, ENDED_KEPT, FRAME_BYTES_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX,
-    TAG_BYTES_MAX,
+    ALL_TAGS_BYTES_MAX, FRAME_BYTES_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX, TAG_BYTES_MAX,
+    TOMBSTONES_KEPT,
 };
 use coterie_common::message::{Roster, SessionMessage, SharedRoster};
 use coterie_common::{
-    Address, Certainty, Ended, Ending, Epoch, Incarnation, Life, Member, MemberId, Message, Tags, Wire,
+    Address, Certainty, Ended, Ending, Epoch, Incarnation, Member, MemberId, Message, RunId, Tags, Wire,
     tag_bytes,
 };
 
@@ -23,14 +23,14 @@ fn id(number: usize) -> MemberId {
 
 /// Returns a roster of `members` members whose tags together reach `ALL_TAGS_BYTES_MAX`.
 fn roster(members: usize) -> SharedRoster {
-    let mut room = ALL_TAGS_BYTES_MAX;
+    let mut bytes_left = ALL_TAGS_BYTES_MAX;
     let mut member = |number: usize| {
         let tag = Tags::from([("t".to_owned(), "x".repeat(TAG_BYTES_MAX - 3))]);
-        let tags = if room >= tag_bytes(&tag) { tag } else { Tags::new() };
-        room -= tag_bytes(&tags);
+        let tags = if bytes_left >= tag_bytes(&tag) { tag } else { Tags::new() };
+        bytes_left -= tag_bytes(&tags);
         let member = Member {
             id: id(number),
-            life: Life(u64::MAX),
+            life: RunId(u64::MAX),
             wire: Wire::Native,
             tags,
             updated: Epoch(u64::MAX),
@@ -41,13 +41,13 @@ fn roster(members: usize) -> SharedRoster {
 }
 
 #[test]
-fn the_largest_view_fits_a_message_and_is_the_same_at_the_other_end() {
+fn largest_view_fits_message_and_round_trips() {
     let ended = |number: usize| Ended {
         id: id(number),
         epoch: Epoch(u64::MAX),
         how: Ending::Died(Certainty::Silent),
     };
-    let ended = (MEMBERS_MAX..MEMBERS_MAX + ENDED_KEPT).map(ended).collect();
+    let ended = (MEMBERS_MAX..MEMBERS_MAX + TOMBSTONES_KEPT).map(ended).collect();
     let whole = Message::Session(SessionMessage::Whole { roster: roster(MEMBERS_MAX), ended });
     let frames = encode(&whole, Wire::Native, id(0).address);
     assert!(
@@ -60,7 +60,7 @@ fn the_largest_view_fits_a_message_and_is_the_same_at_the_other_end() {
 }
 
 #[test]
-fn the_longest_list_for_a_program_of_another_language_fits_a_frame() {
+fn longest_json_list_fits_frame() {
     let list = Message::Session(SessionMessage::List(roster(JSON_PEER_LIST_MAX)));
     let frames = encode(&list, Wire::Json, id(0).address);
     assert!(

@@ -4,13 +4,13 @@
 
 mod consensus;
 mod damaged_store;
-mod far_apart;
 mod golden;
+mod high_latency;
 mod large;
 mod limits;
 mod registry_owner;
 mod released;
 mod slow_disks;
-mod stale;
+mod stale_evidence;
 mod store;
 mod stored;

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::registry_owner::own_registry;
+use crate::registry_owner::spawn_registry_owner;
 use bytes::Bytes;
-use coterie_common::message::{OwnRequest, OwnWish, SeedId};
+use coterie_common::message::{OwnAction, OwnRequest, SeedId};
 use coterie_common::{Address, Incarnation, MemberId, SecretKey};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
-use coterie_seed::raft::network::Carrier;
+use coterie_seed::raft::network::Transport;
 use coterie_seed::raft::{Consensus, Notice, Options, Store};
 use redb::backends::InMemoryBackend;
 use tokio::sync::{mpsc, oneshot};
@@ -59,43 +59,46 @@ impl redb::StorageBackend for SlowDisk {
 type Connected = Arc<Mutex<BTreeMap<SeedId, Consensus>>>;
 
 /// Delivers one node's Raft calls without delay, while both ends are connected.
-struct Cable(SeedId, Connected);
+struct LocalCarrier(SeedId, Connected);
 
-impl Carrier for Cable {
+impl Transport for LocalCarrier {
     fn call(&self, to: SeedId, request: Bytes) -> oneshot::Receiver<Bytes> {
         let (reply, answer) = oneshot::channel();
         let connected = self.1.lock().unwrap();
         if let (Some(other), true) = (connected.get(&to).cloned(), connected.contains_key(&self.0)) {
-            tokio::spawn(async move { reply.send(other.answer(request).await) });
+            tokio::spawn(async move { reply.send(other.handle_request(request).await) });
         }
         answer
     }
 }
 
 /// Returns an arbitrary entry.
-fn an_entry() -> Entry {
+fn any_entry() -> Entry {
     let member = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
-    Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnWish::Leave(member))))
+    Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))))
 }
 
 /// Consumes Raft's notices at once, because a leader whose core does not consume them transfers leadership. Returns the
 /// leader changes.
-fn leaders_told(mut notices: mpsc::Receiver<Notice>) -> mpsc::UnboundedReceiver<Option<SeedId>> {
-    let (telling, told) = mpsc::unbounded_channel();
+fn watch_leaders(mut notices: mpsc::Receiver<Notice>) -> mpsc::UnboundedReceiver<Option<SeedId>> {
+    let (sender, receiver) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Some(notice) = notices.recv().await {
             match notice {
-                Notice::Leader(leader, _) => drop(telling.send(leader)),
-                Notice::Pulse(felt) => drop(felt.send(())),
+                Notice::Leader(leader, _) => drop(sender.send(leader)),
+                Notice::Watchdog(ack) => drop(ack.send(())),
                 _ => {}
             }
         }
     });
-    told
+    receiver
 }
 
 /// Waits until the node knows of a leader other than `than`.
-async fn other_leader(leaders: &mut mpsc::UnboundedReceiver<Option<SeedId>>, than: Option<SeedId>) -> SeedId {
+async fn wait_for_other_leader(
+    leaders: &mut mpsc::UnboundedReceiver<Option<SeedId>>,
+    than: Option<SeedId>,
+) -> SeedId {
     let found = async {
         loop {
             match leaders.recv().await.expect("Raft is running") {
@@ -108,37 +111,37 @@ async fn other_leader(leaders: &mut mpsc::UnboundedReceiver<Option<SeedId>>, tha
 }
 
 #[tokio::test]
-async fn a_leader_is_elected_and_stays_though_each_write_takes_half_a_second() {
+async fn slow_disks_elect_and_keep_leader() {
     let connected = Connected::default();
-    let pace = Arc::new(AtomicU64::new(0));
+    let sync_ms = Arc::new(AtomicU64::new(0));
     let seeds: Vec<SeedId> = (0..3).map(SeedId).collect();
     let mut all_leaders = BTreeMap::new();
     let mut all_applied = BTreeMap::new();
     for seed in &seeds {
-        let store = Store::open_on(SlowDisk(InMemoryBackend::new(), Arc::clone(&pace))).unwrap();
+        let store = Store::open_on(SlowDisk(InMemoryBackend::new(), Arc::clone(&sync_ms))).unwrap();
         let (notices, noticed) = mpsc::channel(64);
-        let cable = Arc::new(Cable(*seed, Arc::clone(&connected)));
+        let cable = Arc::new(LocalCarrier(*seed, Arc::clone(&connected)));
         let start = (*seed, &Options::default());
-        let (owner, applied) = own_registry(&store);
+        let (owner, applied) = spawn_registry_owner(&store);
         let log = Consensus::start(start, store, owner, cable, Some(seeds.clone()), notices).await.unwrap();
         all_applied.insert(*seed, applied);
         connected.lock().unwrap().insert(*seed, log);
-        all_leaders.insert(*seed, leaders_told(noticed));
+        all_leaders.insert(*seed, watch_leaders(noticed));
     }
-    let first = other_leader(all_leaders.get_mut(&seeds[0]).unwrap(), None).await;
-    pace.store(500, Ordering::Relaxed);
+    let first = wait_for_other_leader(all_leaders.get_mut(&seeds[0]).unwrap(), None).await;
+    sync_ms.store(500, Ordering::Relaxed);
     connected.lock().unwrap().remove(&first);
     all_leaders.remove(&first);
     let mut leaders = all_leaders.into_values().next().unwrap();
-    let second = other_leader(&mut leaders, Some(first)).await;
+    let second = wait_for_other_leader(&mut leaders, Some(first)).await;
     assert_ne!(first, second);
     // Slow writes must not block heartbeats.
-    pace.store(FAR_TOO_SLOW, Ordering::Relaxed);
+    sync_ms.store(FAR_TOO_SLOW, Ordering::Relaxed);
     let log = connected.lock().unwrap().get(&second).cloned().unwrap();
     let applied = all_applied.get_mut(&second).unwrap();
     for _ in 0..ENTRIES {
         let before = *applied.borrow_and_update();
-        log.propose(vec![an_entry()]);
+        log.propose(vec![any_entry()]);
         timeout(DEADLINE, applied.wait_for(|now| *now > before))
             .await
             .expect("the entry is committed")

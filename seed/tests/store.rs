@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::registry_owner::own_registry;
+use crate::registry_owner::spawn_registry_owner;
 use coterie_common::message::SeedId;
 use coterie_seed::core::Registry;
 use coterie_seed::raft::machine::Machine;
@@ -20,20 +20,20 @@ impl StoreBuilder<Types, Store, Machine, tempfile::TempDir> for Builder {
     async fn build(&self) -> Result<(tempfile::TempDir, Store, Machine), StorageError<Types>> {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path()).unwrap();
-        let machine = Machine::new(own_registry(&store).0, store.clone()).unwrap();
+        let machine = Machine::new(spawn_registry_owner(&store).0, store.clone()).unwrap();
         Ok((directory, store, machine))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_conforms_to_what_openraft_expects() {
+async fn store_passes_openraft_suite() {
     Suite::test_all(Builder).await.unwrap();
 }
 
 /// The directory ID never changes. The seed ID is fixed once the log has begun, because until then the operator may
 /// correct the seed list.
 #[tokio::test]
-async fn a_directory_keeps_the_identity_it_was_given_first() {
+async fn directory_keeps_first_identity() {
     let directory = tempfile::tempdir().unwrap();
     let identity = |id| {
         let fresh = Identity { id: SeedId(id), directory_id: 70 + id };
@@ -47,7 +47,7 @@ async fn a_directory_keeps_the_identity_it_was_given_first() {
         use openraft::storage::RaftStateMachine;
         // This is the state after a seed is killed between writing a snapshot and writing the matching log.
         let store = Store::open(directory.path()).unwrap();
-        let mut machine = Machine::new(own_registry(&store).0, store.clone()).unwrap();
+        let mut machine = Machine::new(spawn_registry_owner(&store).0, store.clone()).unwrap();
         let registry = coterie_common::codec::to_bytes(&with_one_member());
         machine.install_snapshot(&snapshot_up_to(2), registry).await.unwrap();
     }
@@ -55,7 +55,7 @@ async fn a_directory_keeps_the_identity_it_was_given_first() {
 }
 
 #[test]
-fn a_second_seed_on_the_same_directory_is_refused() {
+fn locked_directory_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let _first = Store::open(directory.path()).unwrap();
     let error = Store::open(directory.path()).err().map(|e| e.to_string());
@@ -63,7 +63,7 @@ fn a_second_seed_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn a_torn_file_is_refused_rather_than_read() {
+fn torn_file_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     drop(Store::open(directory.path()).unwrap());
     let file = directory.path().join("log.redb");
@@ -124,7 +124,7 @@ impl redb::StorageBackend for Disk {
 }
 
 #[tokio::test]
-async fn after_a_failed_write_everything_that_follows_fails_and_what_was_written_is_there() {
+async fn failed_write_poisons_store_and_keeps_data() {
     use openraft::storage::RaftLogStorage;
     use openraft::vote::RaftVote;
     type Vote = openraft::alias::VoteOf<Types>;
@@ -146,30 +146,31 @@ async fn after_a_failed_write_everything_that_follows_fails_and_what_was_written
 
 /// A seed that has only a snapshot must not count as empty, because two such seeds could bootstrap a new cluster.
 #[tokio::test]
-async fn a_received_snapshot_is_history() {
+async fn received_snapshot_counts_as_history() {
     use coterie_common::codec::to_bytes;
-    use coterie_common::message::{ClusterId, Seat};
+    use coterie_common::message::{ClusterId, SeedRecord};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
     use openraft::storage::RaftStateMachine;
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path()).unwrap();
-    let mut machine = Machine::new(own_registry(&store).0, store.clone()).unwrap();
+    let mut machine = Machine::new(spawn_registry_owner(&store).0, store.clone()).unwrap();
     assert_eq!(store.history(), None);
     let mut registry = Registry::default();
-    let record = Seat { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
-    let found = Body::Found { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), record)].into() };
-    registry.apply(1, &Entry::new(found));
+    let record = SeedRecord { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
+    let bootstrap = Body::Bootstrap { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), record)].into() };
+    registry.apply(1, &Entry::new(bootstrap));
     machine.install_snapshot(&snapshot_up_to(1), to_bytes(&registry)).await.unwrap();
     let history = store.history().unwrap();
-    let seat = Seat { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
-    assert_eq!((history.cluster, history.seats), (ClusterId([3; 16]), [(SeedId(0), seat)].into()));
+    let expected_record =
+        SeedRecord { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
+    assert_eq!((history.cluster, history.seeds), (ClusterId([3; 16]), [(SeedId(0), expected_record)].into()));
     // The snapshot was acknowledged, so it must count even if the seed is killed before its log catches up.
-    let has = |store: &Store| store.directory_state((1, 1));
-    assert_eq!((has(&store).last.index, has(&store).committed.index), (1, 1));
+    let state = |store: &Store| store.directory_state((1, 1));
+    assert_eq!((state(&store).last.index, state(&store).committed.index), (1, 1));
     drop((machine, store));
     let store = Store::open(directory.path()).unwrap();
-    assert_eq!((has(&store).last.index, has(&store).committed.index), (1, 1));
+    assert_eq!((state(&store).last.index, state(&store).committed.index), (1, 1));
 }
 
 /// Returns the metadata of a snapshot whose last entry has `index`.
@@ -181,20 +182,20 @@ fn snapshot_up_to(index: u64) -> openraft::alias::SnapshotMetaOf<Types> {
 
 /// Returns a registry with one seed and one member, applied up to entry 2.
 fn with_one_member() -> Registry {
-    use coterie_common::message::{BallotId, Candidate, ClusterId, Seat, Subject, Vote};
-    use coterie_common::{Finding, Incarnation, Life};
+    use coterie_common::message::{BallotId, Candidate, ClusterId, SeedRecord, Subject, Vote};
+    use coterie_common::{Finding, Incarnation, RunId};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
     let mut registry = Registry::default();
-    registry.set_seeds(0, vec![[SeedId(0)].into()]);
-    let record = Seat { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
-    let found = Body::Found { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), record)].into() };
-    registry.apply(1, &Entry::new(found));
+    registry.set_voter_sets(0, vec![[SeedId(0)].into()]);
+    let record = SeedRecord { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
+    let bootstrap = Body::Bootstrap { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), record)].into() };
+    registry.apply(1, &Entry::new(bootstrap));
     let address = "10.0.0.2:6001".parse().unwrap();
-    let life = Life(1);
+    let run_id = RunId(1);
     let replaces = Incarnation::NONE;
     let ballot = BallotId { term: 1, number: 1 };
-    let candidate = Candidate::new(address, life);
+    let candidate = Candidate::new(address, run_id);
     let subject = Subject::admission(&candidate, replaces);
     let votes = vec![Vote::new(SeedId(0), ballot, subject, Finding::Alive)];
     registry.apply(2, &Entry::new(Body::Join { ballot, candidate, replaces, votes }));
@@ -204,23 +205,23 @@ fn with_one_member() -> Registry {
 
 /// A snapshot is input from another seed. The store rejects one that no log could produce, and keeps none of it.
 #[tokio::test]
-async fn a_snapshot_that_no_log_makes_is_refused() {
+async fn inconsistent_snapshot_is_rejected() {
     use coterie_common::codec::to_bytes;
     use openraft::storage::RaftStateMachine;
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path()).unwrap();
-    let mut machine = Machine::new(own_registry(&store).0, store.clone()).unwrap();
+    let mut machine = Machine::new(spawn_registry_owner(&store).0, store.clone()).unwrap();
     let mut short = Registry::default();
     short.skip(5);
     let mut torn = with_one_member();
     torn.skip(1);
-    let refused = [
+    let rejected = [
         (9, to_bytes(&short), "the snapshot's metadata ends at entry 9, but its data ends at entry 5"),
         (1, to_bytes(&torn), "inconsistent snapshot: epoch 2 is ahead of the last applied entry 1"),
     ];
-    for (index, bytes, why) in refused {
+    for (index, bytes, reason) in rejected {
         let error = machine.install_snapshot(&snapshot_up_to(index), bytes).await.unwrap_err();
-        assert_eq!((error.kind(), error.to_string().as_str()), (io::ErrorKind::InvalidData, why));
+        assert_eq!((error.kind(), error.to_string().as_str()), (io::ErrorKind::InvalidData, reason));
     }
     let noise = machine.install_snapshot(&snapshot_up_to(5), vec![0xff; 40]).await.unwrap_err();
     assert_eq!(noise.kind(), io::ErrorKind::InvalidData);
@@ -228,10 +229,10 @@ async fn a_snapshot_that_no_log_makes_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_sent_at_once_is_limited_by_bytes() {
+async fn replication_batch_is_limited_by_bytes() {
     use coterie_common::limits::APPEND_BYTES_MAX;
-    use coterie_common::message::{BallotId, Candidate, OwnRequest, OwnWish, TagUpdate};
-    use coterie_common::{Epoch, Incarnation, Life, MemberId, SecretKey, Tags};
+    use coterie_common::message::{BallotId, Candidate, OwnAction, OwnRequest, TagUpdate};
+    use coterie_common::{Epoch, Incarnation, MemberId, RunId, SecretKey, Tags};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
     use openraft::entry::RaftEntry;
@@ -243,12 +244,12 @@ async fn what_is_sent_at_once_is_limited_by_bytes() {
     let tags = || Tags::from([("t".to_owned(), "x".repeat(TAG_BYTES))]);
     let member = MemberId { address: "10.0.0.1:7000".parse().unwrap(), incarnation: Incarnation(1) };
     let update = |index| {
-        let wish = OwnWish::Update(TagUpdate { member, after: Epoch(index), tags: tags() });
-        Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), wish))
+        let request = OwnAction::Update(TagUpdate { member, after: Epoch(index), tags: tags() });
+        Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), request))
     };
     let join = |index: u64| Body::Join {
         ballot: BallotId { term: 1, number: index },
-        candidate: Candidate { tags: tags(), ..Candidate::new(member.address, Life(index)) },
+        candidate: Candidate { tags: tags(), ..Candidate::new(member.address, RunId(index)) },
         replaces: Incarnation::NONE,
         votes: Vec::new(),
     };
@@ -270,7 +271,7 @@ async fn what_is_sent_at_once_is_limited_by_bytes() {
 
 /// Regression test: a full disk at the first start left a zeroed file, and the seed could never start again.
 #[tokio::test]
-async fn what_a_full_disk_left_half_made_does_not_keep_a_seed_from_starting() {
+async fn half_created_store_does_not_block_start() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("log.redb.new"), vec![0; 1_056_768]).unwrap();
     let identity = Identity { id: SeedId(3), directory_id: 77 };

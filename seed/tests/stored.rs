@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use coterie_common::codec::{from_own_bytes, to_bytes};
-use coterie_common::line::hex;
+use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::log_event::hex;
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnRequest, OwnWish, Revocation, Revoked, Seat, SeedId,
-    Stages, Subject, TagUpdate, Vote,
+    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnAction, OwnRequest, Revocation, Revoked, SeedId,
+    SeedRecord, Stages, Subject, TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, Epoch, Finding, HostEvidence, Incarnation, Life, MemberId, SecretKey, SeedKey, Timestamp, Token,
-    Wire,
+    Address, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey, Timestamp,
+    Token, Wire,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
@@ -33,8 +33,8 @@ fn id(port: u16) -> MemberId {
     MemberId { address: at(port), incarnation: Incarnation(u64::from(port)) }
 }
 
-fn own(wish: OwnWish) -> Body {
-    Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), wish))
+fn own_request(request: OwnAction) -> Body {
+    Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), request))
 }
 
 /// Returns at least one entry of each kind.
@@ -49,7 +49,7 @@ fn entries() -> Vec<Entry> {
         signature: None,
     };
     let address = at(6001);
-    let life = Life(7);
+    let run_id = RunId(7);
     let replaces = Incarnation(2);
     let tags = BTreeMap::from([("zone".to_owned(), "b".to_owned())]);
     let stages = Stages {
@@ -59,15 +59,15 @@ fn entries() -> Vec<Entry> {
         carried: Timestamp::from_micros(3),
         proposed: Timestamp::from_micros(4),
     };
-    let record = Seat { address: "s1:5001".to_owned(), directory_id: Some(77), key: None };
+    let record = SeedRecord { address: "s1:5001".to_owned(), directory_id: Some(77), key: None };
     let token = Token::signed(&SecretKey::from_bytes([1; 32]), 9, Timestamp::from_micros(5), 3);
     let token = Some(Box::new(token));
     let candidate =
-        Candidate { wire: Wire::Json, tags: tags.clone(), token, ..Candidate::new(address, life) };
+        Candidate { wire: Wire::Json, tags: tags.clone(), token, ..Candidate::new(address, run_id) };
     let secret = |number| SecretKey::from_bytes([number; 32]);
     let key = secret(1).public();
     let bodies = vec![
-        Body::Found { cluster: ClusterId([0xab; 16]), seeds: BTreeMap::from([(SeedId(1), record)]) },
+        Body::Bootstrap { cluster: ClusterId([0xab; 16]), seeds: BTreeMap::from([(SeedId(1), record)]) },
         Body::SeedDirectory { seed: SeedId(1), directory_id: 77 },
         Body::SeedAdd { address: "s4:5004".to_owned(), key: Some(key), replaces: Some(SeedId(3)) },
         Body::SeedRemove(SeedId(3)),
@@ -77,20 +77,20 @@ fn entries() -> Vec<Entry> {
             replaces,
             votes: vec![vote(Subject::admission(&candidate, replaces))],
         },
-        own(OwnWish::Leave(id(6001))),
+        own_request(OwnAction::Leave(id(6001))),
         Body::Deaths(vec![DeathRecord {
             dead: id(6001),
             ballot,
             votes: vec![vote(Subject::Death(id(6001)))],
-            found: BTreeMap::from([(SeedId(1), Timestamp::from_micros(3))]),
+            found_at: BTreeMap::from([(SeedId(1), Timestamp::from_micros(3))]),
             cause: Cause::Absent,
             reporter: Some(at(6002)),
             jurors: vec![JurorVote { juror: id(6003), dead: true, at: Timestamp::from_micros(1) }],
             stages,
         }]),
-        own(OwnWish::Update(TagUpdate { member: id(6001), after: Epoch(7), tags })),
-        Body::SeedKey { seed: SeedId(1), change: SeedKey::from(secret(1)).exchanged(secret(2)).changes[0] },
-        Body::Close(BTreeMap::from([(SeedId(1), key)])),
+        own_request(OwnAction::Update(TagUpdate { member: id(6001), after: Epoch(7), tags })),
+        Body::SeedKey { seed: SeedId(1), change: SeedKey::from(secret(1)).rotated(secret(2)).changes[0] },
+        Body::Secure(BTreeMap::from([(SeedId(1), key)])),
         Body::Revoke(Revocation::new(
             ClusterId([0xab; 16]),
             &secret(1),
@@ -103,7 +103,7 @@ fn entries() -> Vec<Entry> {
 }
 
 #[test]
-fn every_entry_has_the_bytes_that_it_had() {
+fn entry_encoding_is_unchanged() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/entries.txt");
     let released = std::fs::read_to_string(path).unwrap();
     assert_eq!(entries().len(), released.lines().count());
@@ -112,10 +112,10 @@ fn every_entry_has_the_bytes_that_it_had() {
         let (name, released_bytes) = line.split_once(' ').unwrap();
         let bytes = to_bytes(entry);
         assert_eq!(hex(&bytes), released_bytes, "the released encoding of {name} has changed");
-        assert_eq!(&from_own_bytes::<Entry>(&bytes).unwrap(), entry, "the entry round-trips");
+        assert_eq!(&from_trusted_bytes::<Entry>(&bytes).unwrap(), entry, "the entry round-trips");
     }
     // Every kind of entry must have released bytes. The error for an unknown variant reveals the number of kinds.
-    let unknown = from_own_bytes::<Entry>(&[1, 0, 250]).unwrap_err().to_string();
+    let unknown = from_trusted_bytes::<Entry>(&[1, 0, 250]).unwrap_err().to_string();
     let (_, count) = unknown.rsplit_once("i < ").unwrap();
     let count: usize = count.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap();
     let kinds: BTreeSet<&str> = released.lines().filter_map(|line| line.split(' ').next()).collect();
@@ -133,27 +133,27 @@ fn registry() -> Registry {
         host: HostEvidence::Answers,
         signature: None,
     };
-    let join = |port, life| {
-        let candidate = Candidate::new(at(port), life);
+    let join = |port, run_id| {
+        let candidate = Candidate::new(at(port), run_id);
         let replaces = Incarnation(0);
         let subject = Subject::admission(&candidate, replaces);
         Body::Join { ballot, candidate, replaces, votes: vec![vote(subject, Finding::Alive)] }
     };
     let member = |port, incarnation| MemberId { address: at(port), incarnation: Incarnation(incarnation) };
-    let record = Seat { address: "s0:5000".to_owned(), directory_id: Some(77), key: None };
+    let record = SeedRecord { address: "s0:5000".to_owned(), directory_id: Some(77), key: None };
     let tags = BTreeMap::from([("zone".to_owned(), "b".to_owned())]);
     let bodies = [
-        Body::Found { cluster: ClusterId([0xab; 16]), seeds: BTreeMap::from([(SeedId(0), record)]) },
-        join(6001, Life(7)),
-        join(6002, Life(8)),
-        join(6003, Life(9)),
-        own(OwnWish::Update(TagUpdate { member: member(6001, 2), after: Epoch(2), tags })),
-        own(OwnWish::Leave(member(6002, 3))),
+        Body::Bootstrap { cluster: ClusterId([0xab; 16]), seeds: BTreeMap::from([(SeedId(0), record)]) },
+        join(6001, RunId(7)),
+        join(6002, RunId(8)),
+        join(6003, RunId(9)),
+        own_request(OwnAction::Update(TagUpdate { member: member(6001, 2), after: Epoch(2), tags })),
+        own_request(OwnAction::Leave(member(6002, 3))),
         Body::Deaths(vec![DeathRecord {
             dead: member(6003, 4),
             ballot,
             votes: vec![vote(Subject::Death(member(6003, 4)), Finding::Refused)],
-            found: BTreeMap::from([(SeedId(1), Timestamp::from_micros(3))]),
+            found_at: BTreeMap::from([(SeedId(1), Timestamp::from_micros(3))]),
             cause: Cause::ConnectionLost,
             reporter: Some(at(6001)),
             jurors: vec![],
@@ -162,19 +162,19 @@ fn registry() -> Registry {
         Body::SeedAdd { address: "s1:5001".to_owned(), key: None, replaces: None },
     ];
     let mut registry = Registry::default();
-    registry.set_seeds(0, vec![BTreeSet::from([SeedId(0)])]);
+    registry.set_voter_sets(0, vec![BTreeSet::from([SeedId(0)])]);
     for (index, body) in (1..).zip(bodies) {
         let outcome = registry.apply(index, &Entry::new(body));
-        assert!(!matches!(outcome.applied, Applied::Refused(_)), "{index}: {outcome:?}");
+        assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     registry
 }
 
 #[test]
-fn a_snapshot_has_the_bytes_that_it_had() {
+fn snapshot_encoding_is_unchanged() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/registry.txt");
     let bytes = to_bytes(&registry());
-    assert_eq!(from_own_bytes::<Registry>(&bytes).unwrap(), registry(), "the registry round-trips");
+    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry(), "the registry round-trips");
     let released = std::fs::read_to_string(path).unwrap().replace('\n', "");
     assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
@@ -188,15 +188,15 @@ fn copy_of(name: &str) -> tempfile::TempDir {
 
 /// A single seed wrote this store. A peer joined, left, joined again and was killed.
 #[tokio::test]
-async fn a_store_of_each_format_is_opened() {
+async fn released_store_formats_open() {
     let directory = copy_of("format-5.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let identity = store.identity(Identity { id: SeedId(9), directory_id: 9 }).unwrap();
     assert_eq!(identity.id, SeedId(0));
     assert_eq!(store.begin_run().unwrap(), 2, "the store has recorded one earlier run");
     let history = store.history().unwrap();
-    let (_, seat) = history.seat_at("127.0.0.1:5911").unwrap();
-    assert_eq!(seat.directory_id, Some(identity.directory_id));
+    let (_, record) = history.seed_at("127.0.0.1:5911").unwrap();
+    assert_eq!(record.directory_id, Some(identity.directory_id));
     let vote = store.read_vote().await.unwrap().unwrap();
     assert!(vote.leader_id.term > 0 && vote.committed, "{vote}");
     let last = store.directory_state((2, 1)).last.index;
@@ -227,19 +227,19 @@ fn set_format(directory: &Path, format: Option<&[u8]>) {
 }
 
 #[test]
-fn a_store_of_another_format_is_refused_by_name_and_left_as_it_is() {
+fn other_store_format_is_rejected_untouched() {
     let directory = copy_of("format-5.redb");
-    let refused = || Store::open(directory.path()).err().map(|error| error.to_string());
+    let open_error = || Store::open(directory.path()).err().map(|error| error.to_string());
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
-        refused().as_deref(),
+        open_error().as_deref(),
         Some("the store has format 1, but this program supports format 5; run the release that wrote it")
     );
     set_format(directory.path(), None);
     assert_eq!(
-        refused().as_deref(),
+        open_error().as_deref(),
         Some("the store has no format version, so it predates the first release")
     );
     set_format(directory.path(), Some(&to_bytes(&5_u32)));
-    assert_eq!(refused(), None, "the rejected opens left the store intact");
+    assert_eq!(open_error(), None, "the rejected opens left the store intact");
 }

@@ -21,13 +21,13 @@ use coterie_local_cluster::process::STOP_TIME_MAX;
 ///
 /// New writes are sent while earlier ones are pending. A write that was forwarded to the dead leader is answered only
 /// after seven seconds, long after a new leader is elected.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `rounds` rounds on `servers` etcd servers. Each round kills or pauses the leader and then restarts it.
 pub(crate) fn failover(
     directory: &Path,
     servers: usize,
-    stops: bool,
+    pauses: bool,
     rounds: usize,
 ) -> Result<Vec<Duration>, Failure> {
     let mut clients = free(Ipv4Addr::LOCALHOST.into(), 2 * servers)?;
@@ -37,11 +37,11 @@ pub(crate) fn failover(
     let mut times = Vec::new();
     for _ in 0..rounds {
         (0..servers).try_for_each(|server| etcd.write(server, Clock::start()).map(drop))?;
-        let leader = logs::until("a leader", || (0..servers).find(|server| etcd.leads(*server)));
+        let leader = logs::poll_until("a leader", || (0..servers).find(|server| etcd.is_leader(*server)));
         let leader = leader.map_err(Failure::running)?;
         let process = &mut processes[leader];
         let clock = Clock::start();
-        if stops {
+        if pauses {
             process.pause();
         } else {
             process.kill();
@@ -76,8 +76,8 @@ impl Etcd<'_> {
         super::start(&mut command, &self.directory.join(format!("etcd_{server}.txt")))
     }
 
-    fn leads(&self, server: usize) -> bool {
-        let status = ask(self.clients[server], "maintenance/status", "{}");
+    fn is_leader(&self, server: usize) -> bool {
+        let status = post(self.clients[server], "maintenance/status", "{}");
         status.is_some_and(|status| status["leader"] == status["header"]["member_id"])
     }
 
@@ -85,10 +85,10 @@ impl Etcd<'_> {
     fn write(&self, server: usize, clock: Clock) -> Result<Instant, Failure> {
         let server = self.clients[server];
         let (done, written) = mpsc::channel();
-        logs::until("a write", || {
+        logs::poll_until("a write", || {
             let done = done.clone();
             std::thread::spawn(move || {
-                ask(server, "kv/put", r#"{"key":"aw=="}"#).map(|_| done.send(clock.now()))
+                post(server, "kv/put", r#"{"key":"aw=="}"#).map(|_| done.send(clock.now()))
             });
             written.try_recv().ok()
         })
@@ -97,9 +97,9 @@ impl Etcd<'_> {
 }
 
 /// Sends a request to a server's JSON gateway. Returns `None` on a timeout or an error.
-fn ask(server: Address, path: &str, body: &str) -> Option<Value> {
+fn post(server: Address, path: &str, body: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(server.socket()).ok()?;
-    stream.set_read_timeout(Some(ANSWERS_WITHIN)).ok()?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT)).ok()?;
     let request = format!("POST /v3/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).ok()?;
     let mut answer = String::new();

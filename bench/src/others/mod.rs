@@ -12,18 +12,18 @@ use std::time::Duration;
 use clap::Args;
 use coterie_common::net::Failure;
 
-use super::{Figures, Results, in_directory};
+use super::{Results, Series, in_directory};
 use coterie_local_cluster::NodeProcess;
 
 /// Command-line options for the comparison with another system.
 #[derive(Args, Clone, Copy, Debug)]
-pub(super) struct OthersArgs {
+pub(super) struct CompareArgs {
     /// Rounds to run against the other system if it is on the PATH; each takes seconds, and 0 skips the comparison
     #[arg(long, value_name = "ROUNDS", default_value_t = 5)]
     compare: usize,
 }
 
-impl OthersArgs {
+impl CompareArgs {
     /// Measures `program` if it is on the `PATH`, and adds its times and their ratio to `ours` to `results`.
     ///
     /// `measure` receives a temporary directory and the number of rounds.
@@ -31,7 +31,7 @@ impl OthersArgs {
         self,
         results: &mut Results,
         program: &str,
-        ours: &Figures,
+        ours: &Series,
         measure: impl FnOnce(&Path, usize) -> Result<Vec<Duration>, Failure>,
     ) -> Result<(), Failure> {
         if self.compare == 0 {
@@ -39,10 +39,10 @@ impl OthersArgs {
         }
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
-            results.say(format_args!("{program} is not on the PATH; skipping the comparison"));
+            results.print_line(format_args!("{program} is not on the PATH; skipping the comparison"));
             return Ok(());
         }
-        let theirs = Figures::new(in_directory(None, |directory| {
+        let theirs = Series::new(in_directory(None, |directory| {
             std::fs::create_dir_all(directory)?;
             measure(directory, self.compare).map_err(|problem| {
                 Failure::running(format!("{program}: {problem}; its logs are in {}", directory.display()))

@@ -23,7 +23,7 @@ use coterie_local_cluster::{NodeProcess, Tail};
 pub(crate) fn detect(
     directory: &Path,
     agents: usize,
-    stops: bool,
+    pauses: bool,
     rounds: usize,
 ) -> Result<Vec<Duration>, Failure> {
     let mut gossip = free(Ipv4Addr::LOCALHOST.into(), 2 * agents)?;
@@ -34,24 +34,24 @@ pub(crate) fn detect(
     let mut processes = Vec::new();
     for agent in 0..agents {
         processes.push(serf.start(agent, agent)?);
-        serf.until_told("EventMemberJoin", agent, 0..=agent)?;
+        serf.wait_for_event("EventMemberJoin", agent, 0..=agent)?;
     }
     let mut times = Vec::new();
     for _ in 0..rounds {
         let victim = rand::random_range(0..agents);
         let process = &mut processes[victim];
         let clock = Clock::start();
-        if stops {
+        if pauses {
             process.pause();
         } else {
             process.kill();
         }
-        serf.until_told("EventMemberFailed", victim, (0..agents).filter(|agent| *agent != victim))?;
+        serf.wait_for_event("EventMemberFailed", victim, (0..agents).filter(|agent| *agent != victim))?;
         times.push(clock.now().since(Instant::START));
         process.kill();
         process.wait_or_kill(STOP_TIME_MAX);
         *process = serf.start(victim, agents)?;
-        serf.until_told("EventMemberJoin", victim, 0..agents)?;
+        serf.wait_for_event("EventMemberJoin", victim, 0..agents)?;
     }
     Ok(times)
 }
@@ -77,7 +77,7 @@ impl Serf {
     }
 
     /// Waits until each agent in `by` has logged `event` for the agent `about`.
-    fn until_told(
+    fn wait_for_event(
         &mut self,
         event: &str,
         about: usize,
@@ -85,7 +85,7 @@ impl Serf {
     ) -> Result<(), Failure> {
         let words = format!("{event}: agent{about} ");
         let mut unaware = by.collect::<BTreeSet<usize>>();
-        logs::until(words.trim_end(), || {
+        logs::poll_until(words.trim_end(), || {
             unaware.retain(|agent| !self.tails[*agent].lines().iter().any(|line| line.contains(&words)));
             unaware.is_empty().then_some(())
         })

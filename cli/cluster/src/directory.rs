@@ -9,8 +9,8 @@ use coterie_common::address::file_name_part;
 use coterie_common::clock::wall;
 use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
-use coterie_common::net::journal::file_name;
-use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, make_key, read_key};
+use coterie_common::net::event_log::file_name;
+use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, read_key};
 use coterie_common::net::platform::private_file;
 use coterie_common::net::token_file::write_token;
 use coterie_common::{Address, PublicKey, Role, Token};
@@ -25,7 +25,7 @@ const HTTP_TOKEN: &str = "http.token";
 const LOGS: &str = "outputfile_{role}_{port}.txt";
 
 /// The validity of the generated join token: ten years, so that it never expires in practice.
-const FOR_GOOD: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const TOKEN_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// One node's entry in `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,13 +78,13 @@ pub struct Directory {
 
 impl Directory {
     /// Creates the directory if necessary and locks it. If `fresh` is set, deletes the earlier cluster's files.
-    pub fn take(path: &Path, fresh: bool) -> io::Result<Self> {
+    pub fn open(path: &Path, fresh: bool) -> io::Result<Self> {
         let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
         fs::create_dir_all(path).map_err(named)?;
         let path = &path.canonicalize().map_err(named)?;
         let lock = lock(&path.join(LOCK)).map_err(named)?;
         let mut directory = Directory { path: path.clone(), nodes: Vec::new(), _lock: lock };
-        directory.nodes = records_in(path).map_err(named)?;
+        directory.nodes = read_records(path).map_err(named)?;
         if directory.nodes.is_empty() && path.join(SEEDS).exists() {
             let problem =
                 format!("would overwrite a {SEEDS} that `coterie up` did not create; use another --dir");
@@ -102,7 +102,7 @@ impl Directory {
     }
 
     /// Returns the path of the file with the address at which `coterie up` accepts commands from the web page.
-    pub fn orders(&self) -> PathBuf {
+    pub fn orders_path(&self) -> PathBuf {
         self.path.join(ORDERS)
     }
 
@@ -113,24 +113,25 @@ impl Directory {
 
     /// Generates a seed's key and writes it to the seed's default key file.
     pub(super) fn make_key(&self, seed: Address) -> io::Result<PublicKey> {
-        make_key(&self.key_of(seed)).map_err(|failure| io::Error::other(failure.to_string()))
+        generate_key(&self.key_path(seed)).map_err(|failure| io::Error::other(failure.to_string()))
     }
 
     /// Writes a join token, signed by `seed`, that admits every peer of this cluster.
     pub(super) fn make_token(&self, seed: Address) -> io::Result<()> {
         let failed = |failure: Failure| io::Error::other(failure.to_string());
-        let key = read_key(&self.key_of(seed)).map_err(failed)?;
-        let token = Token::signed(&key.secret, rand::random(), wall().after(FOR_GOOD), MEMBERS_MAX as u32);
-        write_token(&self.token(), &token).map_err(failed)
+        let key = read_key(&self.key_path(seed)).map_err(failed)?;
+        let token =
+            Token::signed(&key.secret, rand::random(), wall().after(TOKEN_VALIDITY), MEMBERS_MAX as u32);
+        write_token(&self.token_path(), &token).map_err(failed)
     }
 
     /// Returns the path of the join token. The file exists only in a secure cluster.
-    pub(super) fn token(&self) -> PathBuf {
+    pub(super) fn token_path(&self) -> PathBuf {
         self.path.join(TOKEN)
     }
 
     /// Returns the path of the token that HTTP writes need in a secure cluster. Creates the file if it does not exist.
-    pub(super) fn http_token(&self) -> io::Result<PathBuf> {
+    pub(super) fn http_token_path(&self) -> io::Result<PathBuf> {
         let file = self.path.join(HTTP_TOKEN);
         match private_file(&file) {
             Ok(mut new) => writeln!(new, "{:032x}", rand::random::<u128>())?,
@@ -140,12 +141,12 @@ impl Directory {
         Ok(file)
     }
 
-    fn key_of(&self, seed: Address) -> PathBuf {
+    fn key_path(&self, seed: Address) -> PathBuf {
         self.path.join(key_file_of(SEED_KEY_FILE, &seed.ip().to_string(), seed.port()))
     }
 
     /// Builds the record for a new node at `address`.
-    pub fn record(&self, role: Role, address: Address) -> NodeRecord {
+    pub fn new_record(&self, role: Role, address: Address) -> NodeRecord {
         record_in(&self.path, role, address)
     }
 
@@ -171,21 +172,21 @@ impl Directory {
     /// Removes the files that the cluster created, and no others.
     fn clear(&mut self) -> io::Result<()> {
         for node in std::mem::take(&mut self.nodes) {
-            remove(fs::remove_file(&node.log))?;
-            remove(fs::remove_file(stderr_of(&node)))?;
+            ignore_not_found(fs::remove_file(&node.log))?;
+            ignore_not_found(fs::remove_file(stderr_path(&node)))?;
             if let Some(data) = node.data {
-                remove(fs::remove_file(data.join("log.redb")))?;
+                ignore_not_found(fs::remove_file(data.join("log.redb")))?;
                 // This fails if the directory has other files, which must stay.
                 let _ = fs::remove_dir(&data);
             }
-            remove(fs::remove_file(self.key_of(node.address)))?;
+            ignore_not_found(fs::remove_file(self.key_path(node.address)))?;
         }
         let _ = fs::remove_dir(self.path.join("data"));
-        remove(fs::remove_file(self.token()))?;
-        remove(fs::remove_file(self.path.join(HTTP_TOKEN)))?;
-        remove(fs::remove_file(self.orders()))?;
-        remove(fs::remove_file(self.path.join(SEEDS)))?;
-        remove(fs::remove_file(self.path.join(RECORDS)))
+        ignore_not_found(fs::remove_file(self.token_path()))?;
+        ignore_not_found(fs::remove_file(self.path.join(HTTP_TOKEN)))?;
+        ignore_not_found(fs::remove_file(self.orders_path()))?;
+        ignore_not_found(fs::remove_file(self.path.join(SEEDS)))?;
+        ignore_not_found(fs::remove_file(self.path.join(RECORDS)))
     }
 }
 
@@ -203,7 +204,7 @@ fn record_in(path: &Path, role: Role, address: Address) -> NodeRecord {
 }
 
 /// Reads the node records in `path` without locking it. Returns an empty list if it holds no cluster.
-pub(super) fn records_in(path: &Path) -> io::Result<Vec<NodeRecord>> {
+pub(super) fn read_records(path: &Path) -> io::Result<Vec<NodeRecord>> {
     let json = match fs::read(path.join(RECORDS)) {
         Ok(json) => json,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -220,16 +221,16 @@ pub(super) fn records_in(path: &Path) -> io::Result<Vec<NodeRecord>> {
 }
 
 /// Returns the path of the file that receives a node's stderr.
-pub fn stderr_of(node: &NodeRecord) -> PathBuf {
+pub fn stderr_path(node: &NodeRecord) -> PathBuf {
     node.log.with_extension("stderr.txt")
 }
 
 /// Returns the path of the seed list in `directory`.
-pub fn seeds_of(directory: &Path) -> PathBuf {
+pub fn seed_list_path(directory: &Path) -> PathBuf {
     directory.join(SEEDS)
 }
 
-fn remove(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),

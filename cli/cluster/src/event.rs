@@ -94,7 +94,7 @@ fn unquote(quoted: &str) -> (String, &str) {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Line, Role};
+    use coterie_common::{EventLine, Role};
     use proptest::prelude::*;
 
     use super::*;
@@ -102,8 +102,8 @@ mod tests {
     proptest! {
         /// The writer and the parser must agree on escapes, including those of control characters.
         #[test]
-        fn whatever_is_written_is_read(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
-            let line = Line::new("GOSSIP").with("first", text.as_str()).with("number", number);
+        fn any_value_round_trips(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
+            let line = EventLine::new("GOSSIP").with("first", text.as_str()).with("number", number);
             let line = line.with("last", text.as_str()).to_text(Timestamp::default(), Role::Peer, "127.0.0.1:6001");
             prop_assert_eq!(line.matches('\n').count(), 1);
             prop_assert!(line.trim_end_matches('\n').chars().all(|c| !c.is_control()), "{:?}", line);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_taken_apart_as_it_was_put_together() {
+    fn parse_extracts_quoted_and_plain_fields() {
         let line = r#"2026-11-20T05:44:50.047147Z PEER 127.0.0.1:6001 GOSSIP content="two \"words\"\n" origin=127.0.0.1:6002 empty="" n=7"#;
         let event = LogEvent::parse(line).unwrap();
         assert_eq!((event.node.as_str(), event.event.as_str()), ("127.0.0.1:6001", "GOSSIP"));

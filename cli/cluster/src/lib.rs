@@ -46,9 +46,9 @@ pub struct Layout {
     /// Further arguments for every peer.
     pub peer_args: Vec<String>,
     /// Whether this is a demo cluster. Its peers get a `name` tag, and its seeds serve HTTP and forward commands.
-    pub watched: bool,
+    pub is_demo: bool,
     /// Whether the cluster is secure, with seed keys and a join token.
-    pub closed: bool,
+    pub secure: bool,
     /// The executable that has `seed` and `peer` as commands.
     pub program: PathBuf,
     /// The user ID under which the nodes run. With `None`, they run as the current user.
@@ -111,26 +111,26 @@ impl Cluster {
         };
         let http = node.record.http.clone();
         match node.record.role() {
-            Role::Seed if self.layout.watched => {
+            Role::Seed if self.layout.is_demo => {
                 // Reuse the previous port if it is free, so that an open web page keeps working.
                 let is_free = |http: &String| http.parse().is_ok_and(|http| tcp::bind(http).is_ok());
                 let http = http.filter(is_free).unwrap_or_else(|| "0".to_owned());
-                let orders = self.directory.orders().display().to_string();
+                let orders = self.directory.orders_path().display().to_string();
                 args.extend(["--http".to_owned(), http, "--orders".to_owned(), orders]);
-                if self.directory.token().exists() {
+                if self.directory.token_path().exists() {
                     args.extend([
                         "--http-token".to_owned(),
-                        self.directory.http_token()?.display().to_string(),
+                        self.directory.http_token_path()?.display().to_string(),
                     ]);
                 }
             }
-            Role::Peer if self.layout.watched => {
+            Role::Peer if self.layout.is_demo => {
                 args.extend(["--tag".to_owned(), format!("name={}", node.name)]);
             }
             Role::Seed | Role::Peer => {}
         }
-        if node.record.role() == Role::Peer && self.directory.token().exists() {
-            args.extend(["--token-file".to_owned(), self.directory.token().display().to_string()]);
+        if node.record.role() == Role::Peer && self.directory.token_path().exists() {
+            args.extend(["--token-file".to_owned(), self.directory.token_path().display().to_string()]);
         }
         let program = self.layout.command();
         let process = Command::new(program, &node.record, self.directory.path(), &args).spawn()?;
@@ -141,14 +141,14 @@ impl Cluster {
 
     /// The token that HTTP writes need, if the cluster is secure.
     pub fn http_token(&self) -> io::Result<Option<String>> {
-        if !self.directory.token().exists() {
+        if !self.directory.token_path().exists() {
             return Ok(None);
         }
-        Ok(Some(std::fs::read_to_string(self.directory.http_token()?)?.trim().to_owned()))
+        Ok(Some(std::fs::read_to_string(self.directory.http_token_path()?)?.trim().to_owned()))
     }
 
     /// Records the HTTP address that a node has logged.
-    pub fn serves(&mut self, index: usize, http: &str) -> io::Result<()> {
+    pub fn set_http_address(&mut self, index: usize, http: &str) -> io::Result<()> {
         self.nodes[index].record.http = Some(http.to_owned());
         self.write_records()
     }
@@ -161,11 +161,11 @@ impl Cluster {
     /// Adds a node on a free port, without starting it, and returns its index. A seed is also added to the seed list.
     pub fn add(&mut self, role: Role) -> io::Result<usize> {
         let address = free(self.layout.ip, 1)?.remove(0);
-        let mut record = self.directory.record(role, address);
-        if role == Role::Seed && self.directory.token().exists() {
+        let mut record = self.directory.new_record(role, address);
+        if role == Role::Seed && self.directory.token_path().exists() {
             record.key = Some(self.directory.make_key(address)?.to_string());
         }
-        let name = name_of(role, self.of(role).len() + 1);
+        let name = name_of(role, self.indexes_of(role).len() + 1);
         let tail = Tail::from_end(&record.log);
         self.nodes.push(Node { name, record, process: None, tail });
         self.write_records()?;
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     /// Returns the indexes of the nodes with this role.
-    pub fn of(&self, role: Role) -> Vec<usize> {
+    pub fn indexes_of(&self, role: Role) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&index| self.nodes[index].record.role() == role).collect()
     }
 
@@ -200,13 +200,13 @@ impl Cluster {
     /// Stops all nodes gracefully, peers first. Kills those that do not stop in time.
     pub fn stop_all(&mut self) {
         for role in [Role::Peer, Role::Seed] {
-            let places = self.of(role);
-            for index in &places {
+            let indexes = self.indexes_of(role);
+            for index in &indexes {
                 if let Some(process) = &mut self.nodes[*index].process {
                     process.terminate();
                 }
             }
-            for index in &places {
+            for index in &indexes {
                 if let Some(mut process) = self.nodes[*index].process.take() {
                     process.wait_or_kill(process::STOP_TIME_MAX);
                 }
@@ -219,7 +219,7 @@ impl Cluster {
 
 impl Layout {
     /// Returns a layout that runs the current executable on free loopback ports.
-    pub fn of_this_program(seeds: usize, peers: usize) -> io::Result<Self> {
+    pub fn for_current_exe(seeds: usize, peers: usize) -> io::Result<Self> {
         Ok(Layout {
             seeds,
             peers,
@@ -227,8 +227,8 @@ impl Layout {
             base_port: None,
             seed_args: Vec::new(),
             peer_args: Vec::new(),
-            watched: false,
-            closed: false,
+            is_demo: false,
+            secure: false,
             program: std::env::current_exe()?,
             uid: None,
         })
@@ -246,20 +246,23 @@ impl Layout {
     fn records(&self, directory: &Directory) -> io::Result<Vec<NodeRecord>> {
         let count = self.seeds + self.peers;
         let addresses = match self.base_port {
-            Some(base) => consecutive(self.ip, base, count)?,
+            Some(base) => consecutive_addresses(self.ip, base, count)?,
             None => free(self.ip, count)?,
         };
         let role = |index| if index < self.seeds { Role::Seed } else { Role::Peer };
-        let mut records: Vec<NodeRecord> =
-            addresses.iter().enumerate().map(|(i, address)| directory.record(role(i), *address)).collect();
-        if self.watched {
+        let mut records: Vec<NodeRecord> = addresses
+            .iter()
+            .enumerate()
+            .map(|(i, address)| directory.new_record(role(i), *address))
+            .collect();
+        if self.is_demo {
             let others =
                 free(self.ip, count + self.seeds)?.into_iter().filter(|http| !addresses.contains(http));
             for (record, http) in records.iter_mut().take(self.seeds).zip(others) {
                 record.http = Some(http.to_string());
             }
         }
-        if self.closed {
+        if self.secure {
             for record in records.iter_mut().take(self.seeds) {
                 record.key = Some(directory.make_key(record.address)?.to_string());
             }
@@ -288,12 +291,12 @@ fn named(records: Vec<NodeRecord>) -> impl Iterator<Item = (String, NodeRecord)>
 
 /// Returns the address of the node called `name` in the cluster in `directory`.
 pub fn address_of(directory: &Path, name: &str) -> io::Result<Option<Address>> {
-    let mut nodes = named(directory::records_in(directory)?);
+    let mut nodes = named(directory::read_records(directory)?);
     Ok(nodes.find(|(called, _)| called == name).map(|(_, record)| record.address))
 }
 
 /// Returns `count` addresses with consecutive ports from `base`. Fails if one of the ports is in use.
-fn consecutive(ip: IpAddr, base: u16, count: usize) -> io::Result<Vec<Address>> {
+fn consecutive_addresses(ip: IpAddr, base: u16, count: usize) -> io::Result<Vec<Address>> {
     let mut addresses = Vec::new();
     for offset in 0..count {
         let port = u16::try_from(offset).ok().and_then(|offset| base.checked_add(offset));
@@ -315,7 +318,7 @@ pub fn free_base_port(ip: IpAddr, count: usize) -> io::Result<u16> {
         return Err(io::Error::other(format!("the port range {LISTENING:?} is too small for {count} nodes")));
     }
     let mut tries = (0..100).map(|_| rand::rng().random_range(range.clone()));
-    let free = tries.find(|base| consecutive(ip, *base, count).is_ok());
+    let free = tries.find(|base| consecutive_addresses(ip, *base, count).is_ok());
     free.ok_or_else(|| {
         io::Error::other(format!("cannot find {count} consecutive free ports in {LISTENING:?}"))
     })

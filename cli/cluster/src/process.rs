@@ -10,14 +10,14 @@ use std::time::Duration;
 use coterie_common::Role;
 use coterie_common::clock::Clock;
 
-use super::directory::{NodeRecord, seeds_of, stderr_of};
+use super::directory::{NodeRecord, seed_list_path, stderr_path};
 use super::signal::{self, NodeSignal};
 
 /// How long a node may take to stop gracefully.
 pub const STOP_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The interval between checks of whether a process has exited.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
 pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
@@ -53,7 +53,7 @@ impl Command {
             .arg(&record.role)
             .arg(record.address.to_string())
             .arg("--config")
-            .arg(seeds_of(directory))
+            .arg(seed_list_path(directory))
             .arg("--log-file")
             .arg(&record.log)
             .args(args)
@@ -64,7 +64,7 @@ impl Command {
         if let Some(data) = &record.data {
             command.arg("--data-dir").arg(data);
         }
-        Command { command, stderr: stderr_of(record) }
+        Command { command, stderr: stderr_path(record) }
     }
 
     /// Starts the node. On Linux, it dies when the calling thread exits.
@@ -102,7 +102,7 @@ impl NodeProcess {
     }
 
     /// Writes a line to the process's stdin.
-    pub fn say(&mut self, line: &str) -> io::Result<()> {
+    pub fn write_line(&mut self, line: &str) -> io::Result<()> {
         match &mut self.console {
             Some(console) => writeln!(console, "{line}"),
             None => Err(io::Error::other("the process has no stdin pipe")),
@@ -138,15 +138,15 @@ impl NodeProcess {
     }
 
     /// Waits for the process to exit, and kills it after `timeout`. Returns the exit code if it exited by itself.
-    pub fn wait_or_kill(&mut self, patience: Duration) -> Option<i32> {
+    pub fn wait_or_kill(&mut self, timeout: Duration) -> Option<i32> {
         let clock = Clock::start();
         while let Ok(None) = self.child.try_wait() {
-            if clock.now().since(coterie_common::Instant::START) >= patience {
+            if clock.now().since(coterie_common::Instant::START) >= timeout {
                 self.kill();
                 let _ = self.child.wait();
                 return None;
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
         self.child.wait().ok()?.code()
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::net::options::{as_typed, parse_lease};
+use coterie_common::net::options::{parse_lease, value_name};
 use coterie_common::network::NetworkKind;
 
 /// Timing options for all nodes of a cluster. They display as a title suffix, such as `, --network lan`.
@@ -32,7 +32,7 @@ impl TimesArgs {
 
     /// Returns the command-line arguments for peers.
     pub fn for_peers(self) -> Vec<String> {
-        vec!["--network".to_owned(), as_typed(&self.network)]
+        vec!["--network".to_owned(), value_name(&self.network)]
     }
 
     /// Returns the command-line arguments for benchmarked peers, which generate no broadcasts.
@@ -44,7 +44,7 @@ impl TimesArgs {
 impl fmt::Display for TimesArgs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.network != NetworkKind::Default {
-            write!(f, ", --network {}", as_typed(&self.network))?;
+            write!(f, ", --network {}", value_name(&self.network))?;
         }
         self.lease.fmt(f)
     }

@@ -12,19 +12,19 @@ const PROMPT: &str = "> ";
 pub(super) struct Input {
     typed: tui_input::Input,
     /// The entered lines, oldest first.
-    entered: Vec<String>,
+    history: Vec<String>,
     /// The index of the history entry being shown. It equals the history's length for a new line.
-    place: usize,
+    history_index: usize,
 }
 
 impl Input {
     /// Returns the prompt with the text around the cursor that fits in `width`, and the cursor's column.
-    pub(super) fn shown(&self, width: usize) -> (String, u16) {
-        let most = self.typed.visual_scroll(width.saturating_sub(PROMPT.len() + 1));
+    pub(super) fn visible_text(&self, width: usize) -> (String, u16) {
+        let scroll = self.typed.visual_scroll(width.saturating_sub(PROMPT.len() + 1));
         // Count columns, because a character may be two columns wide.
         let mut hidden = 0;
         let is_hidden = |letter: &char| {
-            let hides = hidden < most;
+            let hides = hidden < scroll;
             hidden += if hides { Span::raw(letter.to_string()).width() } else { 0 };
             hides
         };
@@ -43,26 +43,26 @@ impl Input {
     /// Takes the current line and adds it to the history.
     pub(super) fn enter(&mut self) -> String {
         let line = self.typed.value_and_reset();
-        if !line.trim().is_empty() && self.entered.last() != Some(&line) {
-            self.entered.push(line.clone());
+        if !line.trim().is_empty() && self.history.last() != Some(&line) {
+            self.history.push(line.clone());
         }
-        self.place = self.entered.len();
+        self.history_index = self.history.len();
         line
     }
 
     /// Shows the previous history entry.
-    pub(super) fn back(&mut self) {
-        self.look_at(self.place.saturating_sub(1));
+    pub(super) fn history_previous(&mut self) {
+        self.show_history_entry(self.history_index.saturating_sub(1));
     }
 
     /// Shows the next history entry, or an empty line after the last.
-    pub(super) fn forth(&mut self) {
-        self.look_at((self.place + 1).min(self.entered.len()));
+    pub(super) fn history_next(&mut self) {
+        self.show_history_entry((self.history_index + 1).min(self.history.len()));
     }
 
-    fn look_at(&mut self, place: usize) {
-        self.place = place;
-        self.typed = self.entered.get(place).cloned().unwrap_or_default().into();
+    fn show_history_entry(&mut self, index: usize) {
+        self.history_index = index;
+        self.typed = self.history.get(index).cloned().unwrap_or_default().into();
     }
 
     /// Extends the last word to the longest common prefix of its candidates.
@@ -76,8 +76,8 @@ impl Input {
             0 => words.to_vec(),
             _ => names.iter().map(|(_, name)| name.as_str()).collect(),
         };
-        let fitting: Vec<&str> = known.into_iter().filter(|known| known.starts_with(word)).collect();
-        let Some((first, others)) = fitting.split_first() else { return };
+        let candidates: Vec<&str> = known.into_iter().filter(|known| known.starts_with(word)).collect();
+        let Some((first, others)) = candidates.split_first() else { return };
         let common = |length: &usize| others.iter().all(|other| other.starts_with(&first[..*length]));
         let length = (word.len()..=first.len()).rev().find(common).unwrap_or(word.len());
         let end = if others.is_empty() { " " } else { "" };
@@ -102,17 +102,17 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_seen_where_it_is_typed() {
+    fn long_line_scrolls_to_the_cursor() {
         let mut input = typed("say 0123456789");
-        assert_eq!(input.shown(10), ("> 3456789".to_owned(), 9));
+        assert_eq!(input.visible_text(10), ("> 3456789".to_owned(), 9));
         input.edit(KeyCode::Home.into());
         press(&mut input, "x");
-        assert_eq!(input.shown(80), ("> xsay 0123456789".to_owned(), 3));
-        assert_eq!(typed("say 東京東京").shown(10), ("> 京東京".to_owned(), 8));
+        assert_eq!(input.visible_text(80), ("> xsay 0123456789".to_owned(), 3));
+        assert_eq!(typed("say 東京東京").visible_text(10), ("> 京東京".to_owned(), 8));
     }
 
     #[test]
-    fn a_word_is_completed_as_far_as_it_is_clear() {
+    fn tab_completes_the_common_prefix() {
         let complete = |text: &str| {
             let mut input = typed(text);
             let names = ["p1", "p10", "p2", "s1"].map(|name| (String::new(), name.to_owned()));
@@ -127,13 +127,19 @@ mod tests {
     }
 
     #[test]
-    fn what_was_entered_comes_back() {
+    fn history_recalls_entered_lines() {
         let mut input = typed("kill p1");
         input.enter();
         press(&mut input, "stop p2");
         input.enter();
         let mut seen = Vec::new();
-        for step in [Input::back, Input::back, Input::back, Input::forth, Input::forth] {
+        for step in [
+            Input::history_previous,
+            Input::history_previous,
+            Input::history_previous,
+            Input::history_next,
+            Input::history_next,
+        ] {
             step(&mut input);
             seen.push(input.typed.value().to_owned());
         }

@@ -17,14 +17,14 @@ use ratatui_core::widgets::Widget;
 use ratatui_crossterm::CrosstermBackend;
 
 use input::Input;
-pub(crate) use scene::Picture;
-use scene::{Scene, put};
+pub(crate) use scene::Dashboard;
+use scene::{Scene, draw_line};
 
 /// The number of lines that the Page Up and Page Down keys scroll.
-const PAGE: isize = 10;
+const PAGE_LINES: isize = 10;
 
 /// The number of recent events that are printed after the terminal is restored.
-const LEFT_BEHIND: usize = 40;
+const EVENTS_PRINTED_ON_CLOSE: usize = 40;
 
 /// The live screen. It draws nothing unless stdin and stdout are terminals.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Screen {
         help: &'static str,
     ) -> io::Result<Self> {
         let is_terminal = io::stdout().is_terminal() && io::stdin().is_terminal();
-        let terminal = is_terminal.then(take_terminal).transpose()?;
+        let terminal = is_terminal.then(enter_full_screen).transpose()?;
         Ok(Screen { terminal, scene: Scene::default(), input: Input::default(), names, words, help })
     }
 
@@ -60,42 +60,42 @@ impl Screen {
         if self.terminal.take().is_none() {
             return;
         }
-        give_terminal_back();
-        for note in self.scene.last(LEFT_BEHIND) {
-            let _ = writeln!(io::stdout(), "{note}");
+        restore_terminal();
+        for event in self.scene.recent_events(EVENTS_PRINTED_ON_CLOSE) {
+            let _ = writeln!(io::stdout(), "{event}");
         }
     }
 
     /// Adds an event, with node addresses replaced by names.
-    pub(crate) fn note(&mut self, line: String) {
-        self.scene.note(with_names(line, &self.names));
+    pub(crate) fn add_event(&mut self, line: String) {
+        self.scene.add_event(replace_addresses(line, &self.names));
     }
 
     /// Handles pending key presses and returns the lines that they completed.
-    pub(crate) fn lines(&mut self) -> io::Result<Vec<String>> {
+    pub(crate) fn poll_lines(&mut self) -> io::Result<Vec<String>> {
         let mut lines = Vec::new();
         while poll(Duration::ZERO)? {
             match read()? {
                 // Windows also reports key releases.
-                Event::Key(key) if key.kind != KeyEventKind::Release => lines.extend(self.key(key)),
+                Event::Key(key) if key.kind != KeyEventKind::Release => lines.extend(self.handle_key(key)),
                 _ => {}
             }
         }
         Ok(lines)
     }
 
-    fn key(&mut self, key: KeyEvent) -> Option<String> {
+    fn handle_key(&mut self, key: KeyEvent) -> Option<String> {
         let is_shifted = key.modifiers.contains(KeyModifiers::SHIFT);
         match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
             (KeyCode::Char('c' | 'd'), true) => return Some("quit".to_owned()),
             // Ctrl-J is a line feed, which scripts send in place of Enter.
             (KeyCode::Enter, _) | (KeyCode::Char('j'), true) => return Some(self.input.enter()),
-            (KeyCode::Up, _) if is_shifted => self.scene.move_rows(-1),
-            (KeyCode::Down, _) if is_shifted => self.scene.move_rows(1),
-            (KeyCode::PageUp, _) => self.scene.move_events(PAGE),
-            (KeyCode::PageDown, _) => self.scene.move_events(-PAGE),
-            (KeyCode::Up, _) => self.input.back(),
-            (KeyCode::Down, _) => self.input.forth(),
+            (KeyCode::Up, _) if is_shifted => self.scene.scroll_rows(-1),
+            (KeyCode::Down, _) if is_shifted => self.scene.scroll_rows(1),
+            (KeyCode::PageUp, _) => self.scene.scroll_events(PAGE_LINES),
+            (KeyCode::PageDown, _) => self.scene.scroll_events(-PAGE_LINES),
+            (KeyCode::Up, _) => self.input.history_previous(),
+            (KeyCode::Down, _) => self.input.history_next(),
             (KeyCode::Tab, _) => self.input.complete(self.words, &self.names),
             _ => self.input.edit(key),
         }
@@ -103,7 +103,7 @@ impl Screen {
     }
 
     /// Draws `picture`, the events and the prompt.
-    pub(crate) fn draw(&mut self, picture: &Picture) -> io::Result<()> {
+    pub(crate) fn draw(&mut self, picture: &Dashboard) -> io::Result<()> {
         let Some(terminal) = &mut self.terminal else { return Ok(()) };
         terminal.draw(|frame| {
             let mut above = frame.area();
@@ -111,10 +111,10 @@ impl Screen {
             self.scene.draw(picture, above, frame.buffer_mut());
             let mut below = frame.area().rows().skip(usize::from(above.height));
             if let Some(row) = below.next() {
-                put(&Line::styled(self.help, Modifier::DIM), row, frame.buffer_mut());
+                draw_line(&Line::styled(self.help, Modifier::DIM), row, frame.buffer_mut());
             }
             if let Some(row) = below.next() {
-                let (typed, column) = self.input.shown(usize::from(row.width));
+                let (typed, column) = self.input.visible_text(usize::from(row.width));
                 Line::from(typed).render(row, frame.buffer_mut());
                 frame.set_cursor_position((column, row.y));
             }
@@ -123,11 +123,11 @@ impl Screen {
     }
 }
 
-fn take_terminal() -> io::Result<Terminal<CrosstermBackend<Stdout>>> {
+fn enter_full_screen() -> io::Result<Terminal<CrosstermBackend<Stdout>>> {
     // Restore the terminal on a panic, so that the panic message is readable.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        give_terminal_back();
+        restore_terminal();
         hook(panic);
     }));
     let taken = terminal::enable_raw_mode().and_then(|()| {
@@ -136,19 +136,19 @@ fn take_terminal() -> io::Result<Terminal<CrosstermBackend<Stdout>>> {
         Terminal::new(CrosstermBackend::new(io::stdout()))
     });
     if taken.is_err() {
-        give_terminal_back();
+        restore_terminal();
     }
     taken
 }
 
 /// Restores the terminal. Ignores errors, because the terminal may be gone.
-fn give_terminal_back() {
+fn restore_terminal() {
     let _ = execute!(io::stdout(), terminal::EnableLineWrap, terminal::LeaveAlternateScreen, cursor::Show);
     let _ = terminal::disable_raw_mode();
 }
 
 /// Replaces node addresses in `line` with names. In a table column, pads the name to the width of the address.
-fn with_names(line: String, names: &[(String, String)]) -> String {
+fn replace_addresses(line: String, names: &[(String, String)]) -> String {
     names.iter().fold(line, |line, (address, name)| {
         let mut parts = line.split(address.as_str());
         let mut named = parts.next().unwrap_or_default().to_owned();
@@ -170,10 +170,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_called_by_their_names() {
+    fn addresses_are_replaced_by_names() {
         let names = [("127.0.0.1:1008", "p1"), ("127.0.0.1:10081", "p12")];
         let names = names.map(|(address, name)| (address.to_owned(), name.to_owned()));
         let line = "127.0.0.1:1008  SUSPICION suspect=127.0.0.1:10081 cause=deaf";
-        assert_eq!(with_names(line.to_owned(), &names), "p1              SUSPICION suspect=p12 cause=deaf");
+        assert_eq!(
+            replace_addresses(line.to_owned(), &names),
+            "p1              SUSPICION suspect=p12 cause=deaf"
+        );
     }
 }

@@ -9,11 +9,11 @@ use ratatui_core::text::Line;
 use ratatui_core::widgets::Widget;
 
 /// The maximum number of events kept for scrolling back.
-const NOTES_MAX: usize = 1_000;
+const EVENTS_MAX: usize = 1_000;
 
 /// The content above the events.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct Dashboard {
     /// A critical message, shown as a red banner.
     pub(crate) alarm: Option<String>,
     /// The lines that are always shown: a summary, then the column headings.
@@ -22,7 +22,7 @@ pub(crate) struct Picture {
     pub(crate) rows: Vec<String>,
 }
 
-impl Picture {
+impl Dashboard {
     /// Returns the whole content as plain text, for output that is not a terminal.
     pub(crate) fn text(&self) -> String {
         let lines = self.alarm.iter().chain(&self.head).chain(&self.rows);
@@ -33,44 +33,44 @@ impl Picture {
 /// The recent events, and the scroll positions of the events and the table.
 #[derive(Debug, Default)]
 pub(super) struct Scene {
-    notes: VecDeque<String>,
+    events: VecDeque<String>,
     /// The number of newest events that are scrolled out of view.
-    back: usize,
+    event_scroll: usize,
     /// The number of leading table rows that are scrolled out of view.
-    down: usize,
+    row_scroll: usize,
 }
 
 impl Scene {
     /// Adds an event. If the user has scrolled back, the visible events stay in place.
-    pub(super) fn note(&mut self, line: String) {
-        self.notes.push_back(line);
-        self.back += usize::from(self.back > 0);
-        if self.notes.len() > NOTES_MAX {
-            self.notes.pop_front();
+    pub(super) fn add_event(&mut self, line: String) {
+        self.events.push_back(line);
+        self.event_scroll += usize::from(self.event_scroll > 0);
+        if self.events.len() > EVENTS_MAX {
+            self.events.pop_front();
         }
     }
 
     /// Returns up to `most` of the newest events, oldest first.
-    pub(super) fn last(&self, most: usize) -> impl Iterator<Item = &String> {
-        self.notes.iter().skip(self.notes.len().saturating_sub(most))
+    pub(super) fn recent_events(&self, most: usize) -> impl Iterator<Item = &String> {
+        self.events.iter().skip(self.events.len().saturating_sub(most))
     }
 
     /// Scrolls the table down by `by` rows, or up if `by` is negative.
-    pub(super) fn move_rows(&mut self, by: isize) {
-        self.down = self.down.saturating_add_signed(by);
+    pub(super) fn scroll_rows(&mut self, by: isize) {
+        self.row_scroll = self.row_scroll.saturating_add_signed(by);
     }
 
     /// Scrolls back by `back` events, or forward if `back` is negative. Without events, scrolls the table instead.
-    pub(super) fn move_events(&mut self, back: isize) {
-        if self.notes.is_empty() {
-            self.move_rows(-back);
+    pub(super) fn scroll_events(&mut self, back: isize) {
+        if self.events.is_empty() {
+            self.scroll_rows(-back);
         } else {
-            self.back = self.back.saturating_add_signed(back);
+            self.event_scroll = self.event_scroll.saturating_add_signed(back);
         }
     }
 
     /// Draws `picture` and the events into all of `area`.
-    pub(super) fn draw(&mut self, picture: &Picture, area: Rect, buffer: &mut Buffer) {
+    pub(super) fn draw(&mut self, picture: &Dashboard, area: Rect, buffer: &mut Buffer) {
         let mut lines = Vec::new();
         if let Some(alarm) = &picture.alarm {
             let width = usize::from(area.width);
@@ -83,29 +83,29 @@ impl Scene {
         lines.extend(columns.map(|line| Line::styled(line.clone(), Modifier::DIM)));
         // If there are events, reserve a third of the screen for them, however many nodes there are.
         let height = usize::from(area.height);
-        let most = if self.notes.is_empty() { height } else { 2 * height / 3 };
-        lines.extend(self.rows(&picture.rows, most.saturating_sub(lines.len())));
+        let most = if self.events.is_empty() { height } else { 2 * height / 3 };
+        lines.extend(self.visible_rows(&picture.rows, most.saturating_sub(lines.len())));
         lines.push(Line::styled(
-            if self.back > 0 { "… PageDown for newer events" } else { "" },
+            if self.event_scroll > 0 { "… PageDown for newer events" } else { "" },
             Modifier::DIM,
         ));
-        let room = height.saturating_sub(lines.len());
-        self.back = self.back.min(self.notes.len().saturating_sub(room));
-        let first = self.notes.len().saturating_sub(room + self.back);
-        let notes = self.notes.iter().skip(first).take(room);
-        lines.extend(notes.map(|note| Line::styled(note.clone(), colour(note))));
-        area.rows().zip(lines).for_each(|(row, line)| put(&line, row, buffer));
+        let free_lines = height.saturating_sub(lines.len());
+        self.event_scroll = self.event_scroll.min(self.events.len().saturating_sub(free_lines));
+        let first = self.events.len().saturating_sub(free_lines + self.event_scroll);
+        let events = self.events.iter().skip(first).take(free_lines);
+        lines.extend(events.map(|event| Line::styled(event.clone(), colour(event))));
+        area.rows().zip(lines).for_each(|(row, line)| draw_line(&line, row, buffer));
     }
 
     /// Returns the rows that fit in `free_lines`. If some do not fit, the last line counts them.
-    fn rows(&mut self, rows: &[String], room: usize) -> Vec<Line<'static>> {
-        let shown = if rows.len() <= room { rows.len() } else { room.saturating_sub(1) };
-        self.down = self.down.min(rows.len() - shown);
-        let seen = rows.iter().skip(self.down).take(shown);
+    fn visible_rows(&mut self, rows: &[String], free_lines: usize) -> Vec<Line<'static>> {
+        let shown = if rows.len() <= free_lines { rows.len() } else { free_lines.saturating_sub(1) };
+        self.row_scroll = self.row_scroll.min(rows.len() - shown);
+        let seen = rows.iter().skip(self.row_scroll).take(shown);
         let mut lines: Vec<Line<'static>> = seen.map(|row| Line::styled(row.clone(), colour(row))).collect();
         let hidden = rows.len() - shown;
         if hidden > 0 {
-            let keys = if self.notes.is_empty() { "PageDown" } else { "Shift+Up/Down" };
+            let keys = if self.events.is_empty() { "PageDown" } else { "Shift+Up/Down" };
             lines.push(Line::styled(format!("… {hidden} more: {keys}"), Modifier::DIM));
         }
         lines
@@ -113,23 +113,23 @@ impl Scene {
 }
 
 /// Draws `line` in `row`. Marks truncation with an ellipsis, because a truncated port looks like another port.
-pub(super) fn put(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
+pub(super) fn draw_line(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
     if line.width() <= usize::from(row.width) {
         return line.render(row, buffer);
     }
-    let Some(room) = row.width.checked_sub(1) else { return };
-    line.render(Rect { width: room, ..row }, buffer);
-    buffer[(row.x + room, row.y)].set_symbol("…");
+    let Some(free_lines) = row.width.checked_sub(1) else { return };
+    line.render(Rect { width: free_lines, ..row }, buffer);
+    buffer[(row.x + free_lines, row.y)].set_symbol("…");
 }
 
 /// Picks a line's colour: red for deaths and lost quorum, yellow for suspicions and pauses, green for joins.
 fn colour(line: &str) -> Color {
-    let says = |words: &[&str]| words.iter().any(|word| line.contains(word));
-    if says(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) {
+    let contains_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
+    if contains_any(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) {
         Color::Red
-    } else if says(&["SUSPICION", " paused ", "SEED_LOST"]) {
+    } else if contains_any(&["SUSPICION", " paused ", "SEED_LOST"]) {
         Color::Yellow
-    } else if says(&[" JOINED "]) {
+    } else if contains_any(&[" JOINED "]) {
         Color::Green
     } else {
         Color::Reset
@@ -142,47 +142,47 @@ mod tests {
 
     const SIZE: Rect = Rect { x: 0, y: 0, width: 30, height: 12 };
 
-    fn drawn(scene: &mut Scene, picture: &Picture) -> Vec<String> {
+    fn drawn(scene: &mut Scene, picture: &Dashboard) -> Vec<String> {
         let mut buffer = Buffer::empty(SIZE);
         scene.draw(picture, SIZE, &mut buffer);
         let row = |y| (0..SIZE.width).map(|x| buffer[(x, y)].symbol()).collect::<String>();
         (0..SIZE.height).map(|y| row(y).trim_end().to_owned()).collect()
     }
 
-    fn picture(rows: usize) -> Picture {
+    fn picture(rows: usize) -> Dashboard {
         let rows = (1..=rows).map(|row| format!("p{row}")).collect();
-        Picture { alarm: None, head: vec!["all agree".to_owned(), "node".to_owned()], rows }
+        Dashboard { alarm: None, head: vec!["all agree".to_owned(), "node".to_owned()], rows }
     }
 
     #[test]
-    fn events_keep_a_third_of_the_screen_and_the_rest_of_the_table_is_a_key_away() {
+    fn long_table_scrolls_and_leaves_space_for_events() {
         let mut scene = Scene::default();
-        (1..=9).for_each(|note| scene.note(format!("event {note}")));
+        (1..=9).for_each(|event| scene.add_event(format!("event {event}")));
         let seen = drawn(&mut scene, &picture(20));
         assert_eq!(seen[..4], ["all agree", "node", "p1", "p2"]);
         assert_eq!(seen[7..], ["… 15 more: Shift+Up/Down", "", "event 7", "event 8", "event 9"]);
-        scene.move_rows(100);
+        scene.scroll_rows(100);
         assert_eq!(drawn(&mut scene, &picture(20))[2..7], ["p16", "p17", "p18", "p19", "p20"]);
     }
 
     #[test]
-    fn who_reads_what_was_before_goes_on_reading_it() {
+    fn new_event_keeps_the_scroll_position() {
         let mut scene = Scene::default();
-        (1..=20).for_each(|note| scene.note(format!("event {note}")));
-        scene.move_events(10);
+        (1..=20).for_each(|event| scene.add_event(format!("event {event}")));
+        scene.scroll_events(10);
         let before = drawn(&mut scene, &picture(1));
         assert_eq!(before[3..5], ["… PageDown for newer events", "event 3"]);
-        scene.note("event 21".to_owned());
+        scene.add_event("event 21".to_owned());
         assert_eq!(drawn(&mut scene, &picture(1)), before);
-        scene.move_events(-100);
+        scene.scroll_events(-100);
         assert_eq!(drawn(&mut scene, &picture(1))[11], "event 21");
     }
 
     #[test]
-    fn an_alarm_stands_above_all_and_what_is_too_long_says_so() {
+    fn alarm_comes_first_and_long_rows_truncate() {
         let alarm = Some("NO QUORUM".to_owned());
         let wide = "東京".repeat(20);
-        let seen = drawn(&mut Scene::default(), &Picture { alarm, rows: vec![wide], ..picture(0) });
+        let seen = drawn(&mut Scene::default(), &Dashboard { alarm, rows: vec![wide], ..picture(0) });
         assert_eq!(seen[..2], ["", "          NO QUORUM"]);
         assert!(seen[5].ends_with('…'), "{}", seen[5]);
     }

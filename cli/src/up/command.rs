@@ -16,7 +16,7 @@ quit            stop all nodes and exit
 NODE is a name from the table, such as s1 or p3, or an address";
 
 /// The commands that tab completion offers.
-pub(super) const WORDS: [&str; 9] =
+pub(super) const COMMANDS: [&str; 9] =
     ["kill", "stop", "resume", "restart", "leave", "why", "send", "help", "quit"];
 
 /// A parsed prompt command, for at most one node.
@@ -29,11 +29,11 @@ pub(super) enum Action {
     Leave(String),
     /// Shows the full timeline of the named peer's death, or of the last death.
     Why(Option<String>),
-    Say(String),
+    Send(String),
     Help,
     Quit,
-    Nothing,
-    Wrong(String),
+    Empty,
+    Invalid(String),
 }
 
 /// Parses a line into one action per node that it names. Most commands have a one-letter abbreviation.
@@ -41,29 +41,29 @@ pub(super) fn parse(line: &str) -> Vec<Action> {
     let line = line.trim();
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let rest = rest.trim().to_owned();
-    let wants_node = |action: fn(String) -> Action| {
+    let for_each_node = |action: fn(String) -> Action| {
         if rest.is_empty() {
-            vec![Action::Wrong(format!("{word} needs a node name, such as s1 or p3"))]
+            vec![Action::Invalid(format!("{word} needs a node name, such as s1 or p3"))]
         } else {
             rest.split_whitespace().map(|node| action(node.to_owned())).collect()
         }
     };
     let action = match word.to_lowercase().as_str() {
-        "" => Action::Nothing,
-        "kill" | "k" => return wants_node(Action::Kill),
-        "stop" | "s" => return wants_node(Action::Stop),
-        "resume" | "c" => return wants_node(Action::Resume),
-        "restart" | "r" => return wants_node(Action::Restart),
-        "leave" | "l" => return wants_node(Action::Leave),
+        "" => Action::Empty,
+        "kill" | "k" => return for_each_node(Action::Kill),
+        "stop" | "s" => return for_each_node(Action::Stop),
+        "resume" | "c" => return for_each_node(Action::Resume),
+        "restart" | "r" => return for_each_node(Action::Restart),
+        "leave" | "l" => return for_each_node(Action::Leave),
         "why" | "w" => Action::Why((!rest.is_empty()).then_some(rest)),
         // `say` is the released name of `send`.
         "send" | "say" if rest.is_empty() => {
-            Action::Wrong("send needs a message, such as: send hello".to_owned())
+            Action::Invalid("send needs a message, such as: send hello".to_owned())
         }
-        "send" | "say" => Action::Say(rest),
+        "send" | "say" => Action::Send(rest),
         "help" | "?" | "h" => Action::Help,
         "quit" | "q" | "exit" => Action::Quit,
-        _ => Action::Wrong(format!("unknown command {word:?}; type help for the list")),
+        _ => Action::Invalid(format!("unknown command {word:?}; type help for the list")),
     };
     vec![action]
 }
@@ -73,17 +73,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_read_and_nonsense_is_named() {
+    fn parser_accepts_commands_and_explains_errors() {
         let [p1, p4] = ["p1", "p4"].map(|name| Action::Kill(name.to_owned()));
         assert_eq!(parse("KILL p1  p4"), [p1, p4]);
         for line in [" send  hello there ", " say  hello there "] {
-            assert_eq!(parse(line), [Action::Say("hello there".to_owned())]);
+            assert_eq!(parse(line), [Action::Send("hello there".to_owned())]);
         }
         assert_eq!(parse("why"), [Action::Why(None)]);
-        assert_eq!(parse(""), [Action::Nothing]);
-        assert!(matches!(&parse("kill")[..], [Action::Wrong(text)] if text.starts_with("kill needs a node")));
+        assert_eq!(parse(""), [Action::Empty]);
         assert!(
-            matches!(&parse("dance")[..], [Action::Wrong(text)] if text.starts_with("unknown command \"dance\""))
+            matches!(&parse("kill")[..], [Action::Invalid(text)] if text.starts_with("kill needs a node"))
+        );
+        assert!(
+            matches!(&parse("dance")[..], [Action::Invalid(text)] if text.starts_with("unknown command \"dance\""))
         );
         for line in LONG_HELP.lines().chain([HELP]) {
             assert!(line.len() <= 80, "too wide for an 80-column terminal: {line}");

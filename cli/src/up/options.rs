@@ -42,7 +42,7 @@ pub struct UpArgs {
     /// The keys and tokens are written to --dir. This option has no effect on a resumed cluster; add --fresh to
     /// replace an insecure one.
     #[arg(long = "secure", alias = "closed", help_heading = "Security")]
-    pub(super) closed: bool,
+    pub(super) secure: bool,
     /// Delete the cluster in --dir, including its logs and data, and create a new one
     #[arg(long, help_heading = "Storage")]
     pub(super) fresh: bool,
@@ -63,7 +63,7 @@ impl UpArgs {
             )));
         }
         if self.kill_after.is_some() && self.peers == Some(0) {
-            return Err(nobody_to_kill());
+            return Err(no_peer_to_kill());
         }
         match (self.limit, self.kill_after) {
             (Some(limit), Some(at)) if at >= limit => {
@@ -77,27 +77,27 @@ impl UpArgs {
     pub(super) fn check_against(&self, directory: &Directory) -> Result<(), Failure> {
         let of = |role| directory.nodes().iter().filter(|node| node.role() == role).count();
         let first = directory.nodes().first().map(|node| usize::from(node.address.port()));
-        let asked = [
+        let requested = [
             ("--seeds", self.seeds, of(Role::Seed)),
             ("--peers", self.peers, of(Role::Peer)),
             ("--base-port", self.base_port, first.unwrap_or_default()),
         ];
-        for (option, asked, there) in asked.into_iter().filter(|_| first.is_some()) {
-            if asked.is_some_and(|asked| usize::from(asked) != there) {
-                let asked = asked.unwrap_or_default();
+        for (option, requested, existing) in requested.into_iter().filter(|_| first.is_some()) {
+            if requested.is_some_and(|requested| usize::from(requested) != existing) {
+                let requested = requested.unwrap_or_default();
                 let path = directory.path().display();
                 return Err(Failure::usage(format!(
-                    "{option} {asked}: the cluster in {path} has {there} instead; omit the option, or add --fresh to \
+                    "{option} {requested}: the cluster in {path} has {existing} instead; omit the option, or add --fresh to \
                      delete that cluster"
                 )));
             }
         }
         let has_peers = first.is_none() || of(Role::Peer) > 0;
-        if self.kill_after.is_some() && !has_peers { Err(nobody_to_kill()) } else { Ok(()) }
+        if self.kill_after.is_some() && !has_peers { Err(no_peer_to_kill()) } else { Ok(()) }
     }
 }
 
-fn nobody_to_kill() -> Failure {
+fn no_peer_to_kill() -> Failure {
     Failure::usage("--kill-after needs at least one peer")
 }
 
@@ -111,7 +111,7 @@ mod tests {
     fn closed_is_an_alias_of_secure() {
         for flag in ["--secure", "--closed"] {
             let cli = Cli::try_parse_from(["coterie", "up", flag]).unwrap();
-            assert!(matches!(cli.command, Command::Up(args) if args.closed), "{flag}");
+            assert!(matches!(cli.command, Command::Up(args) if args.secure), "{flag}");
         }
     }
 }

@@ -11,17 +11,17 @@ pub(super) enum NodeState {
     Up,
     Paused,
     Killed,
-    Ended,
+    Exited,
 }
 
 impl NodeState {
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             NodeState::Starting => "starting",
             NodeState::Up => "up",
             NodeState::Paused => "paused",
             NodeState::Killed => "killed",
-            NodeState::Ended => "exited",
+            NodeState::Exited => "exited",
         }
     }
 }
@@ -36,17 +36,17 @@ pub(super) struct Status {
     pub(super) degree: usize,
     pub(super) messages: usize,
     /// Whether the cluster has removed the node since it last joined.
-    pub(super) is_out: bool,
+    pub(super) is_removed: bool,
     address: String,
 }
 
 /// The status of every node, indexed like `Cluster::nodes`.
 #[derive(Debug)]
-pub(super) struct Board {
+pub(super) struct StatusBoard {
     nodes: Vec<Status>,
 }
 
-impl Board {
+impl StatusBoard {
     pub(super) fn new(cluster: &Cluster) -> Self {
         let fresh = |record: &NodeRecord| Status {
             role: record.role(),
@@ -55,18 +55,20 @@ impl Board {
             leader: String::new(),
             degree: 0,
             messages: 0,
-            is_out: false,
+            is_removed: false,
             address: record.address.to_string(),
         };
-        Board { nodes: cluster.nodes.iter().map(|node| fresh(&node.record)).collect() }
+        StatusBoard { nodes: cluster.nodes.iter().map(|node| fresh(&node.record)).collect() }
     }
 
-    pub(super) fn take(&mut self, index: usize, event: &LogEvent) {
+    pub(super) fn handle_event(&mut self, index: usize, event: &LogEvent) {
         if let "DEAD_CONFIRMED" | "LEFT" = event.event.as_str() {
             let gone = [event.get("dead"), event.get("peer")];
             // Skip a node that is up, because it may have rejoined before a slow node logged its removal.
             let gone = self.nodes.iter_mut().find(|node| gone.contains(&node.address.as_str()));
-            gone.filter(|node| node.state != NodeState::Up).into_iter().for_each(|node| node.is_out = true);
+            gone.filter(|node| node.state != NodeState::Up)
+                .into_iter()
+                .for_each(|node| node.is_removed = true);
         }
         let node = &mut self.nodes[index];
         // Events from before the pause may be read after it. They must not clear the paused state.
@@ -86,13 +88,13 @@ impl Board {
             }
             "JOINED" => {
                 node.state = NodeState::Up;
-                node.is_out = false;
+                node.is_removed = false;
             }
             "DECLARED_DEAD" => node.state = NodeState::Starting,
             "LINK_UP" => node.degree += 1,
             "LINK_DOWN" => node.degree = node.degree.saturating_sub(1),
             "GOSSIP" | "GOSSIP_SENT" => node.messages += 1,
-            "SHUTTING_DOWN" => node.state = NodeState::Ended,
+            "SHUTTING_DOWN" => node.state = NodeState::Exited,
             _ => {}
         }
         if is_paused {
@@ -100,12 +102,12 @@ impl Board {
         }
     }
 
-    pub(super) fn killed(&mut self, index: usize) {
+    pub(super) fn mark_killed(&mut self, index: usize) {
         self.nodes[index].state = NodeState::Killed;
         self.nodes[index].degree = 0;
     }
 
-    pub(super) fn paused(&mut self, index: usize, paused: bool) {
+    pub(super) fn set_paused(&mut self, index: usize, paused: bool) {
         let state = &mut self.nodes[index].state;
         match (*state, paused) {
             (NodeState::Up | NodeState::Starting, true) => *state = NodeState::Paused,
@@ -114,7 +116,7 @@ impl Board {
         }
     }
 
-    pub(super) fn restarted(&mut self, index: usize) {
+    pub(super) fn mark_restarted(&mut self, index: usize) {
         // Reset the message count, because the new process receives recent messages again.
         self.nodes[index].state = NodeState::Starting;
         self.nodes[index].degree = 0;
@@ -126,12 +128,12 @@ impl Board {
     }
 
     /// Counts the seeds in `seeds` that know a leader.
-    pub(super) fn with_leader(&self, seeds: &[usize]) -> usize {
+    pub(super) fn count_with_leader(&self, seeds: &[usize]) -> usize {
         seeds.iter().filter(|&&index| !self.nodes[index].leader.is_empty()).count()
     }
 
     /// Counts the peers in `peers` that are members.
-    pub(super) fn joined(&self, peers: &[usize]) -> usize {
+    pub(super) fn count_joined(&self, peers: &[usize]) -> usize {
         peers.iter().filter(|&&index| self.is_member(index)).count()
     }
 
@@ -153,7 +155,7 @@ impl Board {
 }
 
 /// Whether `coterie up` prints this event.
-pub(super) fn is_news(event: &LogEvent) -> bool {
+pub(super) fn is_notable(event: &LogEvent) -> bool {
     matches!(
         event.event.as_str(),
         "LEADER"
@@ -176,7 +178,7 @@ pub(super) fn is_news(event: &LogEvent) -> bool {
 }
 
 /// Formats an event without its date and role, for a narrow screen.
-pub(super) fn short(event: &LogEvent) -> String {
+pub(super) fn format_short(event: &LogEvent) -> String {
     let time = event.time.get(11..23).unwrap_or_default();
     let body = event.line.splitn(4, ' ').nth(3).unwrap_or_default();
     format!("{time} {} {body}", event.node)

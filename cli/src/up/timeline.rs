@@ -8,7 +8,7 @@ use coterie_local_cluster::LogEvent;
 
 /// The failure that was injected into a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Blow {
+pub(super) enum Fault {
     /// The process was killed with SIGKILL.
     Kill,
     /// The process was paused with SIGSTOP, so its sockets stay open.
@@ -18,7 +18,7 @@ pub(super) enum Blow {
 /// The steps of one death.
 #[derive(Debug)]
 pub(super) struct Timeline {
-    blow: Blow,
+    fault: Fault,
     killed_at_micros: u64,
     dead: String,
     leader: Option<String>,
@@ -33,20 +33,20 @@ const DAY_MICROS: u64 = 86_400_000_000;
 impl Timeline {
     /// Starts a timeline. It is complete when all `survivors` have confirmed the death.
     pub(super) fn new(
-        blow: Blow,
+        fault: Fault,
         killed: Timestamp,
         (dead, pid): (Address, u32),
         survivors: Vec<String>,
         leader: Option<String>,
     ) -> Self {
         let killed_at_micros = killed.as_micros() % DAY_MICROS;
-        let done = match blow {
-            Blow::Kill => "kill -9",
-            Blow::Stop => "SIGSTOP",
+        let done = match fault {
+            Fault::Kill => "kill -9",
+            Fault::Stop => "SIGSTOP",
         };
         let rows = vec![(0, dead.to_string(), format!("{done} (pid {pid})"))];
         Timeline {
-            blow,
+            fault,
             killed_at_micros,
             dead: dead.to_string(),
             leader,
@@ -57,19 +57,19 @@ impl Timeline {
     }
 
     /// Records `event` if it concerns this death. Returns whether an event of the same kind was seen before.
-    pub(super) fn take(&mut self, event: &LogEvent) -> bool {
-        self.note(event);
-        self.is_about_it(event) && !self.kinds.insert(event.event.clone())
+    pub(super) fn handle_event(&mut self, event: &LogEvent) -> bool {
+        self.record_step(event);
+        self.is_about_victim(event) && !self.kinds.insert(event.event.clone())
     }
 
-    fn is_about_it(&self, event: &LogEvent) -> bool {
+    fn is_about_victim(&self, event: &LogEvent) -> bool {
         ["dead", "suspect", "peer"].iter().any(|key| event.get(key) == self.dead)
     }
 
-    fn note(&mut self, event: &LogEvent) {
-        let about_it = self.is_about_it(event);
+    fn record_step(&mut self, event: &LogEvent) {
+        let about_victim = self.is_about_victim(event);
         let is_purge = event.event == "VIEW" && event.number("died").is_some_and(|died| died > 0);
-        let Some(step) = self.describe(event).filter(|_| about_it || is_purge) else { return };
+        let Some(step) = self.describe(event).filter(|_| about_victim || is_purge) else { return };
         let Some(micros) = event.micros_of_day() else { return };
         let after = (micros + DAY_MICROS - self.killed_at_micros) % DAY_MICROS;
         if after > DAY_MICROS / 2 {
@@ -168,8 +168,8 @@ impl Timeline {
             .max();
         lines.push(match (confirmed, self.not_confirmed.is_empty()) {
             (Some(last), true) => {
-                let blow = if self.blow == Blow::Kill { "the kill" } else { "the pause" };
-                format!("confirmed everywhere {:.3} ms after {blow}", last as f64 / 1000.0)
+                let fault = if self.fault == Fault::Kill { "the kill" } else { "the pause" };
+                format!("confirmed everywhere {:.3} ms after {fault}", last as f64 / 1000.0)
             }
             _ => format!(
                 "not confirmed by {}",
@@ -185,21 +185,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_timeline_has_each_vote_for_the_death_and_one_of_the_others() {
+    fn short_timeline_keeps_every_dead_vote() {
         let dead = "10.0.0.9:6000";
         let leader = "10.0.0.1:5000";
         let at = Timestamp::from_micros(0);
-        let who = (dead.parse().unwrap(), 1);
-        let mut timeline = Timeline::new(Blow::Stop, at, who, Vec::new(), Some(leader.to_owned()));
+        let identity = (dead.parse().unwrap(), 1);
+        let mut timeline = Timeline::new(Fault::Stop, at, identity, Vec::new(), Some(leader.to_owned()));
         for vote in ["vote=no reason=promised", "vote=yes probe=silent"] {
             for voter in 1..=3 {
                 let line = format!(
                     "2026-01-01T00:00:01.000000Z seed {leader} DEAD_VOTE dead={dead} voter={voter} {vote}"
                 );
-                timeline.take(&LogEvent::parse(&line).unwrap());
+                timeline.handle_event(&LogEvent::parse(&line).unwrap());
             }
         }
-        let told = timeline.lines(true).join("\n");
-        assert_eq!(["(promised)", "(silent)"].map(|why| told.matches(why).count()), [1, 3], "{told}");
+        let output = timeline.lines(true).join("\n");
+        assert_eq!(
+            ["(promised)", "(silent)"].map(|reason| output.matches(reason).count()),
+            [1, 3],
+            "{output}"
+        );
     }
 }

@@ -1,10 +1,10 @@
 //! Tests of the command line: output, error messages and exit codes.
 
+mod bench;
 mod diagnostics;
-mod lists;
-mod machines;
-mod measuring;
+mod inspection;
 mod nodes;
 mod operator;
 mod output;
+mod seed_list;
 pub(crate) mod up;

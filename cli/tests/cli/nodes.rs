@@ -6,11 +6,11 @@ use std::process::Stdio;
 
 use super::output::{stderr, stdout};
 use crate::common::{
-    DEADLINE, TestCluster, Watched, command, own_ip, run, status, wait_for_success, wait_until,
+    ClusterLogs, DEADLINE, TestCluster, command, run, status, unique_ip, wait_for_success, wait_until,
 };
 
 #[test]
-fn wrong_usage_is_named_and_exits_with_2() {
+fn usage_errors_exit_with_2() {
     for (args, expected) in [
         (&["seed"][..], "missing address"),
         (&["peer", "70000"], "port 70000 is not between 1 and 65535"),
@@ -63,7 +63,7 @@ fn failure_timeout_flag_overrides_new_then_old_variable() {
 }
 
 #[test]
-fn help_that_cannot_be_written_is_a_failure() {
+fn unwritable_help_exits_with_1() {
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", "\"$0\" peer --help >/dev/full"]).arg(crate::common::program());
     let output = shell.output().unwrap();
@@ -72,7 +72,7 @@ fn help_that_cannot_be_written_is_a_failure() {
 }
 
 #[test]
-fn too_few_descriptors_are_named() {
+fn low_descriptor_limit_is_reported() {
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", "ulimit -n 8; exec \"$0\" peer 6001"]).arg(crate::common::program());
     let output = shell.current_dir(tempfile::tempdir().unwrap().path()).output().unwrap();
@@ -81,7 +81,7 @@ fn too_few_descriptors_are_named() {
 }
 
 #[test]
-fn help_gives_an_example_and_version_a_version() {
+fn help_has_examples_and_version_prints() {
     for command in ["seed", "peer", "up"] {
         let output = run(&[command, "--help"]);
         assert_eq!(output.status.code(), Some(0));
@@ -91,8 +91,8 @@ fn help_gives_an_example_and_version_a_version() {
 }
 
 #[test]
-fn an_address_in_use_or_not_ours_is_named_and_exits_with_1() {
-    let ip = own_ip();
+fn bind_failure_exits_with_1() {
+    let ip = unique_ip();
     let taken = TcpListener::bind((ip, 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let directory = tempfile::tempdir().unwrap();
@@ -132,7 +132,7 @@ fn an_address_in_use_or_not_ours_is_named_and_exits_with_1() {
 }
 
 #[test]
-fn a_directory_that_is_a_file_is_refused_in_one_line() {
+fn up_rejects_file_as_directory() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let output = run(&["up", "--dir", file.path().to_str().unwrap(), "--for", "1s"]);
     assert_eq!(output.status.code(), Some(1));
@@ -145,8 +145,8 @@ fn a_directory_that_is_a_file_is_refused_in_one_line() {
 }
 
 #[test]
-fn seeds_with_different_lists_refuse_each_other_and_say_why() {
-    let ip = own_ip();
+fn seeds_with_different_lists_reject_each_other() {
+    let ip = unique_ip();
     let directory = tempfile::tempdir().unwrap();
     let ports: Vec<u16> = {
         let held: Vec<TcpListener> = (0..3).map(|_| TcpListener::bind((ip, 0)).unwrap()).collect();
@@ -171,15 +171,15 @@ fn seeds_with_different_lists_refuse_each_other_and_say_why() {
             .unwrap();
         children.push(child);
     }
-    let said =
+    let printed =
         |index: usize| std::fs::read_to_string(directory.path().join(format!("stderr-{index}"))).unwrap();
     wait_until("both seeds to reject each other", || {
-        said(0).contains("seed lists differ") && said(1).contains("seed lists differ")
+        printed(0).contains("seed lists differ") && printed(1).contains("seed lists differ")
     });
     assert!(
-        said(0).contains(&format!("{ip}:{}", ports[2])),
+        printed(0).contains(&format!("{ip}:{}", ports[2])),
         "the message omits the differing seed: {}",
-        said(0)
+        printed(0)
     );
     for mut child in children {
         assert!(child.try_wait().unwrap().is_none(), "the seeds must keep waiting");
@@ -189,7 +189,7 @@ fn seeds_with_different_lists_refuse_each_other_and_say_why() {
 }
 
 #[test]
-fn a_health_check_tells_who_takes_part() {
+fn health_check_passes_only_for_ready_nodes() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let check = |role: &str, address: String| run(&[role, "--check", &address]).status.code();
     let seed = cluster.address(cluster.seeds()[0]);
@@ -207,24 +207,24 @@ fn a_health_check_tells_who_takes_part() {
 }
 
 #[test]
-fn the_console_ends_with_exit_and_the_peer_runs_on() {
+fn peer_keeps_running_after_console_exit() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let peers = cluster.peers();
-    cluster.say(peers[0], "exit");
-    cluster.say(peers[0], "nobody reads this");
+    cluster.write_stdin(peers[0], "exit");
+    cluster.write_stdin(peers[0], "nobody reads this");
     let mark = cluster.mark();
-    cluster.say(peers[1], "still there?");
+    cluster.write_stdin(peers[1], "still there?");
     cluster.wait_for("the message", mark, &peers[..1], |_, e| {
         e.event == "GOSSIP" && e.get("content") == "still there?"
     });
     let was_sent = cluster.seen.iter().any(|(_, e)| e.get("content") == "nobody reads this");
     assert!(!was_sent);
-    cluster.say(peers[1], "/neighbours");
+    cluster.write_stdin(peers[1], "/neighbours");
     wait_until("the answer on stderr", || cluster.stderr().contains("1 links, "));
 }
 
 #[test]
-fn ctrl_c_ends_a_node_in_order() {
+fn sigint_stops_node_gracefully() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     for index in [cluster.peers()[0], cluster.seeds()[0]] {
         let mut process = cluster.cluster.nodes[index].process.take().unwrap();
@@ -256,7 +256,7 @@ fn two_log_files_hold_the_same_lines() {
 }
 
 #[test]
-fn seeds_and_peers_may_be_named_by_host() {
+fn nodes_accept_host_names() {
     let directory = tempfile::tempdir().unwrap();
     let free = coterie_common::net::ports::free([127, 0, 0, 1].into(), 2).unwrap();
     let port = free[0].port();
@@ -287,12 +287,12 @@ fn seeds_and_peers_may_be_named_by_host() {
 
 /// The message distinguishes a closed port, a silent listener and a web server.
 #[test]
-fn a_peer_tells_what_is_wrong_with_each_of_its_seeds() {
-    let ip = own_ip();
+fn peer_reports_each_seed_connection_error() {
+    let ip = unique_ip();
     let listeners = [(); 2].map(|()| TcpListener::bind((ip, 0)).unwrap());
-    let [web, mute] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+    let [web, silent] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
     let closed = TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap();
-    let [web_listener, _mute_listener] = listeners;
+    let [web_listener, _silent_listener] = listeners;
     std::thread::spawn(move || {
         for stream in web_listener.incoming() {
             let Ok(mut stream) = stream else { return };
@@ -300,7 +300,7 @@ fn a_peer_tells_what_is_wrong_with_each_of_its_seeds() {
         }
     });
     let directory = tempfile::tempdir().unwrap();
-    let list = [web, mute, closed].map(|seed| format!("{},{}\n", seed.ip(), seed.port())).concat();
+    let list = [web, silent, closed].map(|seed| format!("{},{}\n", seed.ip(), seed.port())).concat();
     std::fs::write(directory.path().join("config.csv"), list).unwrap();
     let own = TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap().port();
     let mut peer = command()
@@ -312,21 +312,21 @@ fn a_peer_tells_what_is_wrong_with_each_of_its_seeds() {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(peer.stderr.take().unwrap()).lines();
-    let said =
+    let printed =
         lines.find_map(|line| line.ok().filter(|line| line.contains("waiting for the seeds"))).unwrap();
     for reason in [
         format!("{web} replied in HTTP, not in the Coterie protocol"),
-        format!("{mute} timed out"),
+        format!("{silent} timed out"),
         format!("{closed} refused the connection"),
     ] {
-        assert!(said.contains(&reason), "{reason} is missing in {said}");
+        assert!(printed.contains(&reason), "{reason} is missing in {printed}");
     }
     peer.kill().unwrap();
     peer.wait().unwrap();
 }
 
 #[test]
-fn a_data_directory_of_another_cluster_is_refused_with_the_reason() {
+fn data_directory_of_another_cluster_is_rejected() {
     let mut cluster = TestCluster::form(3, 0, &[]);
     let seeds = cluster.seeds();
     let data = |cluster: &TestCluster, seed: usize| cluster.cluster.nodes[seed].record.data.clone().unwrap();
@@ -344,20 +344,20 @@ fn a_data_directory_of_another_cluster_is_refused_with_the_reason() {
     cluster.kill(seeds[0]);
     std::fs::rename(&former, data(&cluster, seeds[0]).join("log.redb")).unwrap();
     cluster.start(seeds[0]);
-    let mut said = String::new();
+    let mut printed = String::new();
     wait_until("the rejection", || {
-        if cluster.stderr() != said {
-            said = cluster.stderr();
+        if cluster.stderr() != printed {
+            printed = cluster.stderr();
             // If the test fails, this shows what the seeds printed instead.
-            eprintln!("{said}");
+            eprintln!("{printed}");
         }
-        said.contains("does not match cluster")
+        printed.contains("does not match cluster")
     });
 }
 
 /// logrotate moves the file and then sends SIGHUP, which must not stop the node.
 #[test]
-fn a_log_file_that_was_moved_away_is_made_again_at_sighup() {
+fn sighup_reopens_rotated_log_file() {
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let peer = cluster.peers()[0];
     let node = &cluster.cluster.nodes[peer];
@@ -370,7 +370,7 @@ fn a_log_file_that_was_moved_away_is_made_again_at_sighup() {
     let mut sent = 0;
     wait_until("a line in the new file", || {
         sent += 1;
-        cluster.say(peer, &format!("message {sent}"));
+        cluster.write_stdin(peer, &format!("message {sent}"));
         std::fs::read_to_string(&log).is_ok_and(|text| text.contains(" GOSSIP_SENT content=\"message "))
     });
     let before = std::fs::read_to_string(&moved).unwrap();
@@ -381,7 +381,7 @@ fn a_log_file_that_was_moved_away_is_made_again_at_sighup() {
 
 /// The peer must leave on the terminal's SIGHUP. Otherwise its neighbours would report it dead.
 #[test]
-fn a_node_leaves_in_order_when_its_terminal_is_closed() {
+fn peer_leaves_when_terminal_closes() {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let directory = tempfile::tempdir().unwrap();
@@ -412,10 +412,10 @@ fn a_node_leaves_in_order_when_its_terminal_is_closed() {
 }
 
 #[test]
-fn at_a_terminal_a_node_asks_for_the_address_that_is_missing() {
+fn seed_prompts_for_missing_address() {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
     let directory = tempfile::tempdir().unwrap();
-    let ip = own_ip();
+    let ip = unique_ip();
     let list = directory.path().join("config.csv");
     std::fs::write(&list, format!("{ip},5011\n")).unwrap();
     let keyboard = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
@@ -436,7 +436,7 @@ fn at_a_terminal_a_node_asks_for_the_address_that_is_missing() {
     let first = lines.next().unwrap().unwrap();
     assert!(first.contains(&format!("SEED {ip}:5011 LISTENING")), "{first}");
     seed.kill().unwrap();
-    let said = String::from_utf8(seed.wait_with_output().unwrap().stderr).unwrap();
-    assert!(said.starts_with("address of this seed"), "{said}");
+    let printed = String::from_utf8(seed.wait_with_output().unwrap().stderr).unwrap();
+    assert!(printed.starts_with("address of this seed"), "{printed}");
     drop(keyboard);
 }

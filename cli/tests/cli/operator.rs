@@ -4,25 +4,25 @@ use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 
 use super::output::{stderr, stdout};
-use crate::common::{TestCluster, Watched, command, run, wait_until};
+use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
 
 /// Spawns `coterie watch` with `args`. Returns the process, its stdout lines and its stderr lines.
-fn watching(args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>, Lines<BufReader<ChildStderr>>) {
+fn spawn_watch(args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>, Lines<BufReader<ChildStderr>>) {
     let mut command = command();
     command.arg("watch").args(args).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut watch = command.spawn().unwrap();
-    let told = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let printed = BufReader::new(watch.stdout.take().unwrap()).lines();
     let problems = BufReader::new(watch.stderr.take().unwrap()).lines();
-    (watch, told, problems)
+    (watch, printed, problems)
 }
 
-fn next_ends_with<R: BufRead>(lines: &mut Lines<R>, expected: &str) {
+fn assert_next_line_ends_with<R: BufRead>(lines: &mut Lines<R>, expected: &str) {
     let line = lines.next().unwrap().unwrap();
     assert!(line.ends_with(expected), "{line:?} does not end with {expected:?}");
 }
 
 #[test]
-fn a_running_cluster_answers_an_operator() {
+fn operator_commands_work_on_running_cluster() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0", "--tag", "zone=a"]);
     let seed = cluster.address(cluster.seeds()[1]).to_string();
     for args in [vec!["members", "--seed", &seed], vec!["members", "--linearizable", "--seed", &seed]] {
@@ -43,10 +43,10 @@ fn a_running_cluster_answers_an_operator() {
             .any(|seed| run(&["send", "--seed", &seed, "from", "outside"]).status.code() == Some(0))
     });
     cluster.wait("the message everywhere", mark, |events| {
-        let heard = events
+        let received = events
             .iter()
             .filter(|(_, e)| e.event.starts_with("GOSSIP") && e.get("content") == "from outside");
-        heard.filter(|(_, e)| !e.get("via").is_empty()).count() >= 2
+        received.filter(|(_, e)| !e.get("via").is_empty()).count() >= 2
     });
     let mut watch =
         command().args(["watch", "--seed", &seed, "--for", "60s"]).stdout(Stdio::piped()).spawn().unwrap();
@@ -57,11 +57,11 @@ fn a_running_cluster_answers_an_operator() {
     let expected = format!("{} died; 1 members", cluster.address(victim));
     assert!(lines.any(|line| line.unwrap().ends_with(&expected)));
     // The timeline of the detection follows, in chronological order.
-    let mut told: Vec<String> = Vec::new();
-    while told.last().is_none_or(|line| !line.contains(" ms  the leader proposes the removal as epoch ")) {
-        told.push(lines.next().unwrap().unwrap());
+    let mut printed: Vec<String> = Vec::new();
+    while printed.last().is_none_or(|line| !line.contains(" ms  the leader proposes the removal as epoch ")) {
+        printed.push(lines.next().unwrap().unwrap());
     }
-    let mut steps = told.iter();
+    let mut steps = printed.iter();
     for step in [
         ", detected by ",
         " suspects it: connection_lost",
@@ -71,7 +71,7 @@ fn a_running_cluster_answers_an_operator() {
         " probes it: refused",
         " ms  the ballot passes ",
     ] {
-        assert!(steps.any(|line| line.contains(step)), "{step:?} is missing in {told:?}");
+        assert!(steps.any(|line| line.contains(step)), "{step:?} is missing in {printed:?}");
     }
     watch.kill().unwrap();
     watch.wait().unwrap();
@@ -81,9 +81,10 @@ fn a_running_cluster_answers_an_operator() {
         let mut lines: Vec<String> = Vec::new();
         wait_until("all four survivors to report the death", || {
             lines = stdout(&run(&["explain", which, "--seed", &seed])).lines().map(str::to_owned).collect();
-            lines.iter().skip(told.len()).filter(|line| line.ends_with(" learns of the death")).count() == 4
+            lines.iter().skip(printed.len()).filter(|line| line.ends_with(" learns of the death")).count()
+                == 4
         });
-        assert_eq!(lines[1..told.len()], told[1..]);
+        assert_eq!(lines[1..printed.len()], printed[1..]);
     }
     let output = run(&["explain", "999999", "--seed", &seed]);
     assert_eq!(
@@ -95,13 +96,13 @@ fn a_running_cluster_answers_an_operator() {
 }
 
 #[test]
-fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
+fn commands_fail_over_to_next_seed() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let victim = cluster.peers()[0];
     let list = cluster.path().join("config.csv").display().to_string();
-    let (mut watch, mut told, _problems) = watching(&["--config", &list]);
-    next_ends_with(&mut told, "2 members");
+    let (mut watch, mut printed, _problems) = spawn_watch(&["--config", &list]);
+    assert_next_line_ends_with(&mut printed, "2 members");
     // `watch` is connected to the first seed of the list.
     cluster.kill(seeds[0]);
     let shown = run(&["members", "--config", &list]);
@@ -119,47 +120,47 @@ fn every_question_goes_to_the_next_seed_of_the_list_where_one_is_down() {
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &seeds[1..]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
-    assert!(told.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
+    assert!(printed.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
     watch.kill().unwrap();
     watch.wait().unwrap();
 }
 
 /// The kernel still accepts connections for a stalled seed, so only a timeout reveals the stall.
 #[test]
-fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
+fn watch_fails_over_from_stalled_seed() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let victim = cluster.peers()[0];
     let list = cluster.path().join("config.csv").display().to_string();
-    let (mut watch, mut told, mut problems) = watching(&["--for", "60s", "--config", &list]);
-    next_ends_with(&mut told, "2 members");
+    let (mut watch, mut printed, mut problems) = spawn_watch(&["--for", "60s", "--config", &list]);
+    assert_next_line_ends_with(&mut printed, "2 members");
     cluster.pause(seeds[0]);
-    let still = cluster.address(seeds[0]).to_string();
-    let expected = format!("coterie: {still}: no answer; trying again");
+    let stalled = cluster.address(seeds[0]).to_string();
+    let expected = format!("coterie: {stalled}: no answer; trying again");
     assert!(problems.any(|line| line.unwrap() == expected));
     let mark = cluster.mark();
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &seeds[1..]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
-    assert!(told.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
+    assert!(printed.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
     watch.kill().unwrap();
     watch.wait().unwrap();
     // A command for the stalled seed alone times out. For a change, the error warns that it may still take effect.
-    let refused = |args: &[&str]| {
-        let output = run(&[args, &["--seed", &still]].concat());
+    let run_failing = |args: &[&str]| {
+        let output = run(&[args, &["--seed", &stalled]].concat());
         assert_eq!(output.status.code(), Some(1), "{args:?}: {}", stdout(&output));
         stderr(&output)
     };
     assert_eq!(
-        refused(&["watch", "--for", "1s"]),
-        format!("coterie: {still}: did not send the member list in time\n")
+        run_failing(&["watch", "--for", "1s"]),
+        format!("coterie: {stalled}: did not send the member list in time\n")
     );
-    let added = refused(&["seed-add", "127.0.0.1:9"]);
-    let waits = format!("{still} has not answered yet; it waits up to 10 s for a leader with a quorum\n");
+    let added = run_failing(&["seed-add", "127.0.0.1:9"]);
+    let waits = format!("{stalled} has not answered yet; it waits up to 10 s for a leader with a quorum\n");
     assert_eq!(
         added,
         format!(
-            "{waits}coterie: {still}: no answer; the change may still take effect, so check `coterie status`\n"
+            "{waits}coterie: {stalled}: no answer; the change may still take effect, so check `coterie status`\n"
         )
     );
     cluster.resume(seeds[0]);
@@ -167,30 +168,30 @@ fn a_seed_that_stands_still_is_no_answer_and_watch_goes_on_at_the_next() {
 
 /// `watch` must also handle Ctrl-C between two connection attempts.
 #[test]
-fn watch_waits_for_its_seed_tells_what_it_missed_and_ends_when_it_is_told_to() {
+fn watch_reconnects_and_reports_missed_death() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let victim = cluster.peers()[0];
     let seed = cluster.address(seeds[0]).to_string();
-    let (mut watch, mut told, mut problems) = watching(&["--seed", &seed]);
-    next_ends_with(&mut told, "2 members");
+    let (mut watch, mut printed, mut problems) = spawn_watch(&["--seed", &seed]);
+    assert_next_line_ends_with(&mut printed, "2 members");
     let mark = cluster.mark();
     cluster.kill(seeds[0]);
-    next_ends_with(&mut problems, "; trying again");
+    assert_next_line_ends_with(&mut problems, "; trying again");
     // The peer dies while `watch` is disconnected. `watch` reports the death when the seed is back.
     cluster.kill(victim);
     cluster.wait_for_death(mark, cluster.address(victim), &seeds[1..]);
     cluster.start(seeds[0]);
     let expected = format!("{} died; 1 members", cluster.address(victim));
-    assert!(told.any(|line| line.unwrap().ends_with(&expected)));
-    next_ends_with(&mut problems, &format!("coterie: reconnected to {seed}"));
+    assert!(printed.any(|line| line.unwrap().ends_with(&expected)));
+    assert_next_line_ends_with(&mut problems, &format!("coterie: reconnected to {seed}"));
     // The remaining seed has no quorum, so `watch` warns that the view may be stale.
     cluster.kill(seeds[1]);
     cluster.kill(seeds[2]);
     let expected = format!(" s, {seed} has been out of sync with the cluster");
-    next_ends_with(&mut problems, &expected);
+    assert_next_line_ends_with(&mut problems, &expected);
     cluster.kill(seeds[0]);
-    next_ends_with(&mut problems, "; trying again");
+    assert_next_line_ends_with(&mut problems, "; trying again");
     let pid = rustix::process::Pid::from_raw(i32::try_from(watch.id()).unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     assert_eq!(watch.wait().unwrap().code(), Some(0));

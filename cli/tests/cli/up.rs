@@ -17,9 +17,9 @@ fn signal(pid: u64, signal: Signal) {
 }
 
 /// Starts `up` and returns its output lines. It ends after a minute, so that no test waits for a line for ever.
-pub(crate) fn spawn(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
+pub(crate) fn spawn(run_dir: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
     let mut up = command()
-        .args(["up", "--for", "60s", "--dir", place.to_str().unwrap()])
+        .args(["up", "--for", "60s", "--dir", run_dir.to_str().unwrap()])
         .args(options)
         // `up` must not pass this on: it reads the logs of its nodes as text.
         .env("COTERIE_LOG_FORMAT", "json")
@@ -32,47 +32,47 @@ pub(crate) fn spawn(place: &Path, options: &[&str]) -> (Child, impl Iterator<Ite
 }
 
 /// Starts `up` with two peers.
-fn start(place: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
-    spawn(place, &[&["--peers", "2"], options].concat())
+fn start(run_dir: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
+    spawn(run_dir, &[&["--peers", "2"], options].concat())
 }
 
 /// Runs `up` until it prints a line that starts with `last`, stops it, and returns all of its output.
-fn run_until(place: &Path, options: &[&str], last: &str) -> String {
-    let (up, mut lines) = spawn(place, options);
+fn run_until(run_dir: &Path, options: &[&str], last: &str) -> String {
+    let (up, mut lines) = spawn(run_dir, options);
     let mut output = String::new();
     let found = lines.any(|line| {
         output.extend([&line, "\n"]);
         line.starts_with(last)
     });
     assert!(found, "no line starts with {last:?}:\n{output}");
-    end(up);
+    stop_up(up);
     lines.fold(output, |output, line| output + &line + "\n")
 }
 
 /// Starts `up` with two peers and waits until the cluster has formed.
-fn form(place: &Path) -> (Child, impl Iterator<Item = String>) {
-    let (up, mut lines) = start(place, &[]);
+fn form(run_dir: &Path) -> (Child, impl Iterator<Item = String>) {
+    let (up, mut lines) = start(run_dir, &[]);
     assert!(lines.any(|line| line.starts_with("formed in ")));
     (up, lines)
 }
 
 /// Returns the node records in `cluster.json`.
-pub(crate) fn records(place: impl AsRef<Path>) -> Value {
-    let text = std::fs::read_to_string(place.as_ref().join("cluster.json")).unwrap();
+pub(crate) fn records(run_dir: impl AsRef<Path>) -> Value {
+    let text = std::fs::read_to_string(run_dir.as_ref().join("cluster.json")).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 /// Stops `up` with SIGTERM and asserts that it exits with 0.
-pub(crate) fn end(mut up: Child) {
+pub(crate) fn stop_up(mut up: Child) {
     signal(up.id().into(), Signal::TERM);
     assert_eq!(up.wait().unwrap().code(), Some(0));
 }
 
 #[test]
-fn up_shows_a_death_as_a_timeline_and_resumes() {
+fn up_prints_death_timeline_and_resumes() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    let said = run_until(&place, &["--kill-after", "3s"], "confirmed everywhere ");
+    let run_dir = directory.path().join("run");
+    let printed = run_until(&run_dir, &["--kill-after", "3s"], "confirmed everywhere ");
     for step in [
         "formed in ",
         "kill -9 peer ",
@@ -86,57 +86,58 @@ fn up_shows_a_death_as_a_timeline_and_resumes() {
         "view updated: 5 members remain",
         "confirmed everywhere ",
     ] {
-        assert!(said.contains(step), "{step:?} is missing in:\n{said}");
+        assert!(printed.contains(step), "{step:?} is missing in:\n{printed}");
     }
-    let records = records(&place);
+    let records = records(&run_dir);
     assert_eq!(records.as_array().unwrap().len(), 9);
-    let other = run(&["up", "--dir", place.to_str().unwrap(), "--peers", "9"]);
+    let other = run(&["up", "--dir", run_dir.to_str().unwrap(), "--peers", "9"]);
     assert_eq!(other.status.code(), Some(2));
     assert!(stderr(&other).contains("--peers 9: the cluster in ") && stderr(&other).contains(" has 6 "));
-    let said = run_until(&place, &[], "formed in ");
-    assert!(said.starts_with("resuming 3 seeds and 6 peers"), "{said}");
+    let printed = run_until(&run_dir, &[], "formed in ");
+    assert!(printed.starts_with("resuming 3 seeds and 6 peers"), "{printed}");
     let same = records[0]["address"].as_str().unwrap();
-    assert!(said.contains(same), "the cluster must reuse its address {same}");
+    assert!(printed.contains(same), "the cluster must reuse its address {same}");
 }
 
 #[test]
-fn up_exits_with_0_when_its_time_is_over() {
+fn up_exits_with_0_after_duration() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().to_str().unwrap();
+    let run_dir = directory.path().to_str().unwrap();
     // `up` exits with 1 if the cluster has not formed by then. The next attempt resumes the cluster.
-    let output = wait_for_success(&["up", "--seeds", "1", "--peers", "1", "--for", "3s", "--dir", place]);
+    let output = wait_for_success(&["up", "--seeds", "1", "--peers", "1", "--for", "3s", "--dir", run_dir]);
     assert!(stdout(&output).contains("formed in "), "{}", stdout(&output));
 }
 
 #[test]
-fn no_child_outlives_up_not_even_its_kill_9_and_a_live_directory_is_refused() {
+fn up_locks_directory_and_leaves_no_orphans() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    let (mut up, _lines) = form(&place);
-    let second = run(&["up", "--dir", place.to_str().unwrap(), "--for", "1s"]);
+    let run_dir = directory.path().join("run");
+    let (mut up, _lines) = form(&run_dir);
+    let second = run(&["up", "--dir", run_dir.to_str().unwrap(), "--for", "1s"]);
     assert_eq!(second.status.code(), Some(1));
     assert!(
         stderr(&second).contains(&format!("in use by a running cluster, pid {};", up.id())),
         "{}",
         stderr(&second)
     );
-    let records = records(&place);
+    let records = records(&run_dir);
     let pids: Vec<u64> =
         records.as_array().unwrap().iter().map(|node| node["pid"].as_u64().unwrap()).collect();
     assert_eq!(pids.len(), 5);
     up.kill().unwrap();
     up.wait().unwrap();
     // An exited process remains a zombie until its new parent reaps it. A zombie has an empty command line.
-    let lives = |pid: &u64| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
-    wait_until("all nodes to exit", || !pids.iter().any(lives));
+    let is_running =
+        |pid: &u64| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
+    wait_until("all nodes to exit", || !pids.iter().any(is_running));
 }
 
 #[test]
-fn up_goes_on_when_its_seeds_end() {
+fn up_survives_loss_of_all_seeds() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    let (up, mut lines) = form(&place);
-    let records = records(&place);
+    let run_dir = directory.path().join("run");
+    let (up, mut lines) = form(&run_dir);
+    let records = records(&run_dir);
     let of = |role: &str| {
         let nodes = records.as_array().unwrap().iter().filter(|node| node["role"] == role);
         nodes.map(|node| node["pid"].as_u64().unwrap()).collect::<Vec<_>>()
@@ -147,23 +148,23 @@ fn up_goes_on_when_its_seeds_end() {
     signal(seeds[2], Signal::KILL);
     signal(of("peer")[0], Signal::TERM);
     assert!(lines.any(|line| line.contains(" SHUTTING_DOWN")), "`up` must print events without any seed");
-    end(up);
+    stop_up(up);
 }
 
 /// The rejected command must leave no cluster that the next `up` would resume.
 #[test]
-fn a_peer_to_be_killed_must_be_there() {
+fn kill_after_requires_a_peer() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    let output = run(&["up", "--peers", "0", "--kill-after", "5s", "--dir", place.to_str().unwrap()]);
+    let run_dir = directory.path().join("run");
+    let output = run(&["up", "--peers", "0", "--kill-after", "5s", "--dir", run_dir.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(2), "{}", stderr(&output));
     assert!(stderr(&output).contains("--kill-after needs at least one peer"), "{}", stderr(&output));
-    assert!(!place.join("cluster.json").exists());
+    assert!(!run_dir.join("cluster.json").exists());
 }
 
 /// Users keep the seed list of their real cluster under the same file name.
 #[test]
-fn up_takes_no_directory_with_somebody_elses_seed_list() {
+fn up_does_not_overwrite_foreign_seed_list() {
     let directory = tempfile::tempdir().unwrap();
     let list = directory.path().join("config.csv");
     std::fs::write(&list, "10.0.0.1,5011\n").unwrap();
@@ -179,33 +180,33 @@ fn up_takes_no_directory_with_somebody_elses_seed_list() {
 
 /// A seed that lost its directory exits when the cluster resumes. The other two still have a quorum.
 #[test]
-fn up_forms_beside_a_seed_that_ends_meanwhile() {
+fn up_resumes_despite_emptied_seed() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    run_until(&place, &["--peers", "2"], "formed in ");
-    let records = records(&place);
+    let run_dir = directory.path().join("run");
+    run_until(&run_dir, &["--peers", "2"], "formed in ");
+    let records = records(&run_dir);
     let data = records[0]["data"].as_str().unwrap();
     let port = records[0]["address"].as_str().unwrap();
     let port = port.rsplit_once(':').unwrap().1;
     std::fs::remove_dir_all(data).unwrap();
-    let (up, _lines) = form(&place);
-    let seed_stderr = place.join(format!("outputfile_seed_{port}.stderr.txt"));
+    let (up, _lines) = form(&run_dir);
+    let seed_stderr = run_dir.join(format!("outputfile_seed_{port}.stderr.txt"));
     wait_until("the emptied seed to give its reason", || {
         std::fs::read_to_string(&seed_stderr)
             .unwrap()
             .contains("data directory is empty, but this seed previously held data of cluster ")
     });
-    end(up);
+    stop_up(up);
 }
 
 /// The records in a copied directory name the original's files, which `--fresh` must not delete.
 #[test]
-fn up_touches_no_other_directory_though_its_own_was_copied_from_it() {
+fn fresh_copy_leaves_original_directory_intact() {
     let directory = tempfile::tempdir().unwrap();
     let [original, copy] = ["run", "copy"].map(|name| directory.path().join(name));
     run_until(&original, &["--peers", "1"], "formed in ");
-    let files = |place: &Path| {
-        let found = std::fs::read_dir(place).unwrap().map(|entry| entry.unwrap());
+    let files = |run_dir: &Path| {
+        let found = std::fs::read_dir(run_dir).unwrap().map(|entry| entry.unwrap());
         found.map(|entry| (entry.file_name(), entry.metadata().unwrap().len())).collect::<BTreeMap<_, _>>()
     };
     let before = files(&original);
@@ -216,7 +217,7 @@ fn up_touches_no_other_directory_though_its_own_was_copied_from_it() {
 }
 
 #[test]
-fn up_fails_where_its_time_was_over_before_the_cluster_had_formed() {
+fn up_fails_if_cluster_forms_too_late() {
     let directory = tempfile::tempdir().unwrap();
     let output = run(&["up", "--for", "1ms", "--dir", directory.path().join("run").to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
@@ -228,26 +229,26 @@ fn up_fails_where_its_time_was_over_before_the_cluster_had_formed() {
 }
 
 #[test]
-fn a_death_is_asked_for_by_the_name_of_its_node() {
+fn explain_accepts_node_names() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    let (up, mut lines) = form(&place);
-    assert_eq!(order(&place, "kill p1"), "done\n");
+    let run_dir = directory.path().join("run");
+    let (up, mut lines) = form(&run_dir);
+    assert_eq!(send_control(&run_dir, "kill p1"), "done\n");
     assert!(lines.any(|line| line.starts_with("confirmed everywhere ")));
-    let list = place.join("config.csv");
+    let list = run_dir.join("config.csv");
     let explain = |name| run(&["explain", name, "--config", list.to_str().unwrap()]);
-    let dead = records(&place)[3]["address"].as_str().unwrap().to_owned();
+    let dead = records(&run_dir)[3]["address"].as_str().unwrap().to_owned();
     let told = explain("p1");
     assert!(stdout(&told).contains(&dead), "{}{}", stdout(&told), stderr(&told));
     let unknown = explain("p9");
     assert_eq!(unknown.status.code(), Some(2));
     assert!(stderr(&unknown).contains("\"p9\" is not an address"), "{}", stderr(&unknown));
-    end(up);
+    stop_up(up);
 }
 
 /// Sends a control command to `up`, as the web page does, and returns the reply.
-fn order(place: &Path, line: &str) -> String {
-    let address = std::fs::read_to_string(place.join("orders.txt")).unwrap();
+fn send_control(run_dir: &Path, line: &str) -> String {
+    let address = std::fs::read_to_string(run_dir.join("orders.txt")).unwrap();
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(format!("{line}\n").as_bytes()).unwrap();
     std::io::read_to_string(stream).unwrap()
@@ -255,37 +256,37 @@ fn order(place: &Path, line: &str) -> String {
 
 /// A restarted seed keeps its HTTP port, so that an open web page keeps working.
 #[test]
-fn nobody_waits_for_a_killed_peer_and_a_seed_serves_where_it_served() {
+fn up_skips_killed_peer_and_keeps_http_port() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("run");
-    let (up, mut lines) = start(&place, &[]);
+    let run_dir = directory.path().join("run");
+    let (up, mut lines) = start(&run_dir, &[]);
     assert!(lines.next().unwrap().starts_with("starting 3 seeds and 2 peers"));
-    assert_eq!(order(&place, "kill p1"), "done\n");
-    wait_until("p1 to have exited", || order(&place, "kill p1") == "refused\np1 is not running");
+    assert_eq!(send_control(&run_dir, "kill p1"), "done\n");
+    wait_until("p1 to have exited", || send_control(&run_dir, "kill p1") == "refused\np1 is not running");
     let mut expected = vec!["kill -9 peer ", "formed in "];
     while !expected.is_empty() {
         let line = lines.next().expect("the cluster forms without the killed peer");
         expected.retain(|start| !line.contains(start));
     }
-    let http = || records(&place)[0]["http"].as_str().unwrap().to_owned();
+    let http = || records(&run_dir)[0]["http"].as_str().unwrap().to_owned();
     let before = http();
     for _ in 0..2 {
-        assert_eq!(order(&place, "restart s1"), "done\ns1 restarted");
+        assert_eq!(send_control(&run_dir, "restart s1"), "done\ns1 restarted");
         assert!(lines.any(|line| line.ends_with("s1 restarted")));
     }
     wait_until("the seed to serve HTTP", || TcpStream::connect(&before).is_ok());
     assert_eq!(http(), before);
-    end(up);
+    stop_up(up);
 }
 
 #[test]
-fn up_gives_its_nodes_the_network_and_the_lease() {
-    let place = tempfile::tempdir().unwrap();
-    let (up, mut lines) = start(place.path(), &["--network", "lan", "--lease", "500ms"]);
+fn up_passes_network_and_lease_options() {
+    let run_dir = tempfile::tempdir().unwrap();
+    let (up, mut lines) = start(run_dir.path(), &["--network", "lan", "--lease", "500ms"]);
     assert!(lines.any(|line| line.contains(" ACTIVE ")));
-    for node in records(&place).as_array().unwrap() {
-        let typed = std::fs::read_to_string(format!("/proc/{}/cmdline", node["pid"])).unwrap();
-        assert!(typed.contains("--network\0lan"), "{typed}");
+    for node in records(&run_dir).as_array().unwrap() {
+        let command_line = std::fs::read_to_string(format!("/proc/{}/cmdline", node["pid"])).unwrap();
+        assert!(command_line.contains("--network\0lan"), "{command_line}");
     }
-    end(up);
+    stop_up(up);
 }

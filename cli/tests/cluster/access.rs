@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::closed::key_of;
-use crate::common::{TestCluster, Watched, command, wait_until};
-use crate::http::asking::{ask, get, http};
+use super::secure::key_of;
+use crate::common::{ClusterLogs, TestCluster, command, wait_until};
+use crate::http::client::{get, http_address, http_request};
 
 /// Runs `coterie` in `directory`. Returns whether it succeeded, and its output.
 fn coterie(directory: &Path, args: &[&str]) -> (bool, String) {
@@ -14,17 +14,17 @@ fn coterie(directory: &Path, args: &[&str]) -> (bool, String) {
 
 #[test]
 fn loopback_and_join_token_do_not_allow_changes() {
-    let cluster = TestCluster::form_closed(3, 1);
-    let stranger = tempfile::tempdir().unwrap();
-    std::fs::copy(cluster.path().join("config.csv"), stranger.path().join("config.csv")).unwrap();
-    let run = |args: &[&str]| coterie(stranger.path(), args);
+    let cluster = TestCluster::form_secure(3, 1);
+    let client_dir = tempfile::tempdir().unwrap();
+    std::fs::copy(cluster.path().join("config.csv"), client_dir.path().join("config.csv")).unwrap();
+    let run = |args: &[&str]| coterie(client_dir.path(), args);
     let [first, last, peer] = [0, 2, 3].map(|node| cluster.address(node).to_string());
     assert!(run(&["seed", "--check", &first]).0);
     for read in [&["members"][..], &["status"], &["send", "hello"], &["watch", "--for", "1s"]] {
-        let (is_done, said) = run(read);
+        let (succeeded, printed) = run(read);
         assert!(
-            !is_done && said.contains("needs a token (--token-file) or a seed's key"),
-            "{read:?}: {said}"
+            !succeeded && printed.contains("needs a token (--token-file) or a seed's key"),
+            "{read:?}: {printed}"
         );
     }
     let token = cluster.path().join("join.token");
@@ -33,10 +33,10 @@ fn loopback_and_join_token_do_not_allow_changes() {
     {
         assert!(run(&[&["members", "--seed", &first], &credential[..]].concat()).0, "{credential:?}");
         for change in [["seed-remove", &last], ["revoke", &peer]] {
-            let (is_done, said) = run(&[&change[..], &["--seed", &first], &credential].concat());
+            let (succeeded, printed) = run(&[&change[..], &["--seed", &first], &credential].concat());
             assert!(
-                !is_done && said.contains("needs the key of the seed that receives it"),
-                "{change:?}: {said}"
+                !succeeded && printed.contains("needs the key of the seed that receives it"),
+                "{change:?}: {printed}"
             );
         }
     }
@@ -48,19 +48,19 @@ fn loopback_and_join_token_do_not_allow_changes() {
 
 #[test]
 fn changes_from_restricts_the_key_holder() {
-    let mut cluster = TestCluster::form_closed(1, 1);
+    let mut cluster = TestCluster::form_secure(1, 1);
     cluster.stop(0);
     cluster.cluster.layout.seed_args = ["--changes-from", "nowhere"].map(str::to_owned).to_vec();
     cluster.start(0);
     wait_until("a read with the key in the current directory", || coterie(cluster.path(), &["members"]).0);
-    let (is_done, said) = coterie(cluster.path(), &["revoke", &cluster.address(1).to_string()]);
-    assert!(!is_done && said.contains("--changes-from"), "{said}");
+    let (succeeded, printed) = coterie(cluster.path(), &["revoke", &cluster.address(1).to_string()]);
+    assert!(!succeeded && printed.contains("--changes-from"), "{printed}");
 }
 
 /// Removing a seed from two needs that seed's vote, so its key must be accepted until the change is committed.
 #[test]
 fn secure_cluster_shrinks_to_one_seed() {
-    let mut cluster = TestCluster::form_closed(3, 1);
+    let mut cluster = TestCluster::form_secure(3, 1);
     let leader = cluster.leader();
     for seed in cluster.seeds().into_iter().filter(|seed| *seed != leader) {
         let address = cluster.address(seed).to_string();
@@ -72,26 +72,26 @@ fn secure_cluster_shrinks_to_one_seed() {
 
 #[test]
 fn revoke_command_waits_for_leases() {
-    let mut cluster = TestCluster::form_closed(3, 1);
+    let mut cluster = TestCluster::form_secure(3, 1);
     cluster.cluster.layout.seed_args = ["--lease", "2s"].map(str::to_owned).to_vec();
     for seed in cluster.seeds() {
         cluster.stop(seed);
         cluster.start(seed);
     }
     cluster.wait_for_all("ACTIVE", &[3]);
-    let (is_done, said) = coterie(cluster.path(), &["revoke", &cluster.address(3).to_string()]);
-    assert!(is_done && said.starts_with("revoked") && said.contains("may hold a lease"), "{said}");
+    let (succeeded, printed) = coterie(cluster.path(), &["revoke", &cluster.address(3).to_string()]);
+    assert!(succeeded && printed.starts_with("revoked") && printed.contains("may hold a lease"), "{printed}");
 }
 
 #[test]
 fn http_writes_need_the_token_and_forwarded_reads_too() {
-    let mut cluster = TestCluster::form_closed_with(1, 1, &["--http", "0"]);
-    let seed = http(&cluster, 0);
-    let peer = http(&cluster, 1);
+    let mut cluster = TestCluster::form_secure_with(1, 1, &["--http", "0"]);
+    let seed = http_address(&cluster, 0);
+    let peer = http_address(&cluster, 1);
     for at in [seed, peer] {
         wait_until("a local read", || get(at, "/v1/members").0 == 200);
-        assert_eq!(ask(at, "GET /v1/members HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").0, 403);
-        assert_eq!(ask(at, "POST /v1/leave HTTP/1.1", "").0, 403);
+        assert_eq!(http_request(at, "GET /v1/members HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").0, 403);
+        assert_eq!(http_request(at, "POST /v1/leave HTTP/1.1", "").0, 403);
     }
     let token = cluster.path().join("http.token");
     std::fs::write(&token, "secret\n").unwrap();
@@ -100,7 +100,7 @@ fn http_writes_need_the_token_and_forwarded_reads_too() {
     let mark = cluster.mark();
     cluster.start(1);
     cluster.wait_for("the peer to join", mark, &[1], |_, event| event.event == "JOINED");
-    let peer = http(&cluster, 1);
-    assert_eq!(ask(peer, "POST /v1/leave HTTP/1.1", "").0, 403);
-    assert_eq!(ask(peer, "POST /v1/leave HTTP/1.1\r\nAuthorization: Bearer secret", "").0, 202);
+    let peer = http_address(&cluster, 1);
+    assert_eq!(http_request(peer, "POST /v1/leave HTTP/1.1", "").0, 403);
+    assert_eq!(http_request(peer, "POST /v1/leave HTTP/1.1\r\nAuthorization: Bearer secret", "").0, 202);
 }

@@ -1,8 +1,8 @@
 //! Tests of whole clusters of real processes.
 
 mod access;
-mod closed;
 mod peers;
 mod quorum;
+mod secure;
 mod seeds;
 mod starved;

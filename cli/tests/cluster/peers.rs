@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::common::{TestCluster, Watched, run, wait_until};
+use crate::common::{ClusterLogs, TestCluster, run, wait_until};
 
 #[test]
-fn a_killed_peer_is_confirmed_dead_at_every_node_with_one_epoch() {
+fn killed_peer_is_confirmed_at_one_epoch() {
     let mut cluster = TestCluster::form(3, 6, &["--messages", "0"]);
     let mark = cluster.mark();
     let victim = cluster.peers()[2];
@@ -24,9 +24,9 @@ fn a_killed_peer_is_confirmed_dead_at_every_node_with_one_epoch() {
 
 /// Seeds print at most one line per entry, and all lines of one entry agree.
 #[test]
-fn every_node_tells_the_same_history() {
+fn seeds_log_the_same_history() {
     let mut cluster = TestCluster::form(3, 5, &["--messages", "0"]);
-    let everybody: Vec<usize> = (0..8).collect();
+    let all_nodes: Vec<usize> = (0..8).collect();
     cluster
         .wait_for("a view of five", 0, &cluster.peers(), |_, e| e.event == "VIEW" && e.get("members") == "5");
     for seed in cluster.seeds() {
@@ -39,45 +39,45 @@ fn every_node_tells_the_same_history() {
         assert_eq!(registered.len(), 5, "one REGISTERED per entry: {registered:?}");
     }
     let history = |cluster: &TestCluster, index: usize| -> Vec<(String, String)> {
-        let told = cluster.events_of(0, index).into_iter().filter(|e| e.event == "REGISTERED");
-        told.map(|e| (e.get("epoch").to_owned(), e.get("peer").to_owned())).collect()
+        let registrations = cluster.events_of(0, index).into_iter().filter(|e| e.event == "REGISTERED");
+        registrations.map(|e| (e.get("epoch").to_owned(), e.get("peer").to_owned())).collect()
     };
     assert_eq!(history(&cluster, 0), history(&cluster, 1));
     assert_eq!(history(&cluster, 0), history(&cluster, 2));
-    assert!(everybody.iter().all(|&index| cluster.cluster.is_alive(index)));
+    assert!(all_nodes.iter().all(|&index| cluster.cluster.is_alive(index)));
 }
 
 #[test]
-fn a_message_reaches_every_peer_once() {
+fn broadcast_reaches_every_peer_once() {
     let mut cluster = TestCluster::form(3, 6, &["--messages", "3", "--message-interval", "100ms"]);
     let peers = cluster.peers();
     let mark = cluster.mark();
-    cluster.say(peers[0], "the same words");
-    cluster.say(peers[0], "the same words");
+    cluster.write_stdin(peers[0], "the same words");
+    cluster.write_stdin(peers[0], "the same words");
     cluster.wait("18 + 2 messages at each peer", 0, |events| {
         peers.iter().all(|peer| {
             events.iter().filter(|(i, e)| i == peer && e.event.starts_with("GOSSIP")).count() >= 20
         })
     });
     // Send a final message. Once it has reached every peer, so has any duplicate of an earlier one.
-    cluster.say(peers[1], "the last");
+    cluster.write_stdin(peers[1], "the last");
     cluster.wait_for("the last message", mark, &peers, |_, e| {
         e.event.starts_with("GOSSIP") && e.get("content") == "the last"
     });
     for &peer in &peers {
-        let heard: Vec<(&str, &str)> = cluster
+        let received: Vec<(&str, &str)> = cluster
             .events_of(0, peer)
             .into_iter()
             .filter(|e| e.event.starts_with("GOSSIP"))
             .map(|e| (e.get("content"), e.get("origin")))
             .collect();
-        assert_eq!(heard.len(), 21, "{heard:?}");
-        assert_eq!(heard.iter().filter(|(content, _)| *content == "the same words").count(), 2);
+        assert_eq!(received.len(), 21, "{received:?}");
+        assert_eq!(received.iter().filter(|(content, _)| *content == "the same words").count(), 2);
     }
 }
 
 #[test]
-fn a_peer_that_stands_still_is_found_dead_and_comes_back_as_another_life() {
+fn stalled_peer_is_removed_and_rejoins() {
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
     let paused = cluster.peers()[0];
     let address = cluster.address(paused);
@@ -97,7 +97,7 @@ fn a_peer_that_stands_still_is_found_dead_and_comes_back_as_another_life() {
 }
 
 #[test]
-fn a_peer_that_is_told_to_stop_leaves_in_order_and_nobody_suspects_it() {
+fn stopped_peer_leaves_without_suspicion() {
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
     let leaver = cluster.peers()[1];
     let address = cluster.address(leaver).to_string();
@@ -118,7 +118,7 @@ fn a_peer_that_is_told_to_stop_leaves_in_order_and_nobody_suspects_it() {
 }
 
 #[test]
-fn when_most_peers_die_at_once_the_rest_learn_of_every_death() {
+fn survivors_learn_every_simultaneous_death() {
     let mut cluster = TestCluster::form(3, 9, &["--messages", "0"]);
     let mark = cluster.mark();
     let victims: Vec<usize> = cluster.peers()[..6].to_vec();
@@ -137,7 +137,7 @@ fn when_most_peers_die_at_once_the_rest_learn_of_every_death() {
 }
 
 #[test]
-fn a_peer_without_a_neighbour_left_is_missed_all_the_same() {
+fn death_without_neighbours_is_detected() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let mark = cluster.mark();
     let only = cluster.peers()[0];
@@ -155,7 +155,7 @@ fn peers_wait_for_seeds_that_start_after_them() {
 }
 
 #[test]
-fn the_overlay_is_connected_again_after_its_hub_died() {
+fn split_overlay_is_repaired() {
     // With one link per peer the overlay splits into components, which the seeds must repair.
     let mut cluster =
         TestCluster::form(3, 6, &["--messages", "0", "--overlay", "random", "--max-neighbours", "1"]);
@@ -165,7 +165,7 @@ fn the_overlay_is_connected_again_after_its_hub_died() {
         round += 1;
         let mark = cluster.mark();
         let message = format!("round {round}");
-        cluster.say(peers[0], &message);
+        cluster.write_stdin(peers[0], &message);
         cluster.wait_for("the message at its origin", mark, &peers[..1], |_, e| e.get("content") == message);
         let received = |peer: usize, message: &str| {
             cluster.seen.iter().any(|(node, e)| *node == peer && e.get("content") == message)
@@ -185,7 +185,7 @@ fn every_overlay_carries_messages() {
         let peers = cluster.peers();
         cluster.wait_for("a link", 0, &peers, |_, e| e.event == "LINK_UP");
         let mark = cluster.mark();
-        cluster.say(peers[0], overlay);
+        cluster.write_stdin(peers[0], overlay);
         cluster.wait_for(overlay, mark, &peers, |_, e| {
             e.event.starts_with("GOSSIP") && e.get("content") == overlay
         });
@@ -205,7 +205,7 @@ fn a_cluster_runs_on_ipv6() {
     let dead = cluster.address(victim);
     assert!(dead.to_string().starts_with("[::1]:"), "{dead}");
     let mark = cluster.mark();
-    cluster.say(peers[0], "over IPv6");
+    cluster.write_stdin(peers[0], "over IPv6");
     cluster.wait_for("the message", mark, &peers[1..], |_, e| {
         e.event == "GOSSIP" && e.get("content") == "over IPv6"
     });

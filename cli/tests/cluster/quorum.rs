@@ -1,6 +1,6 @@
 //! Deaths that occur while the seeds have no quorum.
 
-use crate::common::{TestCluster, Watched};
+use crate::common::{ClusterLogs, TestCluster};
 
 /// Kills two seeds and then a peer, restarts one seed, and checks that the peer's death is then confirmed everywhere.
 fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
@@ -26,8 +26,8 @@ fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
         others.iter().any(|peer| reports(peer) >= 4)
     });
     cluster.start(lost[0]);
-    let everybody: Vec<usize> = others.iter().copied().chain([left, lost[0]]).collect();
-    cluster.wait_for_death(mark, cluster.address(dead), &everybody);
+    let live_nodes: Vec<usize> = others.iter().copied().chain([left, lost[0]]).collect();
+    cluster.wait_for_death(mark, cluster.address(dead), &live_nodes);
     let dropped = cluster.seen[mark..]
         .iter()
         .map(|(_, event)| event)
@@ -37,7 +37,7 @@ fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
 
 /// The surviving seed is a follower, so reports queue there until there is a leader.
 #[test]
-fn a_death_that_a_follower_could_not_have_decided_is_found_after_the_next_leader() {
+fn death_reported_to_lone_follower_commits_later() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let other = cluster.seeds().into_iter().find(|seed| *seed != leader).expect("there are three seeds");
@@ -47,7 +47,7 @@ fn a_death_that_a_follower_could_not_have_decided_is_found_after_the_next_leader
 /// The surviving seed is the leader. Its ballots time out, and it answers that it has no quorum. A reporter must not
 /// treat that answer as "found alive" and start a cool-down.
 #[test]
-fn a_death_that_a_leader_could_not_decide_is_found_after_the_next_leader() {
+fn death_reported_to_lone_leader_commits_later() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|seed| *seed != leader).collect();

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use coterie_local_cluster::LogEvent;
-use coterie_local_cluster::directory::stderr_of;
+use coterie_local_cluster::directory::stderr_path;
 
-use crate::common::{DEADLINE, TestCluster, Watched, run, status, wait_until};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_until};
 
 #[test]
 fn members_survive_kill_9_of_all_seeds_at_once() {
@@ -31,7 +31,7 @@ fn members_survive_kill_9_of_all_seeds_at_once() {
 }
 
 #[test]
-fn a_minority_of_the_seeds_refuses_and_a_majority_goes_on() {
+fn seeds_commit_only_with_quorum() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let mark = cluster.mark();
@@ -75,7 +75,7 @@ fn a_minority_of_the_seeds_refuses_and_a_majority_goes_on() {
 }
 
 #[test]
-fn a_seed_that_was_down_catches_up() {
+fn restarted_seed_catches_up() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let seed = cluster.seeds()[1];
     cluster.kill(seed);
@@ -91,13 +91,13 @@ fn a_seed_that_was_down_catches_up() {
 }
 
 /// Returns the options that seeds 0 and 1 suggest for bootstrapping without the third seed.
-fn advice_of_two(cluster: &TestCluster) -> String {
+fn bootstrap_advice(cluster: &TestCluster) -> String {
     // Use each seed's latest advice, because a seed knows only its own directory until the two connect.
     let last = |seed: usize| {
-        let said =
-            std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[seed].record)).unwrap_or_default();
-        let told = said.lines().rev().find_map(|line| line.split_once("with --bootstrap-without "));
-        told.map(|(_, args)| args.to_owned()).unwrap_or_default()
+        let printed =
+            std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[seed].record)).unwrap_or_default();
+        let reported = printed.lines().rev().find_map(|line| line.split_once("with --bootstrap-without "));
+        reported.map(|(_, args)| args.to_owned()).unwrap_or_default()
     };
     let knows_two =
         |advice: &str| advice.split_once(" --directories ").is_some_and(|(_, ids)| ids.contains(','));
@@ -108,14 +108,14 @@ fn advice_of_two(cluster: &TestCluster) -> String {
 /// An absent seed may hold data, so the others wait until the operator passes `--bootstrap-without`. The option applies
 /// only to the directories that it names.
 #[test]
-fn a_cluster_begins_without_a_seed_at_the_operators_word_and_lets_it_in_when_it_comes() {
+fn bootstrap_without_seed_admits_it_later() {
     let mut cluster = TestCluster::prepare(3, 2, &[], &["--messages", "0"]);
     let early = cluster.seeds()[..2].to_vec();
     let late = cluster.seeds()[2];
     for index in early.iter().copied().chain(cluster.peers()) {
         cluster.start(index);
     }
-    let advice = advice_of_two(&cluster);
+    let advice = bootstrap_advice(&cluster);
     assert!(
         cluster.events_of(0, early[0]).iter().all(|e| e.event != "LEADER"),
         "the seeds must not bootstrap yet"
@@ -160,7 +160,7 @@ fn a_cluster_begins_without_a_seed_at_the_operators_word_and_lets_it_in_when_it_
 }
 
 #[test]
-fn a_seed_that_lost_its_directory_ends_with_advice() {
+fn emptied_seed_exits_with_advice() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let seed = cluster.seeds()[0];
     let own = cluster.address(seed);
@@ -170,17 +170,17 @@ fn a_seed_that_lost_its_directory_ends_with_advice() {
     cluster.start(seed);
     let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
     assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
-    let said = cluster.stderr();
+    let printed = cluster.stderr();
     let expected = format!("; run coterie seed-replace {own}");
     assert!(
-        said.contains("seed: data directory is empty, but this seed previously held data of cluster ")
-            && said.contains(&expected),
-        "{said}"
+        printed.contains("seed: data directory is empty, but this seed previously held data of cluster ")
+            && printed.contains(&expected),
+        "{printed}"
     );
 }
 
 #[test]
-fn an_orderly_stop_of_the_leader_hands_leadership_over() {
+fn stopping_leader_transfers_leadership() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let name =
         cluster.seen.iter().rev().find(|(_, e)| e.event == "LEADER").unwrap().1.get("leader").to_owned();
@@ -197,11 +197,11 @@ fn an_orderly_stop_of_the_leader_hands_leadership_over() {
 /// Positions in an edited list differ from the seed IDs in the log. A seed that confused the two could dial itself and
 /// form a quorum alone.
 #[test]
-fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
+fn raft_log_overrides_edited_seed_list() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let seed = cluster.seeds()[0];
     cluster.kill(seed);
-    let list = coterie_local_cluster::directory::seeds_of(cluster.path());
+    let list = coterie_local_cluster::directory::seed_list_path(cluster.path());
     let edited = format!("127.0.0.1,1\n{}", std::fs::read_to_string(&list).unwrap());
     let mark = cluster.mark();
     let mut process = {
@@ -229,7 +229,7 @@ fn a_seed_whose_list_was_edited_keeps_to_the_seeds_of_its_log() {
 }
 
 #[test]
-fn a_seed_whose_disk_takes_no_more_stops_with_the_reason_and_the_others_carry_on() {
+fn full_disk_stops_only_that_seed() {
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
     let seed = cluster.seeds()[2];
@@ -246,8 +246,11 @@ fn a_seed_whose_disk_takes_no_more_stops_with_the_reason_and_the_others_carry_on
     cluster.wait_for_death(mark, dead, &survivors);
     let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
     assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
-    let said = cluster.stderr();
-    assert!(said.contains("seed: data directory ") && said.contains("the log has stopped: "), "{said}");
+    let printed = cluster.stderr();
+    assert!(
+        printed.contains("seed: data directory ") && printed.contains("the log has stopped: "),
+        "{printed}"
+    );
     let last = cluster.whole_log(seed).last().cloned().unwrap();
     assert!(
         last.get("reason").contains("the log has stopped: "),
@@ -260,7 +263,7 @@ fn a_seed_whose_disk_takes_no_more_stops_with_the_reason_and_the_others_carry_on
 }
 
 #[test]
-fn a_leader_that_stands_still_is_succeeded_and_learns_what_it_missed() {
+fn stalled_leader_is_replaced_and_catches_up() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let victim = cluster.peers()[1];
@@ -289,7 +292,7 @@ fn a_leader_that_stands_still_is_succeeded_and_learns_what_it_missed() {
 /// All seeds lose their disks and bootstrap a new cluster while the peers keep running. Epochs of two clusters are not
 /// comparable, so each peer discards its view and rejoins.
 #[test]
-fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
+fn peers_rejoin_newly_bootstrapped_cluster() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let peers = cluster.peers();
@@ -324,60 +327,60 @@ fn peers_follow_seeds_that_have_begun_anew_and_mix_nothing_of_two_clusters() {
 /// Two of three seeds lose their disks and bootstrap a new cluster without the third. When the third returns with the
 /// old log, both sides reject each other. It must not follow the new leader, which would erase its entries.
 #[test]
-fn a_seed_with_a_history_follows_no_cluster_that_others_have_begun_beside_it() {
+fn old_seed_rejects_newly_bootstrapped_cluster() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let peers = cluster.peers();
-    let anew = &seeds[..2];
+    let emptied = &seeds[..2];
     let old = seeds[2];
     seeds.iter().for_each(|&seed| cluster.kill(seed));
-    for &seed in anew {
+    for &seed in emptied {
         let data = cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory");
         std::fs::remove_dir_all(data).unwrap();
     }
     let mark = cluster.mark();
-    anew.iter().for_each(|&seed| cluster.start(seed));
-    let advice = advice_of_two(&cluster);
+    emptied.iter().for_each(|&seed| cluster.start(seed));
+    let advice = bootstrap_advice(&cluster);
     let (without, directories) = advice.split_once(" --directories ").unwrap();
     cluster.cluster.layout.seed_args =
         ["--bootstrap-without", without, "--directories", directories].map(str::to_owned).to_vec();
-    anew.iter().for_each(|&seed| cluster.kill(seed));
-    anew.iter().for_each(|&seed| cluster.start(seed));
+    emptied.iter().for_each(|&seed| cluster.kill(seed));
+    emptied.iter().for_each(|&seed| cluster.start(seed));
     cluster.wait_for("the peers' change of cluster", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
     cluster.wait_for("the peers to rejoin", mark, &peers, |_, e| e.event == "JOINED");
     // The old seed gets the same options, but ignores them because it has data.
     let mark = cluster.mark();
     cluster.start(old);
     let socket = cluster.socket(old);
-    let said = |cluster: &TestCluster, index: usize| {
-        std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[index].record)).unwrap_or_default()
+    let printed = |cluster: &TestCluster, index: usize| {
+        std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[index].record)).unwrap_or_default()
     };
     let names = |text: &str, of: usize| {
         let name = cluster.address(of).to_string();
         text.lines().any(|line| line.contains("does not match cluster") && line.contains(&name))
     };
     wait_until("both sides to reject each other", || {
-        names(&said(&cluster, old), anew[0]) && names(&said(&cluster, anew[0]), old)
+        names(&printed(&cluster, old), emptied[0]) && names(&printed(&cluster, emptied[0]), old)
     });
     assert!(status(socket).contains("leader none"), "{}", status(socket));
     // After another restart the rejection names the same two clusters, which shows that the store is unchanged.
-    let told = |text: &str| text.matches("does not match cluster ").count();
+    let reported = |text: &str| text.matches("does not match cluster ").count();
     let clusters = |text: &str| {
         let words = text.split("cluster ").skip(1).filter_map(|rest| rest.get(..4)).map(str::to_owned);
         words.filter(|word| word.chars().all(|c| c.is_ascii_hexdigit())).collect::<BTreeSet<_>>()
     };
-    let before = said(&cluster, old);
+    let before = printed(&cluster, old);
     cluster.kill(old);
     cluster.start(old);
-    wait_until("another rejection", || told(&said(&cluster, old)) > told(&before));
-    assert_eq!((clusters(&before).len(), clusters(&said(&cluster, old))), (2, clusters(&before)));
+    wait_until("another rejection", || reported(&printed(&cluster, old)) > reported(&before));
+    assert_eq!((clusters(&before).len(), clusters(&printed(&cluster, old))), (2, clusters(&before)));
     let led = cluster.events_of(mark, old).iter().any(|e| e.event == "LEADER" || e.event == "VIEW");
     assert!(!led, "the old seed must not follow the new leader");
 }
 
 /// The vote on disk names a former leader. The seed must not log it, because `up` would take the cluster as formed.
 #[test]
-fn a_seed_that_starts_alone_knows_no_leader() {
+fn lone_restarted_seed_logs_no_leader() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let first = seeds[0];
@@ -402,7 +405,7 @@ fn a_seed_that_starts_alone_knows_no_leader() {
 
 /// The restarted seed's stored vote names the former leader, and the other seeds have elected a new one.
 #[test]
-fn a_seed_that_missed_an_election_does_not_tell_of_the_leader_before_it() {
+fn restarted_seed_does_not_log_former_leader() {
     let mut cluster = TestCluster::form(5, 1, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let old = cluster.leader();
@@ -419,14 +422,15 @@ fn a_seed_that_missed_an_election_does_not_tell_of_the_leader_before_it() {
     cluster.wait_for("the new leader", mark, &[late], |_, e| {
         e.event == "LEADER" && !["none", name.as_str()].contains(&e.get("leader"))
     });
-    let told = cluster.events_of(mark, late).iter().any(|e| e.event == "LEADER" && e.get("leader") == name);
-    assert!(!told, "the seed logged the dead leader");
+    let reported =
+        cluster.events_of(mark, late).iter().any(|e| e.event == "LEADER" && e.get("leader") == name);
+    assert!(!reported, "the seed logged the dead leader");
 }
 
 /// A seed that has just started does not know the members yet. If it rejected the reporters as non-members, they would
 /// drop a correct suspicion, and detection would take ten seconds longer.
 #[test]
-fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
+fn reports_without_quorum_are_decided_later() {
     let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
     let seeds = cluster.seeds();
     let peers = cluster.peers();
@@ -436,8 +440,8 @@ fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
     cluster.wait_for("the seed", mark, &seeds[..1], |_, e| e.event == "LISTENING");
     let seed = cluster.socket(seeds[0]);
     wait_until("the sessions of all four peers", || {
-        let told = status(seed);
-        let sessions = told.lines().find_map(|line| line.strip_suffix(" sessions")?.rsplit(' ').next());
+        let reported = status(seed);
+        let sessions = reported.lines().find_map(|line| line.strip_suffix(" sessions")?.rsplit(' ').next());
         // One session belongs to this status request.
         sessions.and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count > 4)
     });
@@ -456,6 +460,6 @@ fn what_is_reported_while_no_seed_can_decide_is_decided_as_soon_as_one_can() {
         .map(|(_, e)| e.line.as_str())
         .collect();
     assert_eq!(dropped, Vec::<&str>::new(), "no suspicion may be dropped");
-    let strangers = cluster.seen[mark..].iter().any(|(_, e)| e.get("reason") == "stranger");
-    assert!(!strangers, "a reporter was rejected as a non-member");
+    let has_non_member_rejection = cluster.seen[mark..].iter().any(|(_, e)| e.get("reason") == "stranger");
+    assert!(!has_non_member_rejection, "a reporter was rejected as a non-member");
 }

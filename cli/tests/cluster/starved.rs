@@ -5,15 +5,15 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 use coterie_local_cluster::LogEvent;
-use coterie_local_cluster::directory::stderr_of;
+use coterie_local_cluster::directory::stderr_path;
 
-use crate::common::{DEADLINE, TestCluster, Watched};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster};
 
 /// Imitates a CPU quota: the leader runs briefly between stalls that are each too short to trigger an election.
 #[test]
-fn a_leader_that_hardly_gets_a_turn_hands_over() {
-    const STANDSTILL: Duration = Duration::from_millis(100);
-    const TURN: Duration = Duration::from_millis(5);
+fn starved_leader_transfers_leadership() {
+    const STALL_TIME: Duration = Duration::from_millis(100);
+    const RUN_TIME: Duration = Duration::from_millis(5);
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     let peer = cluster.peers()[0];
     let clock = Clock::start();
@@ -31,12 +31,13 @@ fn a_leader_that_hardly_gets_a_turn_hands_over() {
         cluster.start(peer);
         for _ in 0..20 {
             cluster.pause(leader);
-            std::thread::park_timeout(STANDSTILL);
+            std::thread::park_timeout(STALL_TIME);
             cluster.resume(leader);
-            std::thread::park_timeout(TURN);
+            std::thread::park_timeout(RUN_TIME);
             let before_reading = cluster.mark();
-            let said = std::fs::read_to_string(stderr_of(&cluster.cluster.nodes[leader].record)).unwrap();
-            if said.contains("is starved of CPU") {
+            let printed =
+                std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[leader].record)).unwrap();
+            if printed.contains("is starved of CPU") {
                 break 'starving (cluster.address(leader).to_string(), mark);
             }
             // Ignore the elections so far, because no transfer caused them.

@@ -3,7 +3,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test program uses only some of these helpers")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod watched;
+mod logs;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,12 +16,12 @@ use coterie_common::clock::Clock;
 use coterie_common::{Address, Instant, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
-pub use watched::Watched;
+pub use logs::ClusterLogs;
 
 /// The timeout of every wait. It is far longer than any wait on an idle machine, so only a failing test reaches it.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-pub const LOOK_EVERY: Duration = Duration::from_millis(10);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Node options for tests that load a node, or assert that no node is suspected. With the default timeouts such a test
 /// would assert that an unoptimized node on a busy machine answers within a second.
@@ -62,7 +62,7 @@ pub fn status(seed: SocketAddr) -> String {
 }
 
 /// Returns an address in 127/8 that no other test uses, in this process or in another one.
-pub fn own_ip() -> IpAddr {
+pub fn unique_ip() -> IpAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     // The 24 host bits hold 14 bits that depend on the process ID and 10 bits that count the tests.
     let test = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -79,22 +79,22 @@ pub fn became_true(mut condition: impl FnMut() -> bool) -> bool {
         if clock.now() >= Instant::START + DEADLINE {
             return false;
         }
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
     true
 }
 
 /// Polls `done` until it returns true. Panics with `description` after `DEADLINE`.
-pub fn wait_until(what: &str, done: impl FnMut() -> bool) {
-    assert!(became_true(done), "waited {DEADLINE:?} for {what}");
+pub fn wait_until(description: &str, done: impl FnMut() -> bool) {
+    assert!(became_true(done), "waited {DEADLINE:?} for {description}");
 }
 
 /// Returns whether the stream is open and has no data to read.
 pub fn is_open(stream: &std::net::TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
-    let looked = stream.peek(&mut [0]);
+    let peeked = stream.peek(&mut [0]);
     stream.set_nonblocking(false).unwrap();
-    looked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+    peeked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
 /// A cluster, its directory, and the log events read so far.
@@ -108,7 +108,7 @@ pub struct TestCluster {
 impl TestCluster {
     /// Prepares a cluster without starting any node.
     pub fn prepare(seeds: usize, peers: usize, seed_args: &[&str], peer_args: &[&str]) -> Self {
-        Self::prepare_at(own_ip(), seeds, peers, seed_args, peer_args)
+        Self::prepare_at(unique_ip(), seeds, peers, seed_args, peer_args)
     }
 
     /// Prepares a cluster at `ip` without starting any node.
@@ -130,38 +130,38 @@ impl TestCluster {
             seed_args: owned(seed_args),
             peer_args: owned(peer_args),
             program: program(),
-            watched: false,
-            closed: false,
+            is_demo: false,
+            secure: false,
             uid: None,
         };
-        Self::of(files, layout)
+        Self::from_layout(files, layout)
     }
 
     /// Starts a secure cluster.
-    pub fn form_closed(seeds: usize, peers: usize) -> Self {
-        Self::form_closed_with(seeds, peers, &[])
+    pub fn form_secure(seeds: usize, peers: usize) -> Self {
+        Self::form_secure_with(seeds, peers, &[])
     }
 
     /// Starts a secure cluster and passes `options` to every node.
-    pub fn form_closed_with(seeds: usize, peers: usize, options: &[&str]) -> Self {
+    pub fn form_secure_with(seeds: usize, peers: usize, options: &[&str]) -> Self {
         let owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
         let files = tempfile::tempdir().expect("a temporary directory");
         let layout = Layout {
-            ip: own_ip(),
+            ip: unique_ip(),
             seed_args: owned(options),
             peer_args: owned(&[&["--messages", "0"], options].concat()),
             program: program(),
-            closed: true,
-            ..Layout::of_this_program(seeds, peers).expect("the test program's path is known")
+            secure: true,
+            ..Layout::for_current_exe(seeds, peers).expect("the test program's path is known")
         };
-        let mut cluster = Self::of(files, layout);
+        let mut cluster = Self::from_layout(files, layout);
         cluster.start_all();
         cluster
     }
 
-    fn of(files: tempfile::TempDir, layout: Layout) -> Self {
+    fn from_layout(files: tempfile::TempDir, layout: Layout) -> Self {
         let ip = layout.ip;
-        let directory = Directory::take(files.path(), false).expect("no other cluster uses the directory");
+        let directory = Directory::open(files.path(), false).expect("no other cluster uses the directory");
         let cluster = Cluster::prepare(directory, layout).expect("the cluster is prepared");
         TestCluster { cluster, seen: Vec::new(), ip, _files: files }
     }
@@ -200,7 +200,7 @@ impl TestCluster {
 
     /// Returns the leader according to the latest `LEADER` event.
     pub fn leader(&mut self) -> usize {
-        self.look();
+        self.poll_logs();
         let latest = self.seen.iter().rev().find(|(_, e)| e.event == "LEADER").expect("a leader was elected");
         let name = latest.1.get("leader").to_owned();
         self.cluster.find(&name).expect("the leader is a node of this cluster")
@@ -211,11 +211,11 @@ impl TestCluster {
     }
 
     pub fn seeds(&self) -> Vec<usize> {
-        self.cluster.of(Role::Seed)
+        self.cluster.indexes_of(Role::Seed)
     }
 
     pub fn peers(&self) -> Vec<usize> {
-        self.cluster.of(Role::Peer)
+        self.cluster.indexes_of(Role::Peer)
     }
 
     pub fn address(&self, index: usize) -> Address {
@@ -259,12 +259,12 @@ impl TestCluster {
         peer
     }
 
-    pub fn say(&mut self, index: usize, line: &str) {
+    pub fn write_stdin(&mut self, index: usize, line: &str) {
         self.cluster.nodes[index]
             .process
             .as_mut()
             .expect("the node is running")
-            .say(line)
+            .write_line(line)
             .expect("the node reads its stdin");
     }
 
@@ -274,7 +274,7 @@ impl TestCluster {
     }
 }
 
-impl Watched for TestCluster {
+impl ClusterLogs for TestCluster {
     fn read_logs(&mut self) -> Vec<(usize, LogEvent)> {
         self.cluster.events()
     }
@@ -289,7 +289,7 @@ impl Watched for TestCluster {
 
     fn stderr(&self) -> String {
         let read = |node: &coterie_local_cluster::Node| {
-            let path = coterie_local_cluster::directory::stderr_of(&node.record);
+            let path = coterie_local_cluster::directory::stderr_path(&node.record);
             let text = std::fs::read_to_string(path).unwrap_or_default();
             if text.is_empty() { String::new() } else { format!("{}: {text}", node.name) }
         };

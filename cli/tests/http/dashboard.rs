@@ -6,17 +6,17 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
-use super::asking::{cluster, get, http, json, members};
+use super::client::{cluster, get, http_address, json, member_count};
 use crate::common::wait_until;
 
 /// A Prometheus process that scrapes the nodes every second.
-struct Reader {
+struct Prometheus {
     process: Child,
     at: SocketAddr,
     _files: tempfile::TempDir,
 }
 
-impl Reader {
+impl Prometheus {
     /// Starts Prometheus. Returns `None` if it is not installed; `.ci/run` installs it.
     fn start(nodes: &[SocketAddr]) -> Option<Self> {
         let files = tempfile::tempdir().unwrap();
@@ -36,18 +36,18 @@ impl Reader {
             .spawn()
             .ok()?;
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
-        let said = |line: &String| line.contains("\"Listening on\"");
-        let line = lines.find(said).expect("Prometheus logs its address");
+        let is_listening_line = |line: &String| line.contains("\"Listening on\"");
+        let line = lines.find(is_listening_line).expect("Prometheus logs its address");
         let at = line.split("address=").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
         // Drain stderr, so that Prometheus does not block on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));
-        let reader = Reader { process, at, _files: files };
+        let prometheus = Prometheus { process, at, _files: files };
         wait_until("Prometheus to be ready", || get(at, "/-/ready").0 == 200);
-        Some(reader)
+        Some(prometheus)
     }
 
     /// Returns whether a query yields a number. A histogram without its `+Inf` bucket has only NaN quantiles.
-    fn answers(&self, query: &str) -> bool {
+    fn has_result(&self, query: &str) -> bool {
         let query: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let answer = json(self.at, &format!("/api/v1/query?query={query}"));
         assert_eq!(answer["status"], "success", "{answer}");
@@ -57,7 +57,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for Prometheus {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -65,28 +65,28 @@ impl Drop for Reader {
 }
 
 #[test]
-fn every_query_of_the_dashboard_has_an_answer() {
+fn every_dashboard_query_has_data() {
     let dashboard: Value = serde_json::from_str(include_str!("../../../docs/grafana.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.flat_map(|panel| panel["targets"].as_array().unwrap());
     let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
     assert!(queries.len() > 10, "{queries:?}");
     let mut cluster = cluster(3, 4);
-    let nodes: Vec<SocketAddr> = (0..6).map(|node| http(&cluster, node)).collect();
-    let Some(reader) = Reader::start(&nodes) else {
+    let nodes: Vec<SocketAddr> = (0..6).map(|node| http_address(&cluster, node)).collect();
+    let Some(prometheus) = Prometheus::start(&nodes) else {
         return eprintln!("prometheus is not installed; `.ci/run` installs it");
     };
-    wait_until("all members", || nodes.iter().all(|at| members(*at) == 4));
+    wait_until("all members", || nodes.iter().all(|at| member_count(*at) == 4));
     let mut victim = 6;
     for query in queries {
         let query = query.replace("$__rate_interval", "1m");
         wait_until(&format!("an answer to {query}"), || {
-            let is_answered = reader.answers(&query);
+            let is_answered = prometheus.has_result(&query);
             // The quantile of a death's stage needs one death before a scrape and another after it.
             if !is_answered && query.contains("coterie_death_") {
                 let next = cluster.add_peer();
                 cluster.kill(std::mem::replace(&mut victim, next));
-                wait_until("the death", || members(nodes[0]) == 4);
+                wait_until("the death", || member_count(nodes[0]) == 4);
             }
             is_answered
         });

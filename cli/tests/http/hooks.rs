@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use coterie_common::net::ports;
 
-use super::asking::{get, http, members};
+use super::client::{get, http_address, member_count};
 use crate::common::{TestCluster, became_true, status, wait_until};
 
 fn add_peer(cluster: &mut TestCluster, tags: &[&str]) -> usize {
@@ -16,7 +16,7 @@ fn add_peer(cluster: &mut TestCluster, tags: &[&str]) -> usize {
 }
 
 #[test]
-fn haproxy_template_serves_the_web_members_and_ignores_the_others() {
+fn haproxy_template_serves_only_web_members() {
     let files = tempfile::tempdir().unwrap();
     let template = files.path().join("haproxy.j2");
     let config = files.path().join("haproxy.cfg");
@@ -41,8 +41,8 @@ fn haproxy_template_serves_the_web_members_and_ignores_the_others() {
         add_peer(&mut cluster, tags);
     }
     let last = add_peer(&mut cluster, &["role=web", "port=1"]);
-    let at = http(&cluster, 0);
-    wait_until("all members", || members(at) == 7);
+    let at = http_address(&cluster, 0);
+    wait_until("all members", || member_count(at) == 7);
     let servers = || std::fs::read_to_string(&config).unwrap_or_default().matches("    server ").count();
     wait_until("both servers", || servers() == 2);
     cluster.kill(last);
@@ -70,13 +70,13 @@ fn haproxy_template_serves_the_web_members_and_ignores_the_others() {
 }
 
 #[test]
-fn failing_command_shows_in_metrics_and_warnings_until_it_succeeds() {
+fn failing_hook_warns_until_it_succeeds() {
     let files = tempfile::tempdir().unwrap();
     let repaired = files.path().join("repaired");
     let hook = format!("test -e {}", repaired.display());
     let mut cluster = TestCluster::prepare(1, 1, &["--http", "0", "--on-event", &hook], &[]);
     cluster.start_all();
-    let at = http(&cluster, 0);
+    let at = http_address(&cluster, 0);
     let seed = cluster.socket(0);
     wait_until("the metric", || get(at, "/metrics").2.contains("coterie_hooks_failing 1\n"));
     wait_until("the warning", || {

@@ -1,6 +1,6 @@
 //! Tests of the HTTP API and the hooks.
 
-pub(crate) mod asking;
+pub(crate) mod client;
 mod dashboard;
 mod hooks;
 mod metrics;
@@ -10,19 +10,19 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
 
-use crate::common::{DEADLINE, TestCluster, Watched, wait_until};
-use asking::{ask, cluster, get, http, json, members, send};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_until};
+use client::{cluster, get, http_address, http_request, json, member_count, send};
 use serde_json::Value;
 
 #[test]
-fn every_node_tells_the_members_and_whether_it_is_ready() {
+fn every_node_serves_members_and_readiness() {
     let cluster = cluster(3, 2);
     let peer = cluster.address(cluster.peers()[0]).to_string();
     for node in 0..5 {
-        let at = http(&cluster, node);
+        let at = http_address(&cluster, node);
         assert_eq!(get(at, "/health").2, "ok\n");
         wait_until("the node to be ready", || get(at, "/ready").0 == 200);
-        wait_until("both members", || members(at) == 2);
+        wait_until("both members", || member_count(at) == 2);
         let view = json(at, "/v1/view");
         let epoch = view["epoch"].as_u64().unwrap();
         assert_eq!(view["members"].as_array().unwrap().len(), 2, "{view}");
@@ -32,8 +32,8 @@ fn every_node_tells_the_members_and_whether_it_is_ready() {
         assert!(status == 304 && tag.starts_with(&format!("\"{epoch}-")), "{head}");
         // Older nodes sent the bare epoch as the ETag. It must not match, because it may come from another cluster.
         for (known, status) in [(tag, 304), (&format!("W/{tag}"), 304), (&format!("\"{epoch}\""), 200)] {
-            let asked = ask(at, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {known}"), "");
-            assert_eq!(asked.0, status, "{known}");
+            let response = http_request(at, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {known}"), "");
+            assert_eq!(response.0, status, "{known}");
         }
         for (path, status, detail) in [
             ("/v1/members/127.0.0.1:1", 404, "127.0.0.1:1 is not a member"),
@@ -50,13 +50,13 @@ fn every_node_tells_the_members_and_whether_it_is_ready() {
 }
 
 #[test]
-fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
+fn event_stream_delivers_death_and_resumes() {
     let mut cluster = cluster(1, 3);
     let [one, two, three] = [0, 1, 2].map(|number| cluster.peers()[number]);
-    let seed = http(&cluster, 0);
-    wait_until("all members", || members(seed) == 3);
+    let seed = http_address(&cluster, 0);
+    wait_until("all members", || member_count(seed) == 3);
     let listen = |node: usize, cluster: &TestCluster, last: &str| {
-        let stream = send(http(cluster, node), &format!("GET /v1/events HTTP/1.1{last}"), "");
+        let stream = send(http_address(cluster, node), &format!("GET /v1/events HTTP/1.1{last}"), "");
         BufReader::new(stream).lines().map_while(Result::ok)
     };
     let mut readers = [0, one].map(|node| listen(node, &cluster, ""));
@@ -65,10 +65,10 @@ fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
     let mut epochs = Vec::new();
     cluster.kill(three);
     for mut lines in readers {
-        let said = lines.find(|line| line.contains("\"what\":\"died\"") && line.contains(&died));
-        let said: Value = serde_json::from_str(said.unwrap().strip_prefix("data: ").unwrap()).unwrap();
-        assert_eq!((&said["members"], &said["changes"][0]["certainty"]), (&2.into(), &"refused".into()));
-        epochs.push(said["epoch"].as_u64().unwrap());
+        let event = lines.find(|line| line.contains("\"what\":\"died\"") && line.contains(&died));
+        let event: Value = serde_json::from_str(event.unwrap().strip_prefix("data: ").unwrap()).unwrap();
+        assert_eq!((&event["members"], &event["changes"][0]["certainty"]), (&2.into(), &"refused".into()));
+        epochs.push(event["epoch"].as_u64().unwrap());
     }
     assert_eq!(epochs[0], epochs[1], "all nodes report the same epoch");
     let mut lines = listen(one, &cluster, &format!("\r\nLast-Event-ID: {before}"));
@@ -76,7 +76,7 @@ fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
     assert_eq!(first, "event: changes", "a resumed stream must not repeat the whole view");
     // A long poll returns when the next change is committed.
     let waiting = std::thread::spawn({
-        let at = http(&cluster, one);
+        let at = http_address(&cluster, one);
         let path = format!("/v1/view?epoch={}&wait=30s", epochs[0]);
         move || json(at, &path)["epoch"].as_u64()
     });
@@ -85,19 +85,19 @@ fn a_death_is_an_event_and_a_reader_that_was_cut_off_goes_on_where_it_was() {
 }
 
 #[test]
-fn how_a_death_was_found_is_told_by_every_node() {
+fn every_node_serves_death_evidence() {
     let mut cluster = cluster(3, 3);
     let [one, _, dead] = [0, 1, 2].map(|number| cluster.peers()[number]);
-    let seed = http(&cluster, 0);
-    let peer = http(&cluster, one);
-    wait_until("all members", || members(peer) == 3 && members(seed) == 3);
+    let seed = http_address(&cluster, 0);
+    let peer = http_address(&cluster, one);
+    wait_until("all members", || member_count(peer) == 3 && member_count(seed) == 3);
     let address = cluster.address(dead).to_string();
-    let lives = format!("/v1/members/{address}");
-    let incarnation = json(peer, &lives)["incarnation"].as_u64().unwrap();
+    let member_path = format!("/v1/members/{address}");
+    let incarnation = json(peer, &member_path)["incarnation"].as_u64().unwrap();
     let linked = |at| json(at, "/v1/overlay").get(&address).is_some();
     wait_until("the peer's links", || linked(seed) && linked(peer));
     cluster.kill(dead);
-    wait_until("the death", || members(peer) == 2 && members(seed) == 2);
+    wait_until("the death", || member_count(peer) == 2 && member_count(seed) == 2);
     for at in [seed, peer] {
         let deaths = json(at, "/v1/deaths");
         let found = (&deaths[0]["address"], &deaths[0]["incarnation"], &deaths[0]["certainty"]);
@@ -105,8 +105,8 @@ fn how_a_death_was_found_is_told_by_every_node() {
         let evidence = json(at, &format!("/v1/deaths/{incarnation}"));
         assert_eq!((&evidence["epoch"], &evidence["address"]), (&deaths[0]["epoch"], &deaths[0]["address"]));
         assert!(evidence["seeds"].as_array().unwrap().len() >= 2, "a quorum must have voted: {evidence}");
-        let was = json(at, &lives);
-        assert!(was["incarnation"].is_null() && was["ended"][0]["how"] == "died", "{was}");
+        let former = json(at, &member_path);
+        assert!(former["incarnation"].is_null() && former["ended"][0]["how"] == "died", "{former}");
         assert_eq!(get(at, "/v1/deaths/999999").0, 404);
         assert_eq!(get(at, "/v1/deaths/nobody").0, 400);
     }
@@ -125,13 +125,13 @@ fn how_a_death_was_found_is_told_by_every_node() {
 
 /// schemathesis checks the responses to valid and invalid requests against the served document. `.ci/run` installs it.
 #[test]
-fn every_answer_is_as_the_openapi_document_says() {
+fn responses_match_openapi_document() {
     let cluster = cluster(1, 2);
     let options = tempfile::NamedTempFile::new().unwrap();
     // Shorten the long poll, which could otherwise wait for a minute.
     std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n").unwrap();
-    for at in [http(&cluster, 0), http(&cluster, 1)] {
-        wait_until("both members", || members(at) == 2);
+    for at in [http_address(&cluster, 0), http_address(&cluster, 1)] {
+        wait_until("both members", || member_count(at) == 2);
         assert_eq!(json(at, "/openapi.json")["openapi"], "3.1.0");
         let mut tool = Command::new("schemathesis");
         // The event stream never ends, and a node stops answering after it leaves.
@@ -147,9 +147,9 @@ fn every_answer_is_as_the_openapi_document_says() {
 }
 
 #[test]
-fn files_and_a_command_follow_the_members() {
-    let place = tempfile::tempdir().unwrap();
-    let file = |name: &str| place.path().join(name);
+fn hooks_follow_membership_changes() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| directory.path().join(name);
     let read = |name: &str| std::fs::read_to_string(file(name)).unwrap_or_default();
     std::fs::write(file("in"), "{% for member in members %}{{ member.port }} {% endfor %}").unwrap();
     let template = format!("{}:{}", file("in").display(), file("out").display());
@@ -182,9 +182,9 @@ fn files_and_a_command_follow_the_members() {
 
 /// The node retries a failed command, and catches up on deaths that occurred while it was down.
 #[test]
-fn a_command_is_run_for_each_death_with_the_evidence() {
-    let place = tempfile::tempdir().unwrap();
-    let file = |name: &str| place.path().join(name).display().to_string();
+fn on_death_hook_retries_and_catches_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| directory.path().join(name).display().to_string();
     // The command fails on its first run.
     let command = format!("cat >> {}; mkdir {} && exit 1; true", file("told"), file("failed"));
     let done = file("done");
@@ -197,74 +197,76 @@ fn a_command_is_run_for_each_death_with_the_evidence() {
     cluster.start(0);
     let peers = cluster.peers();
     cluster.wait_for("all peers to join", 0, &peers, |_, e| e.event == "JOINED");
-    let told = || -> Vec<Value> {
+    let delivered = || -> Vec<Value> {
         let text = std::fs::read_to_string(file("told")).unwrap_or_default();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     wait_until("the checkpoint file", || std::fs::exists(&done).unwrap());
     cluster.kill(peers[0]);
-    wait_until("the death, twice", || told().len() == 2);
-    let death = &told()[0];
-    assert_eq!(death, &told()[1]);
+    wait_until("the death, twice", || delivered().len() == 2);
+    let death = &delivered()[0];
+    assert_eq!(death, &delivered()[1]);
     assert_eq!(death["address"], cluster.address(peers[0]).to_string());
     assert_eq!((&death["how"], &death["certainty"]), (&"died".into(), &"refused".into()), "{death}");
     assert!(death["evidence"]["seeds"].as_array().unwrap().len() >= 2, "{death}");
-    let noted = format!(" {}\n", death["epoch"]);
-    wait_until("the checkpoint to advance", || std::fs::read_to_string(&done).unwrap().ends_with(&noted));
+    let checkpoint = format!(" {}\n", death["epoch"]);
+    wait_until("the checkpoint to advance", || {
+        std::fs::read_to_string(&done).unwrap().ends_with(&checkpoint)
+    });
     let mark = cluster.mark();
     cluster.kill(0);
     cluster.kill(peers[1]);
     let dead = cluster.address(peers[1]);
     cluster.wait_for_death(mark, dead, &[1, 2]);
     cluster.start(0);
-    wait_until("the death during the downtime", || told().len() == 3);
-    assert_eq!(told()[2]["address"], dead.to_string());
+    wait_until("the death during the downtime", || delivered().len() == 3);
+    assert_eq!(delivered()[2]["address"], dead.to_string());
 }
 
 #[test]
-fn what_changes_something_comes_from_this_host_and_from_no_page_of_another_site() {
+fn local_writes_succeed_and_cross_origin_fails() {
     let mut cluster = cluster(1, 2);
     let peers = cluster.peers();
-    let seed = http(&cluster, 0);
-    let peer = http(&cluster, peers[0]);
-    assert_eq!(ask(peer, "POST /v1/broadcast HTTP/1.1", "hello").0, 202);
+    let seed = http_address(&cluster, 0);
+    let peer = http_address(&cluster, peers[0]);
+    assert_eq!(http_request(peer, "POST /v1/broadcast HTTP/1.1", "hello").0, 202);
     cluster.wait_for("the peer's broadcast", 0, &peers[1..], |_, e| {
         e.event == "GOSSIP" && e.get("content") == "hello"
     });
-    assert_eq!(ask(seed, "POST /v1/broadcast HTTP/1.1", "from a seed").0, 202);
+    assert_eq!(http_request(seed, "POST /v1/broadcast HTTP/1.1", "from a seed").0, 202);
     cluster.wait_for("the seed's broadcast", 0, &peers, |_, e| e.get("content") == "from a seed");
     let page = "POST /v1/leave HTTP/1.1\r\nOrigin: http://elsewhere.example";
-    assert_eq!(ask(peer, page, "").0, 403);
-    assert_eq!(ask(peer, "POST /v1/broadcast HTTP/1.1", &"x".repeat((1 << 20) + 1)).0, 413);
-    assert_eq!(ask(peer, "POST /v1/leave HTTP/1.1", "").0, 202);
+    assert_eq!(http_request(peer, page, "").0, 403);
+    assert_eq!(http_request(peer, "POST /v1/broadcast HTTP/1.1", &"x".repeat((1 << 20) + 1)).0, 413);
+    assert_eq!(http_request(peer, "POST /v1/leave HTTP/1.1", "").0, 202);
     let left = cluster.address(peers[0]).to_string();
     cluster.wait_for("the peer to leave", 0, &peers[1..], |_, e| e.event == "LEFT" && e.get("peer") == left);
 }
 
 /// A new cluster starts at a lower epoch. The HTTP view must follow it and drop the former cluster's members.
 #[test]
-fn members_of_a_cluster_that_began_anew_are_told_anew() {
+fn http_view_follows_new_cluster() {
     let mut cluster = cluster(1, 3);
     let peers = cluster.peers();
-    let at = http(&cluster, peers[0]);
+    let at = http_address(&cluster, peers[0]);
     peers[1..].iter().for_each(|peer| cluster.kill(*peer));
-    wait_until("both deaths", || members(at) == 1);
+    wait_until("both deaths", || member_count(at) == 1);
     let before = json(at, "/v1/view")["epoch"].as_u64().unwrap();
     cluster.kill(0);
     std::fs::remove_dir_all(cluster.cluster.nodes[0].record.data.clone().unwrap()).unwrap();
     cluster.start(0);
     wait_until("the view of the new cluster", || json(at, "/v1/view")["epoch"].as_u64().unwrap() < before);
-    assert_eq!(members(at), 1);
+    assert_eq!(member_count(at), 1);
 }
 
 /// Sends each request that `docs/reference/http.md` lists.
 #[test]
-fn what_the_document_asks_is_answered() {
+fn documented_http_requests_succeed() {
     let mut cluster = cluster(1, 2);
-    let at = http(&cluster, 1);
-    wait_until("both members", || members(at) == 2);
+    let at = http_address(&cluster, 1);
+    wait_until("both members", || member_count(at) == 2);
     cluster.kill(2);
-    wait_until("the death", || members(at) == 1);
+    wait_until("the death", || member_count(at) == 1);
     let dead = json(at, "/v1/deaths")[0]["incarnation"].to_string();
     let requests =
         include_str!("../../../docs/reference/http.md").lines().filter_map(|line| line.strip_prefix("| `"));
@@ -275,7 +277,7 @@ fn what_the_document_asks_is_answered() {
     for request in requests.into_iter().filter(|request| *request != "GET /v1/events") {
         let request = request.replace("127.0.0.1:6001", &cluster.address(1).to_string());
         let request = request.replace("/v1/deaths/4", &format!("/v1/deaths/{dead}"));
-        let (status, _, body) = ask(at, &format!("{request} HTTP/1.1"), "hello");
+        let (status, _, body) = http_request(at, &format!("{request} HTTP/1.1"), "hello");
         assert!([200, 202].contains(&status), "{request}: {status} {body}");
     }
 }
@@ -291,22 +293,23 @@ fn check_metrics(text: &str) {
 }
 
 #[test]
-fn prometheus_reads_the_numbers_and_who_sends_half_a_request_is_cut_off() {
+fn metrics_are_valid_and_slow_requests_time_out() {
     let cluster = cluster(1, 1);
     for (node, own) in [(0, "coterie_seeds_available 1\n"), (1, "coterie_links 0\n")] {
-        let at = http(&cluster, node);
+        let at = http_address(&cluster, node);
         wait_until("the role's own metrics", || get(at, "/metrics").2.contains(own));
         wait_until("the members", || get(at, "/metrics").2.contains("coterie_members 1\n"));
         let (_, head, text) = get(at, "/metrics");
         assert!(head.contains("text/plain; version=0.0.4"), "{head}");
         assert!(text.contains("# TYPE coterie_ready gauge\n"), "{text}");
         check_metrics(&text);
-        let (_, head, text) = ask(at, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
+        let (_, head, text) =
+            http_request(at, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
         assert!(head.contains("application/openmetrics-text") && text.ends_with("# EOF\n"), "{head}{text}");
     }
     let half_body = "POST /v1/broadcast HTTP/1.1\r\nHost: here\r\nContent-Length: 5\r\n\r\nhel";
     let slow = ["GET /health HTTP/1.1\r\nHo", half_body].map(|half| {
-        let mut slow = TcpStream::connect(http(&cluster, 1)).unwrap();
+        let mut slow = TcpStream::connect(http_address(&cluster, 1)).unwrap();
         slow.set_read_timeout(Some(DEADLINE)).unwrap();
         slow.write_all(half.as_bytes()).unwrap();
         slow

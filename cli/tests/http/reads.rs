@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use super::asking::{ask, cluster, get, http, json, members};
-use crate::common::{TestCluster, Watched, wait_until};
+use super::client::{cluster, get, http_address, http_request, json, member_count};
+use crate::common::{ClusterLogs, TestCluster, wait_until};
 
 #[test]
 fn members_are_filtered_by_all_given_tags() {
@@ -12,8 +12,8 @@ fn members_are_filtered_by_all_given_tags() {
     cluster.start_all();
     cluster.cluster.layout.peer_args = ["--tag", "role=web"].map(str::to_owned).to_vec();
     cluster.add_peer();
-    let at = http(&cluster, 0);
-    wait_until("both members", || members(at) == 2);
+    let at = http_address(&cluster, 0);
+    wait_until("both members", || member_count(at) == 2);
     let count = |query: &str| json(at, &format!("/v1/members{query}")).as_array().unwrap().len();
     let queries = [
         "",
@@ -38,7 +38,7 @@ fn ready_seed_serves_its_view_after_a_restart() {
         let mark = cluster.mark();
         cluster.start(0);
         cluster.wait_for("the seed to start", mark, &[0], |_, event| event.event == "LISTENING");
-        let at = http(&cluster, 0);
+        let at = http_address(&cluster, 0);
         wait_until("the seed to be ready", || get(at, "/ready").0 == 200);
         assert_eq!(json(at, "/v1/view")["members"].as_array().unwrap().len(), peers);
     }
@@ -47,8 +47,8 @@ fn ready_seed_serves_its_view_after_a_restart() {
 #[test]
 fn standard_keys_equal_their_released_aliases() {
     let mut cluster = cluster(3, 1);
-    let at = http(&cluster, 0);
-    wait_until("the member", || members(at) == 1);
+    let at = http_address(&cluster, 0);
+    wait_until("the member", || member_count(at) == 1);
     let assert_alias = |object: &serde_json::Value, standard: &str, released: &str| {
         assert!(!object[standard].is_null(), "no {standard} in {object}");
         assert_eq!(object[standard], object[released], "{object}");
@@ -56,7 +56,7 @@ fn standard_keys_equal_their_released_aliases() {
     assert_alias(&json(at, "/v1/agreement"), "degraded", "unwell");
 
     cluster.kill(cluster.peers()[0]);
-    wait_until("the death", || members(at) == 0);
+    wait_until("the death", || member_count(at) == 0);
     let evidence = json(at, &format!("/v1/deaths/{}", json(at, "/v1/deaths")[0]["incarnation"]));
     assert_alias(&evidence["stages"], "passed", "carried");
 
@@ -93,7 +93,7 @@ fn standard_keys_equal_their_released_aliases() {
 #[test]
 fn ready_names_quorum_loss() {
     let mut cluster = cluster(3, 1);
-    let nodes = [0, cluster.peers()[0]].map(|node| http(&cluster, node));
+    let nodes = [0, cluster.peers()[0]].map(|node| http_address(&cluster, node));
     wait_until("both nodes to be ready", || nodes.iter().all(|at| get(*at, "/ready").0 == 200));
     cluster.kill(1);
     cluster.kill(2);
@@ -109,7 +109,7 @@ fn ready_names_quorum_loss() {
 #[test]
 fn wrong_method_error_names_the_allowed_methods() {
     let cluster = cluster(1, 0);
-    let at = http(&cluster, 0);
+    let at = http_address(&cluster, 0);
     for (path, allowed) in [
         ("/", "GET"),
         ("/v1/view", "GET"),
@@ -117,7 +117,7 @@ fn wrong_method_error_names_the_allowed_methods() {
         ("/v1/broadcast", "POST"),
         ("/v1/orders", "GET or POST"),
     ] {
-        let (status, _, body) = ask(at, &format!("DELETE {path} HTTP/1.1"), "");
+        let (status, _, body) = http_request(at, &format!("DELETE {path} HTTP/1.1"), "");
         assert_eq!(status, 405, "{path}: {body}");
         assert!(body.contains(&format!("method DELETE is not allowed; use {allowed}\"")), "{path}: {body}");
     }
@@ -126,8 +126,14 @@ fn wrong_method_error_names_the_allowed_methods() {
 #[test]
 fn openmetrics_histograms_have_an_infinite_bucket() {
     let cluster = cluster(1, 1);
-    let scrape =
-        || ask(http(&cluster, 0), "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "").2;
+    let scrape = || {
+        http_request(
+            http_address(&cluster, 0),
+            "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text",
+            "",
+        )
+        .2
+    };
     wait_until("a histogram", || scrape().contains(" histogram\n"));
     let text = scrape();
     assert_eq!(text.matches("le=\"+Inf\"").count(), text.matches(" histogram\n").count(), "{text}");
@@ -136,7 +142,7 @@ fn openmetrics_histograms_have_an_infinite_bucket() {
 #[test]
 fn openapi_document_is_valid() {
     let cluster = cluster(1, 0);
-    let document = json(http(&cluster, 0), "/openapi.json");
+    let document = json(http_address(&cluster, 0), "/openapi.json");
     let operations =
         document["paths"].as_object().unwrap().values().flat_map(|path| path.as_object().unwrap().values());
     for response in operations.flat_map(|operation| operation["responses"].as_object().unwrap().values()) {

@@ -7,19 +7,19 @@ use std::time::Duration;
 use coterie_local_cluster::LogEvent;
 use serde_json::json;
 
-use super::program::{Connection, Habits, Heard, Kind, Program};
+use super::json_peer::{Behaviour, Connection, JsonPeer, Kind, Received};
 use super::shared::{
-    coterie_address, is_registered, link_with_all, native, none_about, patient, wait_for_gossip,
-    wait_for_members,
+    assert_no_event, cluster_with_timeout, coterie_address, is_registered, link_with_all, native_cluster,
+    wait_for_gossip, wait_for_members,
 };
 use super::wire::{address_in, addresses};
-use crate::common::Watched;
+use crate::common::ClusterLogs;
 use crate::common::wait_until;
 
 #[test]
-fn its_vote_counts_in_a_jury_and_it_is_told_the_verdict() {
-    let mut cluster = patient(3, 2, "4s");
-    let program = Program::joined(&cluster);
+fn json_peer_vote_counts_in_jury() {
+    let mut cluster = cluster_with_timeout(3, 2, "4s");
+    let program = JsonPeer::joined(&cluster);
     wait_for_members(&mut cluster, 3);
     let survivor = cluster.peers()[0];
     let victim = cluster.peers()[1];
@@ -34,12 +34,12 @@ fn its_vote_counts_in_a_jury_and_it_is_told_the_verdict() {
     program.pause();
     cluster.kill(victim);
     program.resume();
-    let everybody: Vec<usize> = cluster.seeds().into_iter().chain([survivor]).collect();
+    let live_nodes: Vec<usize> = cluster.seeds().into_iter().chain([survivor]).collect();
     let address = cluster.address(victim);
-    cluster.wait_for_death(mark, address, &everybody);
+    cluster.wait_for_death(mark, address, &live_nodes);
 
     let request = program
-        .heard()
+        .received()
         .into_iter()
         .find(|h| h.is("SUSPECT_REQUEST"))
         .expect("the JSON peer received a vote request")
@@ -55,15 +55,18 @@ fn its_vote_counts_in_a_jury_and_it_is_told_the_verdict() {
     assert_eq!(report.number("votes"), Some(2), "{}", report.line);
 
     let seeds: Vec<SocketAddr> = cluster.seeds().into_iter().map(|s| cluster.socket(s)).collect();
-    wait_until("DEAD_CONFIRMED from every seed", || program.deaths_told(dead).len() == seeds.len());
+    wait_until("DEAD_CONFIRMED from every seed", || program.death_notices(dead).len() == seeds.len());
     let once: BTreeMap<SocketAddr, usize> = seeds.into_iter().map(|seed| (seed, 1)).collect();
-    assert_eq!(program.deaths_told(dead), once, "each session delivers the death once");
+    assert_eq!(program.death_notices(dead), once, "each session delivers the death once");
 }
 
 #[test]
-fn a_juror_that_is_busy_for_two_seconds_is_not_accused() {
-    let mut cluster = native(1, 2);
-    let program = Program::start_with(&cluster, Habits { busy: Duration::from_secs(2), strips: false });
+fn busy_juror_is_not_suspected() {
+    let mut cluster = native_cluster(1, 2);
+    let program = JsonPeer::start_with(
+        &cluster,
+        Behaviour { probe_time: Duration::from_secs(2), strips_unknown_fields: false },
+    );
     program.join(&cluster);
     wait_for_members(&mut cluster, 3);
     let survivor = cluster.peers()[0];
@@ -80,20 +83,20 @@ fn a_juror_that_is_busy_for_two_seconds_is_not_accused() {
     program.wait_for("the vote request", |h| h.is("SUSPECT_REQUEST"));
     // The JSON peer reads later pings on this connection only after its probe. If both sides dialled, the pings arrive
     // on the newer connection instead.
-    let question =
-        program.heard().iter().position(|h| h.is("SUSPECT_REQUEST")).expect("the wait above succeeded");
+    let request_index =
+        program.received().iter().position(|h| h.is("SUSPECT_REQUEST")).expect("the wait above succeeded");
     wait_until("pings after the check", || {
-        program.heard()[question..].iter().filter(|h| h.is("PING")).count() >= 2
+        program.received()[request_index..].iter().filter(|h| h.is("PING")).count() >= 2
     });
-    cluster.look();
-    none_about(&cluster, "SUSPICION", "suspect", program.me());
-    none_about(&cluster, "DEAD_CONFIRMED", "dead", program.me());
+    cluster.poll_logs();
+    assert_no_event(&cluster, "SUSPICION", "suspect", program.me());
+    assert_no_event(&cluster, "DEAD_CONFIRMED", "dead", program.me());
 }
 
 #[test]
-fn it_reports_a_death_without_votes_and_the_seeds_find_out_for_themselves() {
-    let mut cluster = native(3, 1);
-    let program = Program::joined(&cluster);
+fn report_without_votes_opens_ballot() {
+    let mut cluster = native_cluster(3, 1);
+    let program = JsonPeer::joined(&cluster);
     wait_for_members(&mut cluster, 2);
     let victim = cluster.peers()[0];
     let dead = cluster.socket(victim);
@@ -143,26 +146,30 @@ fn it_reports_a_death_without_votes_and_the_seeds_find_out_for_themselves() {
         .collect();
     assert!(votes.len() >= 2, "a quorum of seeds probed the victim: {votes:?}");
 
-    wait_until("DEAD_CONFIRMED from every seed", || program.deaths_told(dead).len() == 3);
-    assert!(program.deaths_told(dead).values().all(|times| *times == 1), "{:?}", program.deaths_told(dead));
+    wait_until("DEAD_CONFIRMED from every seed", || program.death_notices(dead).len() == 3);
+    assert!(
+        program.death_notices(dead).values().all(|times| *times == 1),
+        "{:?}",
+        program.death_notices(dead)
+    );
 }
 
 #[test]
-fn a_false_report_about_a_living_peer_is_refused_and_nobody_dies() {
-    let mut cluster = native(3, 2);
-    let program = Program::joined(&cluster);
-    let watcher = Program::joined(&cluster);
+fn false_report_is_rejected() {
+    let mut cluster = native_cluster(3, 2);
+    let program = JsonPeer::joined(&cluster);
+    let watcher = JsonPeer::joined(&cluster);
     wait_for_members(&mut cluster, 4);
     let mark = cluster.mark();
-    let accused = cluster.peers()[0];
+    let suspects = cluster.peers()[0];
     let victim = cluster.peers()[1];
     let seeds = cluster.seeds();
     // Send every seed a false report about a native peer and one about another JSON peer.
-    for wrongly in [cluster.socket(accused), watcher.me()] {
+    for live_peer in [cluster.socket(suspects), watcher.me()] {
         for seed in &seeds {
-            program.report(cluster.socket(*seed), wrongly);
+            program.report(cluster.socket(*seed), live_peer);
         }
-        let name = wrongly.to_string();
+        let name = live_peer.to_string();
         cluster.wait_for("the rejection at every seed", mark, &seeds, |_, e| {
             e.event == "DEAD_REJECTED" && e.get("dead") == name && e.get("reason").starts_with("alive")
         });
@@ -171,11 +178,11 @@ fn a_false_report_about_a_living_peer_is_refused_and_nobody_dies() {
     let dead = cluster.address(victim);
     cluster.kill(victim);
     program.report(cluster.socket(0), cluster.socket(victim));
-    let everybody: Vec<usize> = seeds.iter().copied().chain([accused]).collect();
-    cluster.wait_for_death(mark, dead, &everybody);
-    for wrongly in [cluster.socket(accused), watcher.me()] {
-        none_about(&cluster, "DEAD_CONFIRMED", "dead", wrongly);
-        assert_eq!(program.deaths_told(wrongly), BTreeMap::new());
+    let live_nodes: Vec<usize> = seeds.iter().copied().chain([suspects]).collect();
+    cluster.wait_for_death(mark, dead, &live_nodes);
+    for live_peer in [cluster.socket(suspects), watcher.me()] {
+        assert_no_event(&cluster, "DEAD_CONFIRMED", "dead", live_peer);
+        assert_eq!(program.death_notices(live_peer), BTreeMap::new());
     }
     assert!(cluster.seen.iter().all(|(_, e)| e.event != "DECLARED_DEAD"));
     assert_eq!(
@@ -186,10 +193,10 @@ fn a_false_report_about_a_living_peer_is_refused_and_nobody_dies() {
 }
 
 #[test]
-fn when_it_dies_everybody_confirms_it_and_when_it_registers_again_it_is_back() {
-    let mut cluster = native(3, 3);
-    let mut program = Program::joined(&cluster);
-    let watcher = Program::joined(&cluster);
+fn killed_json_peer_is_removed_and_rejoins() {
+    let mut cluster = native_cluster(3, 3);
+    let mut program = JsonPeer::joined(&cluster);
+    let watcher = JsonPeer::joined(&cluster);
     let me = program.me();
     wait_for_members(&mut cluster, 5);
     let peers = cluster.peers();
@@ -197,26 +204,26 @@ fn when_it_dies_everybody_confirms_it_and_when_it_registers_again_it_is_back() {
     let name = program.name();
     let mark = cluster.mark();
     program.kill();
-    let everybody: Vec<usize> = (0..6).collect();
-    cluster.wait_for_death(mark, coterie_address(me), &everybody);
+    let live_nodes: Vec<usize> = (0..6).collect();
+    cluster.wait_for_death(mark, coterie_address(me), &live_nodes);
     let confirmed: Vec<&LogEvent> =
         cluster.seen[mark..].iter().map(|(_, e)| e).filter(|e| e.event == "DEAD_CONFIRMED").collect();
     assert_eq!(confirmed.len(), 6, "each node logs the death once: {confirmed:?}");
     let epochs: BTreeSet<&str> = confirmed.iter().map(|e| e.get("epoch")).collect();
     assert_eq!(epochs.len(), 1, "all nodes log the same epoch: {epochs:?}");
     let old: u64 = confirmed[0].number("incarnation").expect("a number");
-    let accused: Vec<&str> = cluster.seen[mark..]
+    let suspects: Vec<&str> = cluster.seen[mark..]
         .iter()
         .filter(|(_, e)| e.event == "SUSPICION")
         .map(|(_, e)| e.get("suspect"))
         .collect();
     assert!(
-        !accused.is_empty() && accused.iter().all(|a| *a == name),
-        "only the JSON peer is suspected: {accused:?}"
+        !suspects.is_empty() && suspects.iter().all(|a| *a == name),
+        "only the JSON peer is suspected: {suspects:?}"
     );
-    wait_until("DEAD_CONFIRMED from every seed", || watcher.deaths_told(me).len() == 3);
+    wait_until("DEAD_CONFIRMED from every seed", || watcher.death_notices(me).len() == 3);
 
-    let again = Program::start_at(me);
+    let again = JsonPeer::start_at(me);
     let mark = cluster.mark();
     again.join(&cluster);
     cluster.wait_for("the new registration", mark, &[0, 1, 2], |_, e| is_registered(e, &name));
@@ -228,51 +235,51 @@ fn when_it_dies_everybody_confirms_it_and_when_it_registers_again_it_is_back() {
     wait_for_members(&mut cluster, 5);
     // The JSON peer can broadcast again.
     let link = again.dial(cluster.socket(peers[0]));
-    again.say_on(link, &again.gossip("back again"));
+    again.send_on(link, &again.gossip("back again"));
     wait_for_gossip(&mut cluster, mark, "back again", &peers);
     // On each session, the death arrives before any list that contains the new incarnation.
     for seed in cluster.seeds() {
         let seed = cluster.socket(seed);
-        watcher.tell_seed(seed, &json!({"type": "PEER_LIST_REQUEST", "ip": watcher.me().ip().to_string(), "port": watcher.me().port()}));
-        let on_it = |h: &Heard| watcher.seed_of(h.connection) == Some(seed);
+        watcher.send_to_seed(seed, &json!({"type": "PEER_LIST_REQUEST", "ip": watcher.me().ip().to_string(), "port": watcher.me().port()}));
+        let is_on_session = |h: &Received| watcher.seed_of(h.connection) == Some(seed);
         let is_listed =
-            |h: &Heard| h.is("PEER_LIST_RESPONSE") && addresses(&h.message["peer_list"]).contains(&name);
-        watcher.wait_for("the rejoined peer in a peer list", |h| on_it(h) && is_listed(h));
-        let heard: Vec<Heard> = watcher.heard().into_iter().filter(|h| on_it(h)).collect();
-        let told = heard.iter().position(|h| h.is("DEAD_CONFIRMED"));
-        assert!(told.is_some() && told < heard.iter().position(is_listed), "{heard:?}");
+            |h: &Received| h.is("PEER_LIST_RESPONSE") && addresses(&h.message["peer_list"]).contains(&name);
+        watcher.wait_for("the rejoined peer in a peer list", |h| is_on_session(h) && is_listed(h));
+        let received: Vec<Received> = watcher.received().into_iter().filter(|h| is_on_session(h)).collect();
+        let death_index = received.iter().position(|h| h.is("DEAD_CONFIRMED"));
+        assert!(death_index.is_some() && death_index < received.iter().position(is_listed), "{received:?}");
     }
     assert!(
-        watcher.deaths_told(me).values().all(|times| *times == 1),
+        watcher.death_notices(me).values().all(|times| *times == 1),
         "each session delivers the death once: {:?}",
-        watcher.deaths_told(me)
+        watcher.death_notices(me)
     );
 }
 
 #[test]
-fn when_it_stands_still_with_open_sockets_its_neighbours_have_it_confirmed_dead() {
-    let mut cluster = native(3, 2);
-    let program = Program::joined(&cluster);
-    let watcher = Program::joined(&cluster);
+fn stalled_json_peer_is_reported_by_neighbours() {
+    let mut cluster = native_cluster(3, 2);
+    let program = JsonPeer::joined(&cluster);
+    let watcher = JsonPeer::joined(&cluster);
     wait_for_members(&mut cluster, 4);
     link_with_all(&mut cluster, &program);
     let name = program.name();
     let mark = cluster.mark();
     program.pause();
-    let everybody: Vec<usize> = (0..5).collect();
-    cluster.wait_for_death(mark, coterie_address(program.me()), &everybody);
+    let live_nodes: Vec<usize> = (0..5).collect();
+    cluster.wait_for_death(mark, coterie_address(program.me()), &live_nodes);
     let cause = cluster.seen[mark..]
         .iter()
         .find(|(_, e)| e.event == "SUSPICION")
         .map(|(_, e)| e.get("cause").to_owned());
     assert_eq!(cause.as_deref(), Some("pings_missed"));
-    wait_until("DEAD_CONFIRMED from every seed", || watcher.deaths_told(program.me()).len() == 3);
+    wait_until("DEAD_CONFIRMED from every seed", || watcher.death_notices(program.me()).len() == 3);
 
     // After it resumes, the JSON peer finds its links and sessions closed and registers again.
     program.resume();
-    let ours = |c: &Connection| matches!(c.kind, Kind::Seed(_)) || c.neighbour.is_some();
+    let is_cluster_connection = |c: &Connection| matches!(c.kind, Kind::Seed(_)) || c.neighbour.is_some();
     wait_until("the native nodes to close their connections", || {
-        program.connections(|c| ours(c) && !c.ended).is_empty()
+        program.connections(|c| is_cluster_connection(c) && !c.ended).is_empty()
     });
     let mark = cluster.mark();
     program.join(&cluster);
@@ -281,18 +288,18 @@ fn when_it_stands_still_with_open_sockets_its_neighbours_have_it_confirmed_dead(
 }
 
 #[test]
-fn when_it_stands_still_without_a_neighbour_the_seeds_find_it_dead_by_themselves() {
-    let mut cluster = native(3, 0);
-    let program = Program::joined(&cluster);
-    let watcher = Program::joined(&cluster);
+fn seeds_detect_stalled_json_peer_without_neighbours() {
+    let mut cluster = native_cluster(3, 0);
+    let program = JsonPeer::joined(&cluster);
+    let watcher = JsonPeer::joined(&cluster);
     let mark = cluster.mark();
     program.pause();
     let seeds = cluster.seeds();
     cluster.wait_for_death(mark, coterie_address(program.me()), &seeds);
     assert!(cluster.seen[mark..].iter().all(|(_, e)| e.event != "DEAD_REPORT"), "no peer reported the death");
-    wait_until("DEAD_CONFIRMED from every seed", || watcher.deaths_told(program.me()).len() == 3);
+    wait_until("DEAD_CONFIRMED from every seed", || watcher.death_notices(program.me()).len() == 3);
     // The watcher's sessions were just as silent, but it answers probes.
-    none_about(&cluster, "DEAD_CONFIRMED", "dead", watcher.me());
+    assert_no_event(&cluster, "DEAD_CONFIRMED", "dead", watcher.me());
     assert_eq!(watcher.connections(|c| matches!(c.kind, Kind::Seed(_)) && !c.ended).len(), 3);
     wait_until("a probe of the watcher", || watcher.count(|h| h.is("PING")) > 0);
 }

@@ -5,9 +5,9 @@ use std::net::{TcpListener, TcpStream};
 
 use serde_json::Value;
 
-use super::shared::native;
+use super::shared::native_cluster;
 use super::wire::{connect, read_message, text, write_frame};
-use crate::common::Watched;
+use crate::common::ClusterLogs;
 
 const DOCUMENT: &str = include_str!("../../../docs/reference/wire.md");
 
@@ -15,18 +15,18 @@ const DOCUMENT: &str = include_str!("../../../docs/reference/wire.md");
 fn conversations() -> Vec<(&'static str, Vec<(bool, Value)>)> {
     let blocks = DOCUMENT.split("```conversation ").skip(1);
     let parsed = blocks.map(|block| {
-        let (with, lines) = block.split("```").next().unwrap().split_once('\n').unwrap();
+        let (counterpart, lines) = block.split("```").next().unwrap().split_once('\n').unwrap();
         let parse = |line: &'static str| {
             let (direction, message) = line.split_once(' ').unwrap();
             (direction == ">", serde_json::from_str(message).unwrap_or_else(|e| panic!("{line}: {e}")))
         };
-        (with, lines.lines().map(parse).collect())
+        (counterpart, lines.lines().map(parse).collect())
     });
     parsed.collect()
 }
 
 /// Replaces the document's addresses in `message` with those of this cluster.
-fn placed(mut message: Value, ports: &BTreeMap<u64, (String, u16)>) -> Value {
+fn with_cluster_addresses(mut message: Value, ports: &BTreeMap<u64, (String, u16)>) -> Value {
     let fields = message.as_object_mut().unwrap();
     let named: Vec<String> = fields.keys().filter(|key| key.ends_with("port")).cloned().collect();
     for port in named {
@@ -42,7 +42,7 @@ fn fields(message: &Value) -> BTreeSet<&String> {
 }
 
 /// Reads until a message of the expected type arrives, skipping pings and gossip, and checks its fields.
-fn hear(stream: &TcpStream, expected: &Value) -> Value {
+fn expect_message(stream: &TcpStream, expected: &Value) -> Value {
     loop {
         let message = read_message(stream).expect("the node answers");
         if message["type"] == expected["type"] {
@@ -58,8 +58,8 @@ fn hear(stream: &TcpStream, expected: &Value) -> Value {
 }
 
 #[test]
-fn what_the_document_says_is_what_our_nodes_do() {
-    let mut cluster = native(1, 2);
+fn documented_conversations_match_real_nodes() {
+    let mut cluster = native_cluster(1, 2);
     let listener = TcpListener::bind((cluster.ip, 0)).unwrap();
     let [peer, other] = [0, 1].map(|number| cluster.socket(cluster.peers()[number]));
     let seed = cluster.socket(0);
@@ -74,10 +74,10 @@ fn what_the_document_says_is_what_our_nodes_do() {
     let with_seed = connect(seed);
     let with_peer = connect(peer);
     let conversations = conversations();
-    let answers = &conversations.iter().find(|(with, _)| *with == "listener").unwrap().1;
+    let answers = &conversations.iter().find(|(counterpart, _)| *counterpart == "listener").unwrap().1;
     let [(false, ping), (true, pong)] = &answers[..] else { panic!("expected a ping and its pong") };
     let ping = ping.clone();
-    let pong = placed(pong.clone(), &ports);
+    let pong = with_cluster_addresses(pong.clone(), &ports);
     // Answer every ping with the documented pong until the test ends.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
@@ -94,20 +94,20 @@ fn what_the_document_says_is_what_our_nodes_do() {
             });
         }
     });
-    let mut said = 0;
-    for (with, lines) in conversations.iter().filter(|(with, _)| *with != "listener") {
-        let stream = if *with == "seed" { &with_seed } else { &with_peer };
-        for (is_said, message) in lines {
-            let message = placed(message.clone(), &ports);
-            if *is_said {
+    let mut sent = 0;
+    for (counterpart, lines) in conversations.iter().filter(|(counterpart, _)| *counterpart != "listener") {
+        let stream = if *counterpart == "seed" { &with_seed } else { &with_peer };
+        for (is_sent, message) in lines {
+            let message = with_cluster_addresses(message.clone(), &ports);
+            if *is_sent {
                 write_frame(stream, &message).unwrap();
-                said += 1;
+                sent += 1;
             } else {
-                hear(stream, &message);
+                expect_message(stream, &message);
             }
         }
     }
-    assert_eq!(said, 6, "number of documented messages to send");
+    assert_eq!(sent, 6, "number of documented messages to send");
     // The documented messages established a link and delivered a broadcast.
     let peers = cluster.peers();
     let own = own.to_string();

@@ -11,9 +11,9 @@
 
 mod deaths;
 mod documented;
+mod json_peer;
 mod links;
 mod membership;
-mod program;
-mod questions;
+mod requests;
 mod shared;
 mod wire;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use coterie_local_cluster::LogEvent;
 
-use super::program::Program;
-use crate::common::{TestCluster, Watched};
+use super::json_peer::JsonPeer;
+use crate::common::{ClusterLogs, TestCluster};
 
 pub(crate) fn native_names(cluster: &TestCluster) -> Vec<String> {
     let mut names: Vec<String> =
@@ -25,18 +25,18 @@ pub(crate) fn is_registered(event: &LogEvent, peer: &str) -> bool {
 }
 
 /// Starts a cluster with the given failure timeout, so that a busy machine does not change a test's outcome.
-pub(crate) fn patient(seeds: usize, peers: usize, patience: &str) -> TestCluster {
+pub(crate) fn cluster_with_timeout(seeds: usize, peers: usize, timeout: &str) -> TestCluster {
     let mut cluster = TestCluster::prepare(
         seeds,
         peers,
-        &["--patience", patience],
-        &["--messages", "0", "--patience", patience],
+        &["--patience", timeout],
+        &["--messages", "0", "--patience", timeout],
     );
     cluster.start_all();
     cluster
 }
 
-pub(crate) fn native(seeds: usize, peers: usize) -> TestCluster {
+pub(crate) fn native_cluster(seeds: usize, peers: usize) -> TestCluster {
     TestCluster::form(seeds, peers, &["--messages", "0"])
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn wait_for_members(cluster: &mut TestCluster, members: u64) {
 }
 
 /// Dials every native peer from the JSON peer, and waits until all links are up.
-pub(crate) fn link_with_all(cluster: &mut TestCluster, program: &Program) {
+pub(crate) fn link_with_all(cluster: &mut TestCluster, program: &JsonPeer) {
     let peers = cluster.peers();
     let name = program.name();
     for peer in &peers {
@@ -69,20 +69,20 @@ pub(crate) fn wait_for_gossip(cluster: &mut TestCluster, mark: usize, content: &
     });
 }
 
-/// Returns the `GOSSIP` events with `content` in the log of `peer`.
+/// Returns the `GOSSIP_DIVISORS` events with `content` in the log of `peer`.
 pub(crate) fn gossip_lines(cluster: &TestCluster, peer: usize, content: &str) -> Vec<LogEvent> {
     let events = cluster.whole_log(peer);
     events.into_iter().filter(|e| e.event == "GOSSIP" && e.get("content") == content).collect()
 }
 
-pub(crate) fn none_about(cluster: &TestCluster, event: &str, key: &str, who: SocketAddr) {
+pub(crate) fn assert_no_event(cluster: &TestCluster, event: &str, key: &str, address: SocketAddr) {
     let found: Vec<&str> = cluster
         .seen
         .iter()
-        .filter(|(_, e)| e.event == event && e.get(key) == who.to_string())
+        .filter(|(_, e)| e.event == event && e.get(key) == address.to_string())
         .map(|(_, e)| e.line.as_str())
         .collect();
-    assert_eq!(found, Vec::<&str>::new(), "{event} about {who}");
+    assert_eq!(found, Vec::<&str>::new(), "{event} about {address}");
 }
 
 pub(crate) fn coterie_address(socket: SocketAddr) -> coterie_common::Address {

@@ -38,9 +38,9 @@ pub(crate) fn connect(to: SocketAddr) -> TcpStream {
 }
 
 /// Sends one request on a new connection and returns the response.
-pub(crate) fn ask(to: SocketAddr, question: &Value) -> Value {
+pub(crate) fn round_trip(to: SocketAddr, request: &Value) -> Value {
     let stream = connect(to);
-    write_frame(&stream, question).expect("the node reads the data");
+    write_frame(&stream, request).expect("the node reads the data");
     read_message(&stream).expect("the node answers")
 }
 

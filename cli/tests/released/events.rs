@@ -3,15 +3,15 @@
 use std::io::{BufRead, BufReader};
 
 use coterie_bench::stub_peer::StubPeer;
-use coterie_common::Life;
+use coterie_common::RunId;
 use coterie_common::message::{Candidate, Registration, SessionMessage};
-use coterie_common::net::Guard;
+use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use serde_json::Value;
 
 use super::http::kill_with_jury;
-use crate::common::{DEADLINE, TestCluster, Watched, wait_until};
-use crate::http::asking::{http, json, members, send};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_until};
+use crate::http::client::{http_address, json, member_count, send};
 use crate::observed::Observed;
 
 const TEMPLATE: &str = "{{ epoch > 0 }};{% for m in members %}\
@@ -22,17 +22,17 @@ async fn change_members(cluster: &TestCluster) {
     let seed = cluster.address(0).to_string();
     let member = coterie::join(format!("{}:0", cluster.ip)).seeds([&seed]).tag("name", "a").await.unwrap();
     member.set_tags([("name", "b")]).await.unwrap();
-    let stub = StubPeer::at((cluster.ip, 0).into()).unwrap();
-    for run in [Life(1), Life(2)] {
-        stub.live(run);
+    let stub = StubPeer::bind((cluster.ip, 0).into()).unwrap();
+    for run in [RunId(1), RunId(2)] {
+        stub.set_run_id(run);
         let mut candidate = Candidate::new(stub.address(), run);
         candidate.tags.insert("name".to_owned(), "c".to_owned());
         let is_admitted = |message| match message {
             SessionMessage::Registered(answer) => Some(matches!(answer, Registration::Admitted { .. })),
             _ => None,
         };
-        let mut session = Observer::open(&Guard::default(), &seed).await.unwrap();
-        while !session.ask(SessionMessage::Register(candidate.clone()), is_admitted).await.unwrap() {}
+        let mut session = Observer::open(&Authenticator::default(), &seed).await.unwrap();
+        while !session.request(SessionMessage::Register(candidate.clone()), is_admitted).await.unwrap() {}
     }
     member.leave().await;
 }
@@ -68,8 +68,8 @@ fn released_event_and_hook_formats_are_produced() {
     let mark = cluster.mark();
     cluster.start(0);
     cluster.wait_for("the seed to lead again", mark, &[0], |_, event| event.event == "LEADER");
-    let seed = http(&cluster, 0);
-    wait_until("the hooks to start", || members(seed) == 3 && !read("checkpoint").is_empty());
+    let seed = http_address(&cluster, 0);
+    wait_until("the hooks to start", || member_count(seed) == 3 && !read("checkpoint").is_empty());
     let peer = cluster.address(1);
     let line = format!(";{peer} {} {} true web;", peer.ip(), peer.port());
     wait_until("the template", || {

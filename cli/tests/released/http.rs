@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::common::{TestCluster, Watched, wait_until};
-use crate::http::asking::{ask, get, http, json, members};
+use crate::common::{ClusterLogs, TestCluster, wait_until};
+use crate::http::client::{get, http_address, http_request, json, member_count};
 use crate::observed::Observed;
 
 /// Sends the request, records the response under the name `route`, and returns its status.
 fn request(observed: &mut Observed, node: SocketAddr, route: &str, head: &str, body: &str) -> u16 {
-    let (status, head, body) = ask(node, &format!("{head} HTTP/1.1"), body);
+    let (status, head, body) = http_request(node, &format!("{head} HTTP/1.1"), body);
     let content_type = head.lines().find_map(|line| line.strip_prefix("content-type: "));
     let content_type = content_type.and_then(|value| value.split(';').next()).unwrap_or("-");
     observed.add(format!("{route} {status} {content_type}"));
@@ -65,12 +65,12 @@ fn released_routes_and_keys_are_served() {
     cluster.start_all();
     let peer = cluster.peers()[0];
     let victim = cluster.peers()[3];
-    let mut nodes = [0, peer].map(|node| (http(&cluster, node), Observed::default()));
+    let mut nodes = [0, peer].map(|node| (http_address(&cluster, node), Observed::default()));
     let death = kill_with_jury(&mut cluster, victim, nodes[0].0);
 
     for (node, observed) in &mut nodes {
         let node = *node;
-        wait_until("the view without the dead peer", || members(node) == 3);
+        wait_until("the view without the dead peer", || member_count(node) == 3);
         wait_until("a leader", || {
             fetch(observed, node, "/v1/seeds", "/v1/seeds", 200);
             observed.contains("GET /v1/seeds 200 .leader string")
@@ -91,9 +91,10 @@ fn released_routes_and_keys_are_served() {
         wait_until("a view that has not changed", || {
             let (_, head, _) = get(node, "/v1/view");
             let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("an ETag");
-            ask(node, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {tag}"), "").0 == 304
+            http_request(node, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {tag}"), "").0 == 304
         });
-        let (_, head, _) = ask(node, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
+        let (_, head, _) =
+            http_request(node, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
         assert!(head.contains("content-type: application/openmetrics-text"), "{head}");
         wait_until("a broadcast", || {
             request(observed, node, "POST /v1/broadcast", "POST /v1/broadcast", "hello") == 202

@@ -7,14 +7,14 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use coterie_common::Why;
+use coterie_common::RejectReason;
 use coterie_common::codec::from_bytes;
 use coterie_common::net::ports;
 use coterie_local_cluster::NodeProcess;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::common::{TestCluster, Watched, command, own_ip, status, wait_for_success, wait_until};
+use crate::common::{ClusterLogs, TestCluster, command, status, unique_ip, wait_for_success, wait_until};
 use crate::observed::{Observed, manifest};
 
 fn read(path: &Path) -> String {
@@ -54,7 +54,7 @@ fn add_scripts(observed: &mut Observed) {
 /// Stops the cluster and records its logs. A line is `TIME ROLE ADDRESS EVENT key=value ...`.
 fn add_logs(observed: &mut Observed, mut cluster: TestCluster) {
     cluster.cluster.stop_all();
-    cluster.look();
+    cluster.poll_logs();
     for (node, event) in &cluster.seen {
         let [time, role, address, text] = event.line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
             panic!("{}", event.line)
@@ -78,7 +78,7 @@ fn list(cluster: &TestCluster) -> String {
 }
 
 /// Removes a seed, forces a new cluster, and makes that cluster secure.
-fn open_cluster() -> TestCluster {
+fn insecure_cluster() -> TestCluster {
     let mut cluster = TestCluster::form(2, 2, &["--messages", "0"]);
     cluster.wait_for_all("LINK_UP", &cluster.peers());
     wait_for_success(&["send", "hello", "--config", &list(&cluster)]);
@@ -106,7 +106,7 @@ fn open_cluster() -> TestCluster {
 
 /// Revokes a member and a token, and rotates the seed's key.
 fn secure_cluster() -> TestCluster {
-    let mut cluster = TestCluster::form_closed(1, 1);
+    let mut cluster = TestCluster::form_secure(1, 1);
     let token = cluster.path().join("join.token").display().to_string();
     wait_for_success(&["revoke", &cluster.address(1).to_string(), "--config", &list(&cluster)]);
     wait_for_success(&["revoke", "--token", &token, "--config", &list(&cluster)]);
@@ -119,7 +119,7 @@ fn secure_cluster() -> TestCluster {
 /// Logs JSON to a full device and then to a file, where the seed reports the lines that it lost.
 fn add_json_log(observed: &mut Observed) {
     let directory = tempfile::tempdir().unwrap();
-    let address = ports::free(own_ip(), 1).unwrap()[0].to_string();
+    let address = ports::free(unique_ip(), 1).unwrap()[0].to_string();
     let log = directory.path().join("log");
     std::fs::write(directory.path().join("config.txt"), &address).unwrap();
     symlink("/dev/full", &log).unwrap();
@@ -144,7 +144,7 @@ fn add_json_log(observed: &mut Observed) {
 fn released_rejection_reasons_keep_their_names() {
     for entry in manifest::entries("rejections.txt", "") {
         let (number, name) = entry.split_once(' ').unwrap();
-        let reason: Why = from_bytes(&[number.parse().unwrap()]).unwrap();
+        let reason: RejectReason = from_bytes(&[number.parse().unwrap()]).unwrap();
         assert_eq!(reason.to_string(), name);
     }
 }
@@ -153,7 +153,7 @@ fn released_rejection_reasons_keep_their_names() {
 fn released_log_events_are_produced() {
     let mut observed = Observed::default();
     add_scripts(&mut observed);
-    add_logs(&mut observed, open_cluster());
+    add_logs(&mut observed, insecure_cluster());
     add_logs(&mut observed, secure_cluster());
     add_json_log(&mut observed);
     observed.assert_covers("log.txt", "");

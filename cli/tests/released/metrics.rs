@@ -4,21 +4,21 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use super::http::kill_with_jury;
-use crate::common::{Watched, became_true, wait_until};
-use crate::http::asking::{ask, cluster, get, http};
+use crate::common::{ClusterLogs, became_true, wait_until};
+use crate::http::client::{cluster, get, http_address, http_request};
 use crate::observed::{Observed, manifest};
 
 #[test]
 fn released_metrics_are_exported() {
     let mut cluster = cluster(1, 4);
-    let seed = http(&cluster, 0);
-    let peer = http(&cluster, 1);
+    let seed = http_address(&cluster, 0);
+    let peer = http_address(&cluster, 1);
     // A counter or histogram is exported only after its first sample.
     kill_with_jury(&mut cluster, 4, seed);
     TcpStream::connect(cluster.socket(0)).unwrap().write_all(b"not a frame").unwrap();
     wait_until("a message from another peer", || {
-        ask(http(&cluster, 2), "POST /v1/broadcast HTTP/1.1", "hello");
-        cluster.look();
+        http_request(http_address(&cluster, 2), "POST /v1/broadcast HTTP/1.1", "hello");
+        cluster.poll_logs();
         cluster.events_of(0, 1).iter().any(|event| event.event == "GOSSIP")
     });
     let mut observed = Observed::default();
@@ -45,7 +45,7 @@ fn released_counter_names_are_in_the_code() {
     let seed = coterie_seed::shell::metric_catalog();
     let peer = coterie_peer::shell::metric_catalog();
     for (role, catalog) in [("seed", seed), ("peer", peer)] {
-        let described = catalog.iter().map(coterie_integrations::Number::describe);
+        let described = catalog.iter().map(coterie_integrations::Metric::describe);
         let names: Vec<String> = described.map(|metric| metric.alias.unwrap_or(metric.name)).collect();
         for entry in manifest::entries("counters.txt", role) {
             let name = format!("coterie_{}_total", entry.split(' ').nth(1).unwrap());

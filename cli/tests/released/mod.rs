@@ -5,5 +5,6 @@ mod events;
 mod http;
 mod log;
 mod metrics;
+mod paths;
 mod stores;
 mod up;

@@ -14,8 +14,8 @@ use coterie_seed::raft::Store;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::{DEADLINE, command, own_ip, wait_until};
-use crate::http::asking::{get, json};
+use crate::common::{DEADLINE, command, unique_ip, wait_until};
+use crate::http::client::{get, json};
 use crate::observed::manifest;
 
 /// An unpacked archive.
@@ -63,7 +63,7 @@ impl Stored {
 
     /// Starts a seed with the default names of its seed list, data directory and key file.
     fn start(&self, name: &str, arguments: &[&str]) -> Seed {
-        let [address, http] = ports::free(own_ip(), 2).unwrap()[..] else { unreachable!("two ports") };
+        let [address, http] = ports::free(unique_ip(), 2).unwrap()[..] else { unreachable!("two ports") };
         let log = self.directory.path().join(format!("{}.log", address.port()));
         let mut command = command();
         command.args(["seed", name, "--listen", &address.to_string(), "--http", &http.to_string()]);
@@ -122,7 +122,7 @@ impl Stored {
         let key = list.trim_end().rsplit(',').next().unwrap();
         let moved = format!("{},{},{key}", seed.address.ip(), seed.address.port());
         std::fs::write(self.directory.path().join("moved.csv"), moved).unwrap();
-        let address = ports::free(own_ip(), 1).unwrap()[0];
+        let address = ports::free(unique_ip(), 1).unwrap()[0];
         let stderr = self.directory.path().join(format!("{token}.stderr"));
         let mut command = command();
         command.args(["peer", &address.to_string(), "--config", "moved.csv", "--token-file", token]);
@@ -133,12 +133,12 @@ impl Stored {
 }
 
 #[test]
-fn open_cluster_opens_whole() {
+fn released_insecure_store_loads_completely() {
     Stored::unpack("open").recover_each_seed();
 }
 
 #[test]
-fn secure_cluster_with_leases_and_revocations_opens_whole() {
+fn released_store_keeps_leases_and_revocations() {
     let mut stored = Stored::unpack("secure");
     // The last seed signed all three tokens.
     let mut seed = stored.recover_each_seed().pop().unwrap();
@@ -161,7 +161,7 @@ fn secure_cluster_with_leases_and_revocations_opens_whole() {
 }
 
 #[test]
-fn cluster_with_snapshot_and_changed_seeds_opens_whole() {
+fn released_store_keeps_snapshot_and_seed_changes() {
     let stored = Stored::unpack("snapshot");
     assert!(
         stored.expected["view"]["epoch"].as_u64() > Some(5_000),

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use serde_json::Value;
 
 use super::http::wait_for_link;
-use crate::cli::up::{end, records, spawn};
+use crate::cli::up::{records, spawn, stop_up};
 use crate::common::{wait_for_success, wait_until};
-use crate::http::asking::{ask, get, json};
+use crate::http::client::{get, http_request, json};
 use crate::observed::Observed;
 
 #[test]
@@ -35,7 +35,7 @@ fn released_command_output_is_produced() {
     // In a secure cluster a write needs the token. The release accepted any request from the loopback, which was wrong.
     let token = std::fs::read_to_string(directory.path().join("http.token")).unwrap();
     let head = format!("POST /v1/orders HTTP/1.1\r\nAuthorization: Bearer {}", token.trim());
-    let order = |text: &str| ask(seed, &head, text).0;
+    let order = |text: &str| http_request(seed, &head, text).0;
     wait_until("a death that a jury reported", || {
         let incarnation = wait_for_link(seed, victim).to_string();
         observed.add(format!("POST /v1/orders {}", order("kill p4")));
@@ -48,6 +48,6 @@ fn released_command_output_is_produced() {
         evidence["jurors"].get(0).is_some() && evidence["stages"]["suspected"].is_string()
     });
     observed.add(format!("POST /v1/orders {}", order("kill p9")));
-    end(up);
+    stop_up(up);
     observed.assert_covers("output.txt", "");
 }

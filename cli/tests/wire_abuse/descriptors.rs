@@ -4,13 +4,13 @@ use std::net::TcpStream;
 
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use super::one_host::connect_from;
-use crate::common::{TestCluster, Watched, run, wait_until};
+use super::host_limit::connect_from;
+use crate::common::{ClusterLogs, TestCluster, run, wait_until};
 
 /// A descriptor limit that a misconfigured container might have.
 const DESCRIPTORS: u64 = 48;
 
-pub(crate) fn leave_few_descriptors(cluster: &TestCluster, node: usize) {
+pub(crate) fn set_low_descriptor_limit(cluster: &TestCluster, node: usize) {
     limit_descriptors(cluster, node, DESCRIPTORS);
 }
 
@@ -24,16 +24,16 @@ pub(crate) fn limit_descriptors(cluster: &TestCluster, node: usize, limit: u64) 
 /// More silent clients connect than the node has descriptors. The node must still serve clients that send requests, and
 /// a seed must still count towards the quorum.
 #[test]
-fn strangers_that_say_nothing_take_no_descriptor_from_who_speaks() {
+fn silent_clients_cannot_exhaust_descriptors() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
     let leader = cluster.leader();
     let crowded = cluster.seeds().into_iter().find(|seed| *seed != leader).unwrap();
     let peer = cluster.peers()[0];
     let victim = cluster.peers()[1];
     for node in [crowded, peer] {
-        leave_few_descriptors(&cluster, node);
+        set_low_descriptor_limit(&cluster, node);
     }
-    let strangers: Vec<TcpStream> = [crowded, peer]
+    let silent_clients: Vec<TcpStream> = [crowded, peer]
         .iter()
         // Use several source addresses, so that the per-host limit does not apply first.
         .flat_map(|&node| (0..60).map(move |number| (number % 3, node)))
@@ -49,8 +49,8 @@ fn strangers_that_say_nothing_take_no_descriptor_from_who_speaks() {
     cluster.kill(victim);
     let rest: Vec<usize> = cluster.seeds().into_iter().filter(|seed| *seed != leader).chain([peer]).collect();
     cluster.wait_for_death(mark, cluster.address(victim), &rest);
-    let told = run(&["status", "--seed", &cluster.socket(crowded).to_string()]);
-    let told = String::from_utf8(told.stdout).unwrap();
-    assert!(told.contains("connections_over_limit"), "{told}");
-    drop(strangers);
+    let status_text = run(&["status", "--seed", &cluster.socket(crowded).to_string()]);
+    let status_text = String::from_utf8(status_text.stdout).unwrap();
+    assert!(status_text.contains("connections_over_limit"), "{status_text}");
+    drop(silent_clients);
 }

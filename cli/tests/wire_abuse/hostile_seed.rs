@@ -4,37 +4,37 @@ use std::collections::BTreeSet;
 
 use coterie_common::codec::VERSION;
 use coterie_common::message::{
-    BallotId, Cause, DeathProposal, DeathReport, DirectoryState, ForwardedRequest, MeshMessage, OwnRequest,
-    OwnWish, Revocation, Revoked, SeedHello, SeedId, SoftState, Subject, Vote, VoteReply,
+    BallotId, Cause, DeathProposal, DeathReport, DirectoryState, ForwardedRequest, MeshMessage, OwnAction,
+    OwnRequest, Revocation, Revoked, SeedHello, SeedId, SoftState, Subject, Vote, VoteReply,
 };
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
 use coterie_common::net::probe::read_message;
-use coterie_common::net::{Guard, Stream, Whom};
+use coterie_common::net::{Authenticator, Identity, Stream};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, Finding, Incarnation, MemberId, Message, SecretKey, Timestamp, Wire};
 
-use super::shared::{counted, wait_for_links};
-use super::usual::Usual;
-use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, Watched, run};
+use super::baseline::Baseline;
+use super::shared::{parse_counter, wait_for_links};
+use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, run};
 
 /// The number of repetitions of each message.
 const TIMES: u64 = 30;
 
 /// The malicious seed and its connections to the other seeds.
-struct Hostile {
+struct HostileSeed {
     key: SecretKey,
     me: Address,
     id: SeedId,
     others: Vec<(SeedId, Stream)>,
     /// The handshake of an honest seed, which describes the cluster.
-    told: SeedHello,
+    honest_hello: SeedHello,
 }
 
-async fn tell(stream: &mut Stream, me: Address, message: MeshMessage) {
-    stream.say(&Message::Mesh(message), Wire::Native, me).await.unwrap();
+async fn send(stream: &mut Stream, me: Address, message: MeshMessage) {
+    stream.send_message(&Message::Mesh(message), Wire::Native, me).await.unwrap();
 }
 
-async fn hello_of(stream: &mut Stream) -> SeedHello {
+async fn read_hello(stream: &mut Stream) -> SeedHello {
     let hello = |message| match message {
         Message::Mesh(MeshMessage::Hello(hello)) => Some(Ok(*hello)),
         Message::Close(reason) => Some(Err(reason)),
@@ -43,16 +43,16 @@ async fn hello_of(stream: &mut Stream) -> SeedHello {
     read_message(stream, hello).await.unwrap().expect("an answer").unwrap()
 }
 
-impl Hostile {
+impl HostileSeed {
     /// Connects in place of a stopped seed, using its key. The other seeds' handshakes supply the remaining details.
-    async fn greet(cluster: &TestCluster, seed: usize) -> Self {
+    async fn handshake(cluster: &TestCluster, seed: usize) -> Self {
         let list = cluster.path().join("config.csv");
         let seeds = SeedList::parse(&list, &std::fs::read_to_string(&list).unwrap()).unwrap().seeds;
         let me = cluster.address(seed);
         let file = cluster.path().join(key_file_of(SEED_KEY_FILE, &me.ip().to_string(), me.port()));
         let key = read_key(&file).unwrap();
         let keys = seeds.iter().map(|seed| (seed.to_string(), seed.key.unwrap()));
-        let guard = Guard::closed(&key, keys.clone()).unwrap();
+        let auth = Authenticator::secure(&key, keys.clone()).unwrap();
         let mut hello = SeedHello {
             version: VERSION,
             id: SeedId(seed as u64),
@@ -64,33 +64,34 @@ impl Hostile {
             key_changes: Vec::new(),
         };
         let mut others = Vec::new();
-        let mut told = None;
+        let mut honest_hello = None;
         for other in cluster.seeds().into_iter().filter(|other| *other != seed) {
             let name = cluster.address(other).to_string();
-            let mut stream = guard.dial_named(&name, Whom::Seed(&name), DEADLINE).await.unwrap();
-            tell(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
-            let answer = hello_of(&mut stream).await;
+            let mut stream = auth.dial_named(&name, Identity::Seed(&name), DEADLINE).await.unwrap();
+            send(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
+            let answer = read_hello(&mut stream).await;
             let history = answer.history.clone().expect("the honest seed belongs to a cluster");
-            let (id, seat) = history.seat_at(&hello.address).expect("the cluster has a record of this seed");
+            let (id, record) =
+                history.seed_at(&hello.address).expect("the cluster has a record of this seed");
             hello.id = id;
-            hello.directory_id = seat.directory_id.unwrap();
+            hello.directory_id = record.directory_id.unwrap();
             hello.history = Some(history);
             hello.directory = DirectoryState { run: 1_000, process: 1, ..answer.directory };
-            tell(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
+            send(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
             others.push((answer.id, stream));
-            told = Some(answer);
+            honest_hello = Some(answer);
         }
-        Hostile { key: key.secret, me, id: hello.id, others, told: told.unwrap() }
+        HostileSeed { key: key.secret, me, id: hello.id, others, honest_hello: honest_hello.unwrap() }
     }
 
     /// Returns every message that could remove `dead`, in this seed's name and in the names of the others.
-    fn lies(&self, dead: MemberId, number: u64) -> Vec<MeshMessage> {
-        let cluster = self.told.cluster().unwrap();
-        let ballot = BallotId { term: self.told.directory.term, number };
+    fn forge_messages(&self, dead: MemberId, number: u64) -> Vec<MeshMessage> {
+        let cluster = self.honest_hello.cluster().unwrap();
+        let ballot = BallotId { term: self.honest_hello.directory.term, number };
         let vote = |seed| {
             let vote =
                 Vote::new(seed, ballot, Subject::Death(dead), Finding::Refused).signed(cluster, &self.key);
-            MeshMessage::Vote(VoteReply { vote, refusal: None, age_ms: 0 })
+            MeshMessage::Vote(VoteReply { vote, rejection: None, age_ms: 0 })
         };
         let report = DeathReport {
             dead,
@@ -101,7 +102,7 @@ impl Hostile {
             undecided: true,
         };
         let forwarded = [
-            ForwardedRequest::Own(OwnRequest::new(&self.key, OwnWish::Leave(dead))),
+            ForwardedRequest::Own(OwnRequest::new(&self.key, OwnAction::Leave(dead))),
             ForwardedRequest::Report { report, reporter: dead },
             ForwardedRequest::Revoke(Revocation::new(cluster, &self.key, self.id, Revoked::Member(dead))),
         ];
@@ -110,14 +111,14 @@ impl Hostile {
         let proposal = DeathProposal { ballot, dead, commit: 0, cause: Cause::ConnectionLost };
         let soft = SoftState { whole: true, term: ballot.term, lost: vec![dead], ..SoftState::default() };
         let ids = self.others.iter().map(|(id, _)| *id).chain([self.id]);
-        let said = [MeshMessage::DeathProposal(proposal), MeshMessage::Soft(soft)];
-        said.into_iter().chain(ids.map(vote)).chain(requests).collect()
+        let messages = [MeshMessage::DeathProposal(proposal), MeshMessage::Soft(soft)];
+        messages.into_iter().chain(ids.map(vote)).chain(requests).collect()
     }
 }
 
 #[test]
-fn a_seed_that_turns_against_the_others_ends_nobody() {
-    let mut cluster = TestCluster::form_closed_with(3, 4, &LONG_TIMEOUTS);
+fn hostile_seed_cannot_remove_members() {
+    let mut cluster = TestCluster::form_secure_with(3, 4, &LONG_TIMEOUTS);
     wait_for_links(&mut cluster);
     let admitted = cluster.seen.iter().filter(|(_, event)| event.event == "REGISTERED");
     let members: BTreeSet<MemberId> = admitted
@@ -129,19 +130,19 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
     assert_eq!(members.len(), 4);
     let seed = 2;
     let honest = [0, 1];
-    let usual = Usual::of(&mut cluster);
+    let baseline = Baseline::record(&mut cluster);
     cluster.kill(seed);
     let mark = cluster.mark();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut hostile = runtime.block_on(Hostile::greet(&cluster, seed));
+    let mut hostile = runtime.block_on(HostileSeed::handshake(&cluster, seed));
     runtime.block_on(async {
         for number in 1..=TIMES {
             for dead in &members {
-                let lies = hostile.lies(*dead, number);
+                let forged = hostile.forge_messages(*dead, number);
                 let me = hostile.me;
                 for (_, stream) in &mut hostile.others {
-                    for lie in &lies {
-                        tell(stream, me, lie.clone()).await;
+                    for message in &forged {
+                        send(stream, me, message.clone()).await;
                     }
                 }
             }
@@ -154,8 +155,8 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
     let list = cluster.path().join("config.csv");
     let of_others = honest.map(|seed| {
         let address = cluster.address(seed).to_string();
-        let told = run(&["status", "--seed", &address, "--config", list.to_str().unwrap()]);
-        counted(&String::from_utf8(told.stdout).unwrap(), "votes_of_others")
+        let honest_hello = run(&["status", "--seed", &address, "--config", list.to_str().unwrap()]);
+        parse_counter(&String::from_utf8(honest_hello.stdout).unwrap(), "votes_of_others")
     });
     assert!(of_others.iter().all(|count| *count >= TIMES * 4), "{of_others:?}");
     let revoked = cluster.seen[mark..].iter().filter(|(_, event)| event.event == "REVOKE").count();
@@ -175,5 +176,5 @@ fn a_seed_that_turns_against_the_others_ends_nobody() {
     cluster.start(seed);
     cluster
         .wait_for("the replacement to follow the leader", mark, &[seed], |_, event| event.event == "LEADER");
-    usual.returns(&mut cluster);
+    baseline.assert_restored(&mut cluster);
 }

@@ -1,14 +1,14 @@
 //! Invalid and abusive traffic on a node's port. The node closes the connection or skips the frame, and keeps serving
 //! other clients.
 
+mod baseline;
 mod descriptors;
-mod endless;
+mod floods;
+mod host_limit;
 mod hostile_member;
 mod hostile_seed;
-mod nonsense;
-mod one_host;
+mod idle;
+mod malformed;
 mod registrations;
 mod shared;
 mod sockets;
-mod too_much;
-mod usual;

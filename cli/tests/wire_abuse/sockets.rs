@@ -13,7 +13,7 @@ pub(crate) fn frame(payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-pub(crate) fn said(message: &Value) -> Vec<u8> {
+pub(crate) fn json_frame(message: &Value) -> Vec<u8> {
     frame(message.to_string().as_bytes())
 }
 
@@ -36,14 +36,14 @@ pub(crate) fn read_message(mut stream: &TcpStream) -> io::Result<Value> {
     Ok(serde_json::from_slice(&payload)?)
 }
 
-pub(crate) fn ask(to: SocketAddr, question: &Value) -> Value {
+pub(crate) fn round_trip(to: SocketAddr, request: &Value) -> Value {
     let mut stream = connect(to);
-    stream.write_all(&said(question)).expect("the node reads the data");
+    stream.write_all(&json_frame(request)).expect("the node reads the data");
     read_message(&stream).expect("the node answers")
 }
 
 /// Waits until the other end closes the connection, ignoring any data that arrives first.
-pub(crate) fn wait_for_close(what: &str, mut stream: &TcpStream) {
+pub(crate) fn wait_for_close(description: &str, mut stream: &TcpStream) {
     let mut rest = [0; 4096];
     let mut received = Vec::new();
     loop {
@@ -52,7 +52,10 @@ pub(crate) fn wait_for_close(what: &str, mut stream: &TcpStream) {
             Ok(count) => received.extend_from_slice(&rest[..count]),
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return,
             Err(error) => {
-                panic!("{what}: still open after {DEADLINE:?} ({error}), received {} bytes", received.len())
+                panic!(
+                    "{description}: still open after {DEADLINE:?} ({error}), received {} bytes",
+                    received.len()
+                )
             }
         }
     }

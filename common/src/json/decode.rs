@@ -6,25 +6,27 @@ use bytes::Bytes;
 
 use super::{Json, JsonError};
 use crate::message::{Candidate, Cause, DeathReport, LinkMessage, Rumor, RumorId, SessionMessage};
-use crate::{Address, Incarnation, Life, MemberId, Message, Timestamp, Wire};
+use crate::{Address, Incarnation, MemberId, Message, RunId, Timestamp, Wire};
 
 /// Decodes a JSON payload. Returns `None` for a message type that nodes ignore.
 pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
     let session = |message| Some(Message::Session(message));
     let link = |message| Some(Message::Link(message));
     Ok(match serde_json::from_slice(payload)? {
-        Json::RegisterRequest { ip, port, life, token } => session(SessionMessage::Register(Candidate {
-            wire: Wire::Json,
-            // Treat a malformed token as missing. The seeds then reply that a token is required.
-            token: token.and_then(|token| token.parse().ok()).map(Box::new),
-            ..Candidate::new(address("ip", &ip, port)?, Life(life.unwrap_or(0)))
-        })),
+        Json::RegisterRequest { ip, port, life: run_id, token } => {
+            session(SessionMessage::Register(Candidate {
+                wire: Wire::Json,
+                // Treat a malformed token as missing. The seeds then reply that a token is required.
+                token: token.and_then(|token| token.parse().ok()).map(Box::new),
+                ..Candidate::new(address("ip", &ip, port)?, RunId(run_id.unwrap_or(0)))
+            }))
+        }
         Json::PeerListRequest { ip, port } => {
-            let asker = ip.zip(port).map(|(ip, port)| address("ip", &ip, port)).transpose()?;
-            session(SessionMessage::ListRequest { asker })
+            let requester = ip.zip(port).map(|(ip, port)| address("ip", &ip, port)).transpose()?;
+            session(SessionMessage::ListRequest { requester })
         }
         Json::DeadReport { dead_ip, dead_port, timestamp } => session(SessionMessage::Report(DeathReport {
-            dead: current(address("dead_ip", &dead_ip, dead_port)?),
+            dead: current_member(address("dead_ip", &dead_ip, dead_port)?),
             suspected: None,
             timestamp: Timestamp::from_micros((timestamp.max(0.0) * 1e6) as u64),
             cause: Cause::Asked,
@@ -33,23 +35,23 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
         })),
         Json::Hello { ip, port } => link(LinkMessage::Hello {
             address: address("ip", &ip, port)?,
-            life: Life::NONE,
+            run_id: RunId::NONE,
             incarnation: Incarnation::NONE,
-            mending: false,
+            is_repair: false,
             cluster: None,
         }),
         gossip @ Json::Gossip { .. } => link(LinkMessage::Gossip(rumor(gossip)?)),
         Json::Ping { nonce, .. } => Some(Message::Ping { nonce: nonce.unwrap_or(0) }),
-        Json::Pong { from_ip, from_port, nonce, life, incarnation } => Some(Message::Pong {
+        Json::Pong { from_ip, from_port, nonce, life: run_id, incarnation } => Some(Message::Pong {
             nonce: nonce.unwrap_or(0),
             address: address("from_ip", &from_ip, from_port)?,
-            life: life.map(Life),
+            run_id: run_id.map(RunId),
             incarnation: incarnation.map(Incarnation),
             ready: true,
         }),
         Json::SuspectRequest { suspect_ip, suspect_port, requester_ip, requester_port, incarnation } => {
             link(LinkMessage::SuspectRequest {
-                suspect: named(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
+                suspect: named_member(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
                 cause: Cause::Asked,
                 requester: address("requester_ip", &requester_ip, requester_port)?,
                 cluster: None,
@@ -63,7 +65,7 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
             responder_port,
             incarnation,
         } => link(LinkMessage::SuspectResponse {
-            suspect: named(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
+            suspect: named_member(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
             alive,
             responder: address("responder_ip", &responder_ip, responder_port)?,
         }),
@@ -82,7 +84,7 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
     let origin = address("origin_ip", &origin_ip, origin_port)?;
     let content_hash = RumorId::of_content(content.as_bytes());
     if let Some(hash) = hash.filter(|h| *h != content_hash.to_string()) {
-        return Err(wrong("hash", hash, "the SHA-256 of the content"));
+        return Err(invalid_value("hash", hash, "the SHA-256 of the content"));
     }
     let numbered = id.is_some();
     let sequence = if numbered { seq.unwrap_or(0) } else { 0 };
@@ -92,28 +94,29 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
         n => RumorId::of(origin, incarnation, n, content.as_bytes()),
     };
     if let Some(id) = id.filter(|id| *id != expected.to_string()) {
-        return Err(wrong("id", id, "the SHA-256 of the origin, incarnation, seq and content"));
+        return Err(invalid_value("id", id, "the SHA-256 of the origin, incarnation, seq and content"));
     }
     let content = Bytes::from(content);
-    let read = |proof: String| proof.parse().map_err(|()| wrong("proof", proof, "a key and a signature"));
+    let read =
+        |proof: String| proof.parse().map_err(|()| invalid_value("proof", proof, "a key and a signature"));
     let proof = proof.map(read).transpose()?.map(Box::new);
     Ok(Rumor { id: expected, origin, incarnation, sequence, via, content, proof })
 }
 
 fn address(field: &'static str, ip: &str, port: u16) -> Result<Address, JsonError> {
-    let parsed = ip.parse::<IpAddr>().map_err(|_| wrong(field, ip.to_owned(), "an IP address"))?;
+    let parsed = ip.parse::<IpAddr>().map_err(|_| invalid_value(field, ip.to_owned(), "an IP address"))?;
     Ok(Address::new(parsed, port))
 }
 
-fn wrong(field: &'static str, value: String, expected: &'static str) -> JsonError {
+fn invalid_value(field: &'static str, value: String, expected: &'static str) -> JsonError {
     JsonError::Value { field, value, expected }
 }
 
-fn current(address: Address) -> MemberId {
+fn current_member(address: Address) -> MemberId {
     MemberId { address, incarnation: Incarnation::NONE }
 }
 
-fn named(address: Address, incarnation: Option<u64>) -> MemberId {
+fn named_member(address: Address, incarnation: Option<u64>) -> MemberId {
     MemberId { address, incarnation: Incarnation(incarnation.unwrap_or(0)) }
 }
 
@@ -129,11 +132,11 @@ mod tests {
             let Some(Message::Session(SessionMessage::Register(candidate))) = request else {
                 panic!("expected a registration with the key {key}");
             };
-            assert_eq!(candidate.life, Life(7), "{key}");
+            assert_eq!(candidate.run_id, RunId(7), "{key}");
 
             let pong = format!(r#"{{"type":"PONG","from_ip":"10.0.0.1","from_port":1,"{key}":7}}"#);
             let pong = decode(pong.as_bytes()).unwrap();
-            assert!(matches!(pong, Some(Message::Pong { life: Some(Life(7)), .. })), "{key}");
+            assert!(matches!(pong, Some(Message::Pong { run_id: Some(RunId(7)), .. })), "{key}");
         }
     }
 

@@ -1,21 +1,21 @@
 //! Converts messages to JSON payloads.
 
 use super::{Json, JsonPeer};
-use crate::line::hex;
+use crate::log_event::hex;
 use crate::message::{LinkMessage, Registration, Roster, RumorId, SessionMessage};
-use crate::{Address, Event, Incarnation, Member, MemberId, Message, Why};
+use crate::{Address, Event, Incarnation, Member, MemberId, Message, RejectReason};
 
 /// Encodes `message` from the sender `me` as JSON payloads. Returns none if the message has no JSON form.
 pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
-    let said: Vec<Json> = match message {
+    let messages: Vec<Json> = match message {
         Message::Ping { nonce } => {
             vec![Json::Ping { from_ip: me.ip().to_string(), from_port: me.port(), nonce: Some(*nonce) }]
         }
-        Message::Pong { nonce, address, life, incarnation, .. } => vec![Json::Pong {
+        Message::Pong { nonce, address, run_id, incarnation, .. } => vec![Json::Pong {
             from_ip: address.ip().to_string(),
             from_port: address.port(),
             nonce: Some(*nonce),
-            life: life.map(|l| l.0),
+            life: run_id.map(|l| l.0),
             incarnation: incarnation.map(|i| i.0),
         }],
         Message::Link(message) => encode_link(message, me).into_iter().collect(),
@@ -26,11 +26,11 @@ pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
         | Message::Mesh(_)
         | Message::Log(_) => Vec::new(),
     };
-    said.iter().filter_map(|json| serde_json::to_vec(json).ok()).collect()
+    messages.iter().filter_map(|json| serde_json::to_vec(json).ok()).collect()
 }
 
 fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
-    let of = |id: MemberId| Some(id.incarnation.0).filter(|&i| i != 0);
+    let incarnation_of = |id: MemberId| Some(id.incarnation.0).filter(|&i| i != 0);
     match message {
         LinkMessage::Hello { address, .. } => {
             Some(Json::Hello { ip: address.ip().to_string(), port: address.port() })
@@ -53,7 +53,7 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
             suspect_port: suspect.address.port(),
             requester_ip: requester.ip().to_string(),
             requester_port: requester.port(),
-            incarnation: of(*suspect),
+            incarnation: incarnation_of(*suspect),
         }),
         LinkMessage::SuspectResponse { suspect, alive, responder } => Some(Json::SuspectResponse {
             suspect_ip: suspect.address.ip().to_string(),
@@ -61,7 +61,7 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
             alive: *alive,
             responder_ip: responder.ip().to_string(),
             responder_port: responder.port(),
-            incarnation: of(*suspect),
+            incarnation: incarnation_of(*suspect),
         }),
         // JSON has no form for these. A JSON client that gets no vote asks other peers.
         LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::SuspectUndecided { .. } => None,
@@ -82,11 +82,12 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
                 incarnation: Some(incarnation.0),
             }]
         }
-        SessionMessage::Registered(Registration::Refused(refusal)) => vec![Json::RegisterResponse {
-            status: if refusal.why == Why::NoQuorum { "timeout" } else { "rejected" }.to_owned(),
+        SessionMessage::Registered(Registration::Rejected(rejection)) => vec![Json::RegisterResponse {
+            status: if rejection.reason == RejectReason::NoQuorum { "timeout" } else { "rejected" }
+                .to_owned(),
             peer_list: Vec::new(),
-            reason: Some(refusal.to_string()),
-            retry: Some(refusal.why.may_retry()),
+            reason: Some(rejection.to_string()),
+            retry: Some(rejection.reason.may_retry()),
             epoch: None,
             incarnation: None,
         }],
@@ -105,7 +106,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Report(_)
         | SessionMessage::Rejected { .. }
         | SessionMessage::Own(_)
-        | SessionMessage::TagsRefused { .. }
+        | SessionMessage::TagsRejected { .. }
         | SessionMessage::Confirm(_)
         | SessionMessage::Confirmed { .. }
         | SessionMessage::Neighbours(_)
@@ -113,8 +114,8 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::ChangeSeeds(_)
         | SessionMessage::SeedsChanged(_)
         | SessionMessage::Dial(_)
-        | SessionMessage::Say { .. }
-        | SessionMessage::Said(_)
+        | SessionMessage::Broadcast { .. }
+        | SessionMessage::BroadcastResult(_)
         | SessionMessage::EvidenceRequest(_)
         | SessionMessage::Evidence(_)
         | SessionMessage::StatusRequest
@@ -124,11 +125,11 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Progress(_)
         | SessionMessage::PastRequest
         | SessionMessage::Past(_)
-        | SessionMessage::Unwell(_)
+        | SessionMessage::HealthScore(_)
         | SessionMessage::SilenceMax(_)
         | SessionMessage::PingEvery(_)
         | SessionMessage::Leads(_)
-        | SessionMessage::Show(_)
+        | SessionMessage::Authorize(_)
         | SessionMessage::Revoke(_)
         | SessionMessage::Revocation(_)
         | SessionMessage::Lease(_)
@@ -147,14 +148,14 @@ fn death(event: &Event) -> Option<Json> {
 }
 
 /// Returns the members of `roster`, except the requester.
-fn peers(roster: &Roster, asker: Option<Incarnation>) -> Vec<JsonPeer> {
-    let others = roster.members.iter().filter(|(m, _)| Some(m.id.incarnation) != asker);
-    let peer = |Member { id, life, .. }: &Member, degree| JsonPeer {
+fn peers(roster: &Roster, requester: Option<Incarnation>) -> Vec<JsonPeer> {
+    let others = roster.members.iter().filter(|(m, _)| Some(m.id.incarnation) != requester);
+    let peer = |Member { id, life: run_id, .. }: &Member, degree| JsonPeer {
         ip: id.address.ip().to_string(),
         port: id.address.port(),
         degree,
         incarnation: Some(id.incarnation.0),
-        life: Some(life.0).filter(|life| *life != 0),
+        life: Some(run_id.0).filter(|run_id| *run_id != 0),
     };
     others.map(|(member, degree)| peer(member, *degree)).collect()
 }

@@ -17,7 +17,7 @@ pub(crate) use encode::encode;
 pub enum JsonError {
     /// The payload is not JSON, or a field has the wrong type.
     #[error("invalid JSON: {0}")]
-    Broken(#[from] serde_json::Error),
+    Malformed(#[from] serde_json::Error),
     /// A field has an invalid value.
     #[error("{field} {value:?} is not {expected}")]
     Value {

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::{Candidate, Cause, ClusterId, SeedId};
 use crate::codec::to_bytes;
 use crate::{
-    Address, Finding, HostEvidence, Incarnation, Life, MemberId, PublicKey, Refusal, SecretKey, Signature,
+    Address, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey, Signature,
 };
 
 /// The ID of a ballot, one round in which the seeds vote on an admission or a death.
@@ -65,12 +65,12 @@ pub enum Subject {
         /// The candidate's address.
         address: Address,
         /// The candidate's run ID.
-        life: Life,
+        run_id: RunId,
         /// The incarnation that the admission removes, or 0 if the address is free.
         replaces: Incarnation,
         /// The SHA-256 hash of the whole candidate. It keeps the leader from committing tags that the seeds did not
         /// see.
-        said: [u8; 32],
+        candidate_hash: [u8; 32],
     },
     /// The death of a member.
     Death(MemberId),
@@ -79,8 +79,13 @@ pub enum Subject {
 impl Subject {
     /// Returns the subject for admitting `candidate` in place of the incarnation `replaces`.
     pub fn admission(candidate: &Candidate, replaces: Incarnation) -> Self {
-        let Candidate { address, life, .. } = *candidate;
-        Subject::Admission { address, life, replaces, said: Sha256::digest(to_bytes(candidate)).into() }
+        let Candidate { address, run_id, .. } = *candidate;
+        Subject::Admission {
+            address,
+            run_id,
+            replaces,
+            candidate_hash: Sha256::digest(to_bytes(candidate)).into(),
+        }
     }
 }
 
@@ -108,7 +113,7 @@ impl Vote {
     }
 
     /// Returns the bytes to sign. They include the cluster and the ballot, so a vote cannot be replayed elsewhere.
-    fn text(&self, cluster: ClusterId) -> Vec<u8> {
+    fn signed_bytes(&self, cluster: ClusterId) -> Vec<u8> {
         let Vote { seed, ballot, subject, finding, host, signature: _ } = self;
         to_bytes(&("coterie: the yes of a seed", cluster, seed, ballot, subject, finding, host))
     }
@@ -116,13 +121,15 @@ impl Vote {
     /// Returns this vote signed with `key` for `cluster`.
     #[must_use]
     pub fn signed(self, cluster: ClusterId, key: &SecretKey) -> Self {
-        let signature = Some(Box::new(key.sign(&self.text(cluster))));
+        let signature = Some(Box::new(key.sign(&self.signed_bytes(cluster))));
         Vote { signature, ..self }
     }
 
     /// Returns whether the vote has a valid signature by `key` for `cluster`.
     pub fn is_signed_by(&self, cluster: ClusterId, key: PublicKey) -> bool {
-        self.signature.as_ref().is_some_and(|signature| key.has_signed(&self.text(cluster), signature))
+        self.signature
+            .as_ref()
+            .is_some_and(|signature| key.has_signed(&self.signed_bytes(cluster), signature))
     }
 }
 
@@ -132,7 +139,7 @@ pub struct VoteReply {
     /// The vote. It counts as a yes only if `rejection` is `None`.
     pub vote: Vote,
     /// The reason for a no vote.
-    pub refusal: Option<Refusal>,
+    pub rejection: Option<Rejection>,
     /// The time since the seed's probe finished, in milliseconds.
     pub age_ms: u64,
 }

@@ -20,7 +20,7 @@ pub struct Lease {
     /// The duration of a lease.
     pub time: Duration,
     /// The incarnation that was granted the lease. If `None`, nothing was granted, but the next `Ping` may succeed.
-    pub promised: Option<Incarnation>,
+    pub granted: Option<Incarnation>,
     /// The granting seed.
     pub by: SeedId,
     /// The voters according to this seed's log. During a seed change there are two sets, and each needs a majority.

@@ -22,8 +22,8 @@ use sha2::{Digest, Sha256};
 use super::ClusterId;
 use crate::codec::to_bytes;
 use crate::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
-use crate::line::hex;
-use crate::{Address, Incarnation, Life, MemberId, Proof, SecretKey};
+use crate::log_event::hex;
+use crate::{Address, Incarnation, MemberId, Proof, RunId, SecretKey};
 
 /// A message between neighbours.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,12 +33,12 @@ pub enum LinkMessage {
         /// The sender's address.
         address: Address,
         /// The sender's run ID, or [`RunId::NONE`] from a JSON client.
-        life: Life,
+        run_id: RunId,
         /// The sender's incarnation, or 0 from a JSON client.
         incarnation: Incarnation,
         /// Whether the seeds ordered this link to repair the overlay. The receiver then accepts it even if it has
         /// enough neighbours.
-        mending: bool,
+        is_repair: bool,
         /// The sender's cluster, or `None` from a JSON client.
         cluster: Option<ClusterId>,
     },
@@ -204,17 +204,17 @@ impl Rumor {
     /// Returns this rumor signed with the origin's `key`.
     #[must_use]
     pub fn signed(self, key: &SecretKey) -> Self {
-        let proof = Some(Box::new(Proof::new(key, &self.text())));
+        let proof = Some(Box::new(Proof::new(key, &self.signed_bytes())));
         Rumor { proof, ..self }
     }
 
     /// Returns the run ID that signed this rumor as its origin, or `None` without a valid signature.
-    pub fn teller(&self) -> Option<Life> {
-        self.proof.as_ref()?.life(self.origin, &self.text())
+    pub fn signer(&self) -> Option<RunId> {
+        self.proof.as_ref()?.signer(self.origin, &self.signed_bytes())
     }
 
     /// Returns the bytes to sign. The ID covers the origin, incarnation, sequence number and content.
-    fn text(&self) -> Vec<u8> {
+    fn signed_bytes(&self) -> Vec<u8> {
         to_bytes(&("coterie: said to everybody", self.id, &self.via))
     }
 
@@ -230,7 +230,7 @@ impl Rumor {
     }
 
     /// Returns whether the ID matches the other fields. An unnumbered message must have the ID of its content.
-    pub fn is_sound(&self) -> bool {
+    pub fn has_valid_id(&self) -> bool {
         let expected = match self.sequence {
             0 => RumorId::of_content(&self.content),
             n => RumorId::of(self.origin, self.incarnation, n, &self.content),

@@ -25,8 +25,8 @@ use sha2::{Digest, Sha256};
 use super::{
     Candidate, DeathProposal, DeathReport, OwnRequest, RegisterProposal, Revocation, SoftState, VoteReply,
 };
-use crate::line::hex;
-use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Refusal};
+use crate::log_event::hex;
+use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection};
 
 /// A seed's ID in the Raft log.
 ///
@@ -49,21 +49,21 @@ pub struct ClusterId(pub [u8; 16]);
 
 impl ClusterId {
     /// Returns the ID of the cluster that these seeds bootstrap, given their directory IDs by address.
-    pub fn of(founders: &BTreeMap<&str, u64>) -> Self {
+    pub fn of(initial_seeds: &BTreeMap<&str, u64>) -> Self {
         let mut hash = Sha256::new();
-        for (address, directory_id) in founders {
+        for (address, directory_id) in initial_seeds {
             hash.update((address.len() as u64).to_be_bytes());
             hash.update(address);
             hash.update(directory_id.to_be_bytes());
         }
         let digest = hash.finalize();
-        ClusterId(std::array::from_fn(|place| digest[place]))
+        ClusterId(std::array::from_fn(|index| digest[index]))
     }
 
     /// Returns the ID of the cluster that the seed with `directory_id` recovers from the cluster `former`.
-    pub fn succeeding(former: ClusterId, directory_id: u64) -> Self {
+    pub fn successor(former: ClusterId, directory_id: u64) -> Self {
         let digest = Sha256::new().chain_update(former.0).chain_update(directory_id.to_be_bytes()).finalize();
-        ClusterId(std::array::from_fn(|place| digest[place]))
+        ClusterId(std::array::from_fn(|index| digest[index]))
     }
 }
 
@@ -140,7 +140,7 @@ pub struct History {
     /// The cluster's ID.
     pub cluster: ClusterId,
     /// The cluster's seeds.
-    pub seats: BTreeMap<SeedId, Seat>,
+    pub seeds: BTreeMap<SeedId, SeedRecord>,
     /// The removed seeds and their directory IDs. Their seed IDs are never reused.
     pub removed: BTreeMap<SeedId, Option<u64>>,
     /// The clusters from which an operator recovered this one, oldest first.
@@ -149,7 +149,7 @@ pub struct History {
 
 /// The log's record of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct SeedRecord {
     /// The seed's address.
     pub address: String,
     /// The ID of the seed's data directory, once it is known.
@@ -160,16 +160,16 @@ pub struct Seat {
 
 impl History {
     /// Returns the ID and record of the seed at `address`.
-    pub fn seat_at(&self, address: &str) -> Option<(SeedId, &Seat)> {
-        self.seats.iter().find(|(_, seed)| seed.address == address).map(|(id, seed)| (*id, seed))
+    pub fn seed_at(&self, address: &str) -> Option<(SeedId, &SeedRecord)> {
+        self.seeds.iter().find(|(_, seed)| seed.address == address).map(|(id, seed)| (*id, seed))
     }
 
     /// Returns whether the log records `directory_id` for the current or removed seed `id`.
     ///
     /// A removed seed counts, because it votes until Raft's own membership entry removes it.
-    pub fn is_seated(&self, id: SeedId, directory_id: u64) -> bool {
+    pub fn has_directory(&self, id: SeedId, directory_id: u64) -> bool {
         let known =
-            self.seats.get(&id).map(|seed| seed.directory_id).or_else(|| self.removed.get(&id).copied());
+            self.seeds.get(&id).map(|seed| seed.directory_id).or_else(|| self.removed.get(&id).copied());
         known == Some(Some(directory_id))
     }
 }
@@ -244,11 +244,11 @@ pub enum MeshMessage {
     /// A seed's sessions and its members' links, sent to the leader.
     Soft(SoftState),
     /// The leader's order to repair a split overlay. The receiver passes it on if it has a session with `member`.
-    Mend {
+    Repair {
         /// The member that should dial.
         member: MemberId,
         /// The address to dial.
-        dials: Address,
+        target: Address,
     },
     /// The sender's directory state. It is sent to all seeds when it changes, and once per second.
     Directory(DirectoryState),
@@ -297,7 +297,7 @@ pub enum ForwardedRequest {
         change: SeedChange,
         /// The seed that had the address at the time of the request. The change applies only to that seed, so a late or
         /// repeated request cannot affect its successor.
-        seat: Option<SeedId>,
+        seed_id: Option<SeedId>,
     },
     /// An operator's request to revoke a member or a token.
     Revoke(Revocation),
@@ -319,5 +319,5 @@ pub enum Answer {
         index: u64,
     },
     /// The request was rejected.
-    Refused(Refusal),
+    Rejected(Rejection),
 }

@@ -34,19 +34,19 @@ pub use lease::Lease;
 pub use link::{Cause, LinkMessage, Rumor, RumorId};
 pub use log::{LogHello, LogMessage};
 pub use mesh::{
-    Answer, ClusterId, DirectoryState, ForwardedRequest, History, LogPosition, MeshMessage, Seat, SeedChange,
-    SeedHello, SeedId,
+    Answer, ClusterId, DirectoryState, ForwardedRequest, History, LogPosition, MeshMessage, SeedChange,
+    SeedHello, SeedId, SeedRecord,
 };
-pub use own_request::{OwnRequest, OwnWish, TagUpdate};
+pub use own_request::{OwnAction, OwnRequest, TagUpdate};
 pub use revocation::{Revocation, Revoked};
 pub use roster::{Roster, SharedRoster};
 pub use session::{
-    Candidate, DeathReport, JurorVote, Links, MemberProgress, Pass, Registration, SeedNumbers, SeedStatus,
-    SessionMessage,
+    Candidate, Credentials, DeathReport, JurorVote, Links, MemberProgress, Registration, SeedMetrics,
+    SeedStatus, SessionMessage,
 };
-pub use soft_state::{Means, SoftState};
+pub use soft_state::{ProbeCapacity, SoftState};
 
-use crate::{Address, Epoch, Incarnation, Life, MemberId, Timestamp};
+use crate::{Address, Epoch, Incarnation, MemberId, RunId, Timestamp};
 
 /// Any message that a frame can carry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ pub enum Message {
         /// The sender's address.
         address: Address,
         /// The sender's run ID. `None` from a seed, or from a JSON client that omits it.
-        life: Option<Life>,
+        run_id: Option<RunId>,
         /// The sender's incarnation, if it is a member.
         incarnation: Option<Incarnation>,
         /// Whether the sender is ready: a peer is a member, and a seed knows a leader.
@@ -136,7 +136,7 @@ pub enum CloseReason {
     /// The receiver violated the protocol, as the text describes.
     Protocol(String),
     /// The sender rejects the receiver, for example as a seed of another cluster. The text gives the reason.
-    Refused(String),
+    Rejected(String),
     /// The seed with this ID was removed from the cluster. A newer seed at the same address is not affected.
     Removed(SeedId),
     /// The sending seed belongs to this cluster, and the receiver belongs to another.
@@ -146,7 +146,7 @@ pub enum CloseReason {
     DirectoryCopy(String),
     /// An operator recovered the receiver's cluster as this cluster, with the same members and without its former
     /// seeds.
-    Succeeded(ClusterId),
+    Recovered(ClusterId),
     /// The seed with this ID was replaced by another at its address. Only a receiver with this ID exits.
     Replaced(SeedId),
 }
@@ -162,10 +162,10 @@ impl std::fmt::Display for CloseReason {
             CloseReason::Rejoining => f.write_str("rejoining"),
             CloseReason::Silent => f.write_str("silent"),
             CloseReason::Protocol(text) => write!(f, "protocol: {text}"),
-            CloseReason::Refused(text) => write!(f, "refused: {text}"),
+            CloseReason::Rejected(text) => write!(f, "refused: {text}"),
             CloseReason::DirectoryCopy(text) => write!(f, "stale or copied data directory: {text}"),
             CloseReason::OtherCluster(cluster) => write!(f, "belongs to another cluster, {cluster}"),
-            CloseReason::Succeeded(cluster) => {
+            CloseReason::Recovered(cluster) => {
                 write!(f, "belongs to cluster {cluster}, which was recovered from yours")
             }
             CloseReason::Replaced(seed) => {

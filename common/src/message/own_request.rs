@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::codec::to_bytes;
-use crate::{Epoch, Life, Member, MemberId, Proof, SecretKey, Tags};
+use crate::{Epoch, Member, MemberId, Proof, RunId, SecretKey, Tags};
 
 /// A member's action, signed with the key from which its run ID is derived.
 ///
@@ -12,13 +12,13 @@ use crate::{Epoch, Life, Member, MemberId, Proof, SecretKey, Tags};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OwnRequest {
     /// The requested action.
-    pub wish: OwnWish,
+    pub action: OwnAction,
     proof: Proof,
 }
 
 /// An action that a member may request for itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum OwnWish {
+pub enum OwnAction {
     /// Leaves the cluster.
     Leave(MemberId),
     /// Replaces the member's tags.
@@ -38,31 +38,31 @@ pub struct TagUpdate {
 
 impl OwnRequest {
     /// Creates a request for `action`, signed with the member's `key`.
-    pub fn new(key: &SecretKey, wish: OwnWish) -> Self {
-        OwnRequest { proof: Proof::new(key, &text(&wish)), wish }
+    pub fn new(key: &SecretKey, action: OwnAction) -> Self {
+        OwnRequest { proof: Proof::new(key, &signed_bytes(&action)), action }
     }
 
     /// Returns the requesting member.
     pub fn member(&self) -> MemberId {
-        match &self.wish {
-            OwnWish::Leave(member) | OwnWish::Update(TagUpdate { member, .. }) => *member,
+        match &self.action {
+            OwnAction::Leave(member) | OwnAction::Update(TagUpdate { member, .. }) => *member,
         }
     }
 
     /// Returns whether the request no longer applies to `current`, because it was applied or superseded.
-    pub fn is_past(&self, now: &Member) -> bool {
-        match &self.wish {
-            OwnWish::Leave(_) => false,
-            OwnWish::Update(update) => now.updated != update.after,
+    pub fn is_stale(&self, current: &Member) -> bool {
+        match &self.action {
+            OwnAction::Leave(_) => false,
+            OwnAction::Update(update) => current.updated != update.after,
         }
     }
 
     /// Returns whether the member with `run_id` signed the request.
-    pub fn is_of(&self, life: Life) -> bool {
-        self.proof.life(self.member().address, &text(&self.wish)) == Some(life)
+    pub fn is_signed_by(&self, run_id: RunId) -> bool {
+        self.proof.signer(self.member().address, &signed_bytes(&self.action)) == Some(run_id)
     }
 }
 
-fn text(wish: &OwnWish) -> Vec<u8> {
-    to_bytes(&("coterie: a member's own wish", wish))
+fn signed_bytes(action: &OwnAction) -> Vec<u8> {
+    to_bytes(&("coterie: a member's own wish", action))
 }

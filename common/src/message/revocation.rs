@@ -32,15 +32,15 @@ pub struct Revocation {
 impl Revocation {
     /// Creates a revocation signed with `key`, the key of `seed`.
     pub fn new(cluster: ClusterId, key: &SecretKey, seed: SeedId, revoked: Revoked) -> Self {
-        Revocation { seed, revoked, signature: key.sign(&text(cluster, seed, revoked)) }
+        Revocation { seed, revoked, signature: key.sign(&signed_bytes(cluster, seed, revoked)) }
     }
 
     /// Returns whether the revocation has a valid signature by `key` for `cluster`.
     pub fn is_signed_by(&self, cluster: ClusterId, key: PublicKey) -> bool {
-        key.has_signed(&text(cluster, self.seed, self.revoked), &self.signature)
+        key.has_signed(&signed_bytes(cluster, self.seed, self.revoked), &self.signature)
     }
 }
 
-fn text(cluster: ClusterId, seed: SeedId, revoked: Revoked) -> Vec<u8> {
+fn signed_bytes(cluster: ClusterId, seed: SeedId, revoked: Revoked) -> Vec<u8> {
     to_bytes(&("coterie: a seed was told to revoke", cluster, seed, revoked))
 }

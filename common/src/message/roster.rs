@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Address, Epoch, Incarnation, Life, Member, View, codec};
+use crate::{Address, Epoch, Incarnation, Member, RunId, View, codec};
 
 /// The members at an epoch, with their overlay degrees as far as the seed knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,9 +26,9 @@ impl Roster {
     }
 
     /// Returns whether exactly one member has the address, and that member has this incarnation and run ID.
-    pub fn has(&self, (address, incarnation): (Address, Incarnation), life: Life) -> bool {
-        let there = self.members.iter().filter(|(member, _)| member.id.address == address);
-        there.map(|(member, _)| (member.id.incarnation, member.life)).eq([(incarnation, life)])
+    pub fn has(&self, (address, incarnation): (Address, Incarnation), run_id: RunId) -> bool {
+        let at_address = self.members.iter().filter(|(member, _)| member.id.address == address);
+        at_address.map(|(member, _)| (member.id.incarnation, member.life)).eq([(incarnation, run_id)])
     }
 }
 
@@ -99,15 +99,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_many_are_sent_is_put_into_bytes_once() {
+    fn shared_roster_is_serialized_once() {
         let one = SharedRoster::from(Roster { epoch: Epoch(7), members: Vec::new() });
         let other = one.clone();
-        let place = |roster: &SharedRoster| {
+        let encoded_ptr = |roster: &SharedRoster| {
             let bytes = codec::to_bytes(roster);
             assert_eq!(codec::from_bytes::<SharedRoster>(&bytes).unwrap(), one);
             roster.0.bytes.get().map(|bytes| bytes.as_ptr())
         };
-        assert!(place(&one).is_some());
-        assert_eq!(place(&one), place(&other));
+        assert!(encoded_ptr(&one).is_some());
+        assert_eq!(encoded_ptr(&one), encoded_ptr(&other));
     }
 }

@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cause, ClusterId, Evidence, Lease, LogPosition, OwnRequest, Revoked, SeedChange, SharedRoster};
 use crate::{
-    Address, Change, Ended, Epoch, Histogram, Incarnation, Life, Line, MemberId, Past, PublicKey, Refusal,
-    Tags, Timestamp, Token, Wire,
+    Address, Change, Ended, Epoch, EventLine, Histogram, Incarnation, MemberId, Past, PublicKey, Rejection,
+    RunId, Tags, Timestamp, Token, Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -43,7 +43,7 @@ pub enum SessionMessage {
         /// The member.
         member: MemberId,
         /// The member's run ID.
-        life: Life,
+        run_id: RunId,
         /// The epoch of the member's view.
         epoch: Epoch,
     },
@@ -55,7 +55,7 @@ pub enum SessionMessage {
     /// Any client: requests the member list.
     ListRequest {
         /// The requester's address, if it gave one. The answer omits this member.
-        asker: Option<Address>,
+        requester: Option<Address>,
     },
     /// Seed: answers `ListRequest`.
     List(SharedRoster),
@@ -91,30 +91,30 @@ pub enum SessionMessage {
         /// The reported member.
         dead: MemberId,
         /// The reason.
-        refusal: Refusal,
+        rejection: Rejection,
     },
     /// Peer: requests to leave or to change its tags.
     Own(OwnRequest),
     /// Seed: rejects a tag update.
-    TagsRefused {
+    TagsRejected {
         /// The rejected tags.
         tags: Tags,
         /// The reason.
-        refusal: Refusal,
+        rejection: Rejection,
     },
     /// Peer: reports its current links.
     Neighbours(Links),
     /// Seed: orders the peer to dial this address, to repair a split overlay.
     Dial(Address),
     /// Observer: requests a broadcast. Seed: passes that request to a peer.
-    Say {
+    Broadcast {
         /// The content to broadcast.
         content: Bytes,
         /// The name of the observer.
         via: String,
     },
     /// Seed: answers `Broadcast` with the peer that it chose, or the reason for choosing none.
-    Said(Result<Address, String>),
+    BroadcastResult(Result<Address, String>),
     /// Observer: asks whether this member is still in the view. The read is linearizable.
     Confirm(MemberId),
     /// Seed: answers `Confirm`.
@@ -142,7 +142,7 @@ pub enum SessionMessage {
     /// Observer: requests a change of the seeds.
     ChangeSeeds(SeedChange),
     /// Seed: answers `ChangeSeeds` after the change is committed or rejected.
-    SeedsChanged(Result<(), Refusal>),
+    SeedsChanged(Result<(), Rejection>),
     /// Observer: requests the seed's status.
     StatusRequest,
     /// Seed: answers `StatusRequest`.
@@ -173,17 +173,17 @@ pub enum SessionMessage {
     /// Seed: answers `ProgressRequest` in parts. An empty part ends the answer.
     Progress(Vec<MemberProgress>),
     /// Peer: reports its health score, from 1 (healthy) to 8, with a `Ping` after each change.
-    Unwell(u32),
+    HealthScore(u32),
     /// Observer: requests the records of past epochs.
     PastRequest,
     /// Seed: answers `PastRequest` in parts, oldest first. An empty part ends the answer.
     Past(Vec<Past>),
     /// Any client: presents its credentials. A seed of a secure cluster does not answer unauthorized clients.
-    Show(Box<Pass>),
+    Authorize(Box<Credentials>),
     /// Operator: revokes a member or a token.
     Revoke(Revoked),
     /// Seed: answers `Revoke` with the number of seeds that must still receive the request, or with a rejection.
-    Revocation(Result<u32, Refusal>),
+    Revocation(Result<u32, Rejection>),
     /// Seed: reports the member's lease.
     Lease(Lease),
 }
@@ -196,12 +196,12 @@ pub struct MemberProgress {
     /// The epoch up to which the member has received the seed's pushes.
     pub epoch: Epoch,
     /// The health score that the member reported.
-    pub unwell: u32,
+    pub health_score: u32,
 }
 
 /// The credentials that authorize a client to query a seed of a secure cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pass {
+pub struct Credentials {
     /// The client's address as a member. The seed checks it against the connection's TLS key.
     pub member: Option<Address>,
     /// A join token.
@@ -214,7 +214,7 @@ pub struct Candidate {
     /// The peer's address.
     pub address: Address,
     /// The peer's run ID, or [`RunId::NONE`] if a JSON client omits it.
-    pub life: Life,
+    pub run_id: RunId,
     /// The peer's wire protocol.
     pub wire: Wire,
     /// The peer's initial tags.
@@ -225,8 +225,8 @@ pub struct Candidate {
 
 impl Candidate {
     /// Creates a native candidate without tags or a token.
-    pub fn new(address: Address, life: Life) -> Self {
-        Candidate { address, life, wire: Wire::Native, tags: Tags::new(), token: None }
+    pub fn new(address: Address, run_id: RunId) -> Self {
+        Candidate { address, run_id, wire: Wire::Native, tags: Tags::new(), token: None }
     }
 }
 
@@ -241,7 +241,7 @@ pub enum Registration {
         roster: SharedRoster,
     },
     /// The registration was rejected.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 /// The vote of one juror, a peer that probed a suspected member for the reporter.
@@ -283,11 +283,11 @@ pub struct DeathReport {
 
 impl DeathReport {
     /// Returns the `DEAD_REPORT` event that the reporter and the receiving seeds log.
-    pub fn line(&self, dead: MemberId, reporter: Address) -> Line {
+    pub fn line(&self, dead: MemberId, reporter: Address) -> EventLine {
         let ip = dead.address.ip();
         let port = dead.address.port();
         let time = self.timestamp.as_secs_f64();
-        Line::new("DEAD_REPORT")
+        EventLine::new("DEAD_REPORT")
             .with("dead", dead.address)
             .with("incarnation", dead.incarnation)
             .with("reporter", reporter)
@@ -322,25 +322,25 @@ pub struct SeedStatus {
     /// The number of open sessions.
     pub sessions: u64,
     /// The suspected members: those that this seed is probing or, as the leader, holding a ballot on.
-    pub doubted: Vec<Address>,
+    pub suspected: Vec<Address>,
     /// The seed's metrics.
-    pub numbers: SeedNumbers,
+    pub metrics: SeedMetrics,
     /// How long the seed has been out of date, at most since its start. Its data is at least this old. `None` if the
     /// seed is ready.
-    pub as_of: Option<Duration>,
+    pub stale_for: Option<Duration>,
     /// The seed's health warnings, each with its duration.
-    pub troubles: Vec<(String, Duration)>,
+    pub warnings: Vec<(String, Duration)>,
 }
 
 /// A seed's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeedNumbers {
+pub struct SeedMetrics {
     /// The counters, by name.
     pub counters: Vec<(String, u64)>,
     /// The duration histograms, by name.
-    pub measured: Vec<(String, Histogram)>,
+    pub histograms: Vec<(String, Histogram)>,
     /// The seed's health score, from 1 (healthy) to 8.
-    pub health: u32,
+    pub health_score: u32,
     /// The number of probes of suspects in flight.
     pub probes: u64,
     /// The seed's current wall-clock time. It also timestamps deaths with this clock.
@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_reads_as_the_contract_says() {
+    fn dead_report_matches_documented_format() {
         let dead = MemberId { address: "127.0.0.1:6003".parse().unwrap(), incarnation: Incarnation(7) };
         let juror = MemberId { address: "127.0.0.1:6001".parse().unwrap(), incarnation: Incarnation(5) };
         let report = DeathReport {

@@ -21,12 +21,12 @@ pub struct SoftState {
     /// When the update was sent, on the sender's clock.
     pub at: Timestamp,
     /// The sender's probe capacity, if it has changed.
-    pub means: Option<Means>,
+    pub capacity: Option<ProbeCapacity>,
 }
 
 /// A seed's current capacity for probing suspects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Means {
+pub struct ProbeCapacity {
     /// The number of silent members that the seed can probe at once.
     pub probes: u32,
     /// Whether most of the seed's sessions recently fell silent together.

@@ -24,31 +24,32 @@ const SIGNATURE_HEAD: [u8; 3] = [0x03, 0x41, 0x00];
 const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
 
 /// Encodes `key` as a raw public key (`SubjectPublicKeyInfo`).
-pub(super) fn written(key: PublicKey) -> Vec<u8> {
+pub(super) fn encode_raw_key(key: PublicKey) -> Vec<u8> {
     [&KEY_HEAD[..], key.as_bytes()].concat()
 }
 
 /// Returns the first Ed25519 key in a raw key or a certificate.
 ///
 /// The input may contain several keys. That is safe, because the remote end has to prove the one that is returned.
-pub(super) fn key_in(shown: &[u8]) -> Option<PublicKey> {
-    let at = shown.windows(KEY_HEAD.len()).position(|head| head == KEY_HEAD)? + KEY_HEAD.len();
-    PublicKey::from_bytes(*shown.get(at..)?.first_chunk()?)
+pub(super) fn find_key(der: &[u8]) -> Option<PublicKey> {
+    let at = der.windows(KEY_HEAD.len()).position(|head| head == KEY_HEAD)? + KEY_HEAD.len();
+    PublicKey::from_bytes(*der.get(at..)?.first_chunk()?)
 }
 
 /// Returns a self-signed certificate for `key`.
 pub(super) fn certificate(key: &SecretKey) -> Vec<u8> {
-    let name = part(0x0c, &[b"coterie"]);
-    let name = part(SEQUENCE, &[&part(SET, &[&part(SEQUENCE, &[&COMMON_NAME, &name])])]);
-    let from = part(0x17, &[b"700101000000Z"]);
-    let until = part(0x18, &[b"99991231235959Z"]);
-    let lasts = part(SEQUENCE, &[&from, &until]);
-    let told = part(SEQUENCE, &[&SERIAL, &ED25519, &name, &lasts, &name, &written(key.public())]);
-    part(SEQUENCE, &[&told, &ED25519, &SIGNATURE_HEAD, &key.sign(&told).to_bytes()])
+    let name = der_element(0x0c, &[b"coterie"]);
+    let name = der_element(SEQUENCE, &[&der_element(SET, &[&der_element(SEQUENCE, &[&COMMON_NAME, &name])])]);
+    let from = der_element(0x17, &[b"700101000000Z"]);
+    let until = der_element(0x18, &[b"99991231235959Z"]);
+    let validity = der_element(SEQUENCE, &[&from, &until]);
+    let to_be_signed =
+        der_element(SEQUENCE, &[&SERIAL, &ED25519, &name, &validity, &name, &encode_raw_key(key.public())]);
+    der_element(SEQUENCE, &[&to_be_signed, &ED25519, &SIGNATURE_HEAD, &key.sign(&to_be_signed).to_bytes()])
 }
 
 /// Encodes a DER element with the tag `kind` and the concatenated `content`.
-fn part(kind: u8, content: &[&[u8]]) -> Vec<u8> {
+fn der_element(kind: u8, content: &[&[u8]]) -> Vec<u8> {
     let content = content.concat();
     let Ok(length) = u8::try_from(content.len()) else { panic!("a certificate has {} bytes", content.len()) };
     // A length of 128 or more needs the long form, whose first byte counts the length bytes.
@@ -62,11 +63,11 @@ mod tests {
 
     /// A Python test checks that another TLS implementation accepts the certificate.
     #[test]
-    fn a_key_is_found_bare_and_in_its_certificate() {
+    fn key_is_found_in_both_encodings() {
         let key = SecretKey::from_bytes([7; 32]);
-        let bare = written(key.public());
+        let bare = encode_raw_key(key.public());
         let certified = certificate(&key);
-        assert_eq!([key_in(&bare), key_in(&certified)], [Some(key.public()); 2]);
-        assert_eq!([key_in(&bare[..43]), key_in(&bare[1..]), key_in(b"")], [None; 3]);
+        assert_eq!([find_key(&bare), find_key(&certified)], [Some(key.public()); 2]);
+        assert_eq!([find_key(&bare[..43]), find_key(&bare[1..]), find_key(b"")], [None; 3]);
     }
 }

@@ -1,24 +1,28 @@
 //! The `--check` option, which tests whether a node answers and is ready.
 
-use super::question::ask_node;
-use super::{Failure, Guard, Whom};
+use super::request::request_node;
+use super::{Authenticator, Failure, Identity};
 use crate::{Message, Role, Wire};
 
 /// Pings the node at `text`, an `IP:PORT`. Fails unless the node matches `expected`, has `role` and is ready.
-pub async fn check(guard: &Guard, role: Role, (text, whom): (&str, Whom<'_>)) -> Result<(), Failure> {
+pub async fn check(
+    auth: &Authenticator,
+    role: Role,
+    (text, expected): (&str, Identity<'_>),
+) -> Result<(), Failure> {
     // Only peers have run IDs or use JSON.
     let pong = |message| match message {
-        Message::Pong { life, ready, .. } => {
-            let is_peer = life.is_some() || whom.wire() == Wire::Json;
+        Message::Pong { run_id, ready, .. } => {
+            let is_peer = run_id.is_some() || expected.wire() == Wire::Json;
             Some((if is_peer { Role::Peer } else { Role::Seed }, ready))
         }
         _ => None,
     };
-    match ask_node(guard, (text, whom), &Message::Ping { nonce: 1 }, pong).await? {
-        (met, _) if met != role => {
-            let met = met.lower();
+    match request_node(auth, (text, expected), &Message::Ping { nonce: 1 }, pong).await? {
+        (actual, _) if actual != role => {
+            let actual = actual.lower();
             let role = role.lower();
-            Err(Failure::running(format!("{text}: is a {met}, not a {role}; use `{met} --check`")))
+            Err(Failure::running(format!("{text}: is a {actual}, not a {role}; use `{actual} --check`")))
         }
         (_, true) => Ok(()),
         (_, false) => {

@@ -15,16 +15,16 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout};
 
-use super::guard::Guard;
+use super::auth::Authenticator;
 use super::outbox::{Outbox, Recall, write};
 use super::resolve;
 use super::stream::{Detached, ReadHalf, Stream};
-use super::tcp::{TcpStream, VANISHED_AFTER, connect, notice_vanishing};
+use super::tcp::{ACK_TIMEOUT, TcpStream, connect, notice_vanishing};
 use crate::codec::{self, Decoded};
+use crate::fragment::Reassembler;
 use crate::frame::Frames;
 use crate::limits::{FIRST_FRAME_TIME_MAX, FRAME_TIME_MAX};
 use crate::message::{LogHello, LogMessage};
-use crate::pieces::Pieces;
 use crate::{Address, Message, PublicKey, Wire};
 
 /// The bytes reserved for each read. The value is small because a node has thousands of connections.
@@ -62,12 +62,12 @@ pub struct Handover {
 #[derive(Debug)]
 pub struct Inbox<K> {
     usual: mpsc::Sender<(K, ConnectionEvent)>,
-    of_seeds: Option<OfSeeds<K>>,
+    seed_queues: Option<SeedQueues<K>>,
 }
 
 /// The separate queues for connections from other seeds.
 #[derive(Debug)]
-struct OfSeeds<K> {
+struct SeedQueues<K> {
     /// The events of connections whose first message is a mesh or Raft message.
     events: mpsc::Sender<(K, ConnectionEvent)>,
     /// The Raft connections to hand over.
@@ -77,27 +77,27 @@ struct OfSeeds<K> {
 impl<K> Inbox<K> {
     /// Creates an inbox that hands over Raft connections and has a separate queue for other seeds' messages, so that
     /// they do not wait behind thousands of sessions.
-    pub fn with_seeds_apart(
+    pub fn with_seed_queues(
         usual: mpsc::Sender<(K, ConnectionEvent)>,
-        of_seeds: mpsc::Sender<(K, ConnectionEvent)>,
+        seed_queues: mpsc::Sender<(K, ConnectionEvent)>,
         handovers: mpsc::Sender<Handover>,
     ) -> Self {
-        Inbox { usual, of_seeds: Some(OfSeeds { events: of_seeds, handovers }) }
+        Inbox { usual, seed_queues: Some(SeedQueues { events: seed_queues, handovers }) }
     }
 }
 
 impl<K> From<mpsc::Sender<(K, ConnectionEvent)>> for Inbox<K> {
     fn from(usual: mpsc::Sender<(K, ConnectionEvent)>) -> Self {
-        Inbox { usual, of_seeds: None }
+        Inbox { usual, seed_queues: None }
     }
 }
 
 /// Opens a connection to `address`, or fails after `time_limit`.
-pub async fn dial(address: Address, patience: Duration) -> io::Result<TcpStream> {
-    let stream = timeout(patience, connect(address.socket())).await;
+pub async fn dial(address: Address, time_limit: Duration) -> io::Result<TcpStream> {
+    let stream = timeout(time_limit, connect(address.socket())).await;
     let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     stream.set_nodelay(true)?;
-    notice_vanishing(&stream, VANISHED_AFTER);
+    notice_vanishing(&stream, ACK_TIMEOUT);
     Ok(stream)
 }
 
@@ -108,19 +108,19 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 ///
 /// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and
 /// the first connection wins.
-pub async fn dial_host(host: &str, port: u16, patience: Duration) -> Result<TcpStream, String> {
+pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
     let mut addresses = resolve::resolve_all(host, port).await?.into_iter();
     let mut dials = JoinSet::new();
     let mut failed = None;
     loop {
         match addresses.next() {
-            Some(address) => drop(dials.spawn(dial(address, patience))),
+            Some(address) => drop(dials.spawn(dial(address, time_limit))),
             None if dials.is_empty() => {
                 return Err(failed.unwrap_or_else(|| "does not resolve to an address".to_owned()));
             }
             None => {}
         }
-        let pause = if addresses.len() > 0 { NEXT_ADDRESS_AFTER } else { patience };
+        let pause = if addresses.len() > 0 { NEXT_ADDRESS_AFTER } else { time_limit };
         match timeout(pause, dials.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => failed = Some(describe(&error)),
@@ -153,11 +153,11 @@ fn describe(error: &io::Error) -> String {
 ///
 /// Events arrive in `inbox` with `key`, and [`ConnectionEvent::Ended`] is the last. `auth` checks every identity that a
 /// message claims.
-pub fn spawn<K>(key: K, guard: &Guard, stream: impl Into<Stream>, inbox: impl Into<Inbox<K>>) -> Outbox
+pub fn spawn<K>(key: K, auth: &Authenticator, stream: impl Into<Stream>, inbox: impl Into<Inbox<K>>) -> Outbox
 where
     K: Copy + Send + 'static,
 {
-    start(key, guard.clone(), stream.into(), None, inbox.into())
+    start(key, auth.clone(), stream.into(), None, inbox.into())
 }
 
 /// Resumes a handed-over connection on the current runtime. The remote end is already authenticated.
@@ -165,10 +165,10 @@ pub fn resume<K>(key: K, handover: Handover, inbox: impl Into<Inbox<K>>) -> io::
 where
     K: Copy + Send + 'static,
 {
-    Ok(start(key, Guard::default(), handover.stream.attach()?, Some(handover.frames), inbox.into()))
+    Ok(start(key, Authenticator::default(), handover.stream.attach()?, Some(handover.frames), inbox.into()))
 }
 
-fn start<K>(key: K, guard: Guard, stream: Stream, begun: Option<Frames>, inbox: Inbox<K>) -> Outbox
+fn start<K>(key: K, auth: Authenticator, stream: Stream, buffered: Option<Frames>, inbox: Inbox<K>) -> Outbox
 where
     K: Copy + Send + 'static,
 {
@@ -180,11 +180,11 @@ where
         remote.zip(here).is_some_and(|(remote, here)| remote.ip().is_loopback() || remote.ip() == here.ip());
     let closing = Arc::new(Notify::new());
     let (outbox, lanes) = Outbox::new(remote, is_from_this_host, Arc::clone(&closing));
-    let proven = (guard, stream.remote());
+    let identity = (auth, stream.remote());
     let (read, writer) = stream.into_split();
-    let is_new = begun.is_none();
-    let frames = begun.unwrap_or_default();
-    let reader = Reader { key, read, is_new, frames, proven, inbox };
+    let is_new = buffered.is_none();
+    let frames = buffered.unwrap_or_default();
+    let reader = Reader { key, read, is_new, frames, identity, inbox };
     tokio::spawn(reader.run(Arc::clone(&closing), outbox.recall()));
     tokio::spawn(async move {
         write(key, writer, lanes, drained).await;
@@ -201,7 +201,7 @@ struct Reader<K> {
     /// Whether no message has arrived yet.
     is_new: bool,
     /// The authenticator, and the key that the remote end proved in the TLS handshake.
-    proven: (Guard, Option<PublicKey>),
+    identity: (Authenticator, Option<PublicKey>),
     inbox: Inbox<K>,
 }
 
@@ -218,35 +218,36 @@ impl<K: Copy> Reader<K> {
             }
         };
         let Reader { key, read, frames, inbox, .. } = self;
-        if let (Ok(Some(hello)), Some(of_seeds)) = (&end, &inbox.of_seeds)
-            && let Some(stream) = whole(read, recall).await
+        if let (Ok(Some(hello)), Some(seed_queues)) = (&end, &inbox.seed_queues)
+            && let Some(stream) = reunite(read, recall).await
         {
-            let _ = of_seeds.handovers.send(Handover { hello: *hello, stream, frames }).await;
+            let _ = seed_queues.handovers.send(Handover { hello: *hello, stream, frames }).await;
         }
         let _ = inbox.usual.send((key, ConnectionEvent::Ended(end.err()))).await;
     }
 
     /// Reads until the connection ends, or until a `LogHello` requests a handover. An error is a protocol violation.
     async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
-        let mut pieces = Pieces::default();
+        let mut reassembler = Reassembler::default();
         // One timer limits the wait for the first byte, and then for the end of each message that has begun.
-        let mut awaited = "sent no message";
+        let mut timeout_reason = "sent no message";
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
         let mut was_inside = false;
         loop {
             // Decode buffered frames first, because a resumed connection may already have some.
             let mut took_one = false;
             while let Some(payload) = self.frames.next_frame().map_err(|e| e.to_string())? {
-                let Some(payload) = pieces.take(payload).map_err(|e| e.to_string())? else { continue };
+                let Some(payload) = reassembler.push(payload).map_err(|e| e.to_string())? else { continue };
                 took_one = true;
                 let Decoded { wire, message } = codec::decode(&payload).map_err(|e| e.to_string())?;
-                let message = message.map(|it| self.proven.0.hears(self.proven.1, it)).transpose()?;
+                let message =
+                    message.map(|it| self.identity.0.verify_message(self.identity.1, it)).transpose()?;
                 if std::mem::take(&mut self.is_new)
-                    && let Some(of_seeds) = &self.inbox.of_seeds
+                    && let Some(seed_queues) = &self.inbox.seed_queues
                     && matches!(message, Some(Message::Mesh(_) | Message::Log(_)))
                 {
                     // Switch queues before the first event, so that the connection's events stay in order.
-                    self.inbox.usual = of_seeds.events.clone();
+                    self.inbox.usual = seed_queues.events.clone();
                     if let Some(Message::Log(LogMessage::Hello(hello))) = message {
                         return Ok(Some(hello));
                     }
@@ -262,9 +263,9 @@ impl<K: Copy> Reader<K> {
                     return Ok(None);
                 }
             }
-            let is_inside = self.frames.is_inside_frame() || pieces.is_inside_message();
+            let is_inside = self.frames.is_inside_frame() || reassembler.is_inside_message();
             if is_inside && (took_one || !was_inside) {
-                awaited = "did not finish sending a message";
+                timeout_reason = "did not finish sending a message";
                 limit = Some(Box::pin(sleep(FRAME_TIME_MAX)));
             } else if took_one && !is_inside {
                 limit = None;
@@ -273,7 +274,7 @@ impl<K: Copy> Reader<K> {
             self.frames.buffer().reserve(READ_BYTES);
             let count = tokio::select! {
                 count = self.read.read_buf(self.frames.buffer()) => count,
-                () = expire(&mut limit) => return Err(format!("{awaited} in time")),
+                () = expire(&mut limit) => return Err(format!("{timeout_reason} in time")),
             };
             if count.unwrap_or(0) == 0 {
                 return Ok(None);
@@ -283,7 +284,7 @@ impl<K: Copy> Reader<K> {
 }
 
 /// Reunites both halves for a handover. Returns `None` if the connection is closing.
-async fn whole(read: ReadHalf, recall: Recall) -> Option<Detached> {
+async fn reunite(read: ReadHalf, recall: Recall) -> Option<Detached> {
     read.reunite(recall.write_half().await?)
 }
 
@@ -320,13 +321,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_inbox_holds_back_what_follows_and_loses_nothing() {
+    async fn full_inbox_applies_backpressure() {
         let (mut remote, own) = pair().await;
         let (inbox, mut events) = mpsc::channel(INBOX_FRAMES_MAX);
-        let _outbox = spawn((), &Guard::default(), own, inbox.clone());
+        let _outbox = spawn((), &Authenticator::default(), own, inbox.clone());
         let count = 3 * INBOX_FRAMES_MAX as u64;
         let frames: Vec<u8> = (0..count).flat_map(|nonce| ping(nonce).to_vec()).collect();
-        let talking = tokio::spawn(async move { remote.write_all(&frames).await.map(|()| remote) });
+        let writing = tokio::spawn(async move { remote.write_all(&frames).await.map(|()| remote) });
         while inbox.capacity() > 0 {
             tokio::task::yield_now().await;
         }
@@ -338,39 +339,42 @@ mod tests {
             };
             assert_eq!(nonce, expected);
         }
-        drop(talking.await);
+        drop(writing.await);
     }
 
     #[tokio::test]
-    async fn what_seeds_say_does_not_wait_behind_a_full_inbox() {
-        let (mut peer, of_peer) = pair().await;
-        let (mut seed, of_seed) = pair().await;
+    async fn seed_messages_bypass_full_inbox() {
+        let (mut peer, peer_stream) = pair().await;
+        let (mut seed, seed_stream) = pair().await;
         let (usual, waiting) = mpsc::channel(1);
-        let (of_seeds, mut heard) = mpsc::channel(1);
+        let (seed_queues, mut received) = mpsc::channel(1);
         let handovers = mpsc::channel(1).0;
-        let inbox = || Inbox::with_seeds_apart(usual.clone(), of_seeds.clone(), handovers.clone());
-        let _outboxes =
-            [spawn(1, &Guard::default(), of_peer, inbox()), spawn(2, &Guard::default(), of_seed, inbox())];
+        let inbox = || Inbox::with_seed_queues(usual.clone(), seed_queues.clone(), handovers.clone());
+        let _outboxes = [
+            spawn(1, &Authenticator::default(), peer_stream, inbox()),
+            spawn(2, &Authenticator::default(), seed_stream, inbox()),
+        ];
         let me = ME.parse().unwrap();
         peer.write_all(&[ping(1), ping(2)].concat()).await.unwrap();
         while waiting.is_empty() {
             tokio::task::yield_now().await;
         }
-        let said = Message::Mesh(MeshMessage::Directory(DirectoryState::default()));
-        seed.write_all(&codec::encode(&said, Wire::Native, me)).await.unwrap();
-        let Some((2, ConnectionEvent::Message { message, .. })) = heard.recv().await else {
+        let sent = Message::Mesh(MeshMessage::Directory(DirectoryState::default()));
+        seed.write_all(&codec::encode(&sent, Wire::Native, me)).await.unwrap();
+        let Some((2, ConnectionEvent::Message { message, .. })) = received.recv().await else {
             panic!("expected a message from the seed")
         };
-        assert_eq!(message, said);
+        assert_eq!(message, sent);
     }
 
     #[tokio::test]
-    async fn a_connection_for_a_log_goes_on_elsewhere_with_what_has_come_on_it() {
+    async fn handover_keeps_buffered_frames() {
         let (mut remote, own) = pair().await;
         let usual = mpsc::channel(1).0;
-        let (of_seeds, mut heard) = mpsc::channel(1);
+        let (seed_queues, mut received) = mpsc::channel(1);
         let (handovers, mut handed_over) = mpsc::channel(1);
-        let _outbox = spawn(1, &Guard::default(), own, Inbox::with_seeds_apart(usual, of_seeds, handovers));
+        let _outbox =
+            spawn(1, &Authenticator::default(), own, Inbox::with_seed_queues(usual, seed_queues, handovers));
         let hello = LogHello { from: SeedId(1), directory_id: 2, process: 3, has_history: true, to: 4 };
         let first = Message::Log(LogMessage::Hello(hello));
         let first = codec::encode(&first, Wire::Native, ME.parse().unwrap());
@@ -378,7 +382,7 @@ mod tests {
         let handover = handed_over.recv().await.unwrap();
         assert_eq!(handover.hello, hello);
         assert!(
-            matches!(heard.recv().await, Some((1, ConnectionEvent::Ended(None)))),
+            matches!(received.recv().await, Some((1, ConnectionEvent::Ended(None)))),
             "the first owner must see the connection end"
         );
         let (inbox, mut events) = mpsc::channel(1);
@@ -395,16 +399,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_outbox_takes_so_many_frames_and_so_many_bytes() {
+    async fn outbox_limits_frames_and_bytes() {
         let (_remote, own) = pair().await;
-        let outbox = spawn((), &Guard::default(), own, mpsc::channel(1).0);
+        let outbox = spawn((), &Authenticator::default(), own, mpsc::channel(1).0);
         // Nothing is written in between, because the writer task runs only when this task yields.
         for _ in 0..OUTBOX_FRAMES_MAX {
             assert_eq!(outbox.send(ping(1), false), Ok(()));
         }
         assert_eq!(outbox.send(ping(1), false), Err(Overflow));
         let (_remote, own) = pair().await;
-        let outbox = spawn((), &Guard::default(), own, mpsc::channel(1).0);
+        let outbox = spawn((), &Authenticator::default(), own, mpsc::channel(1).0);
         let large = Bytes::from(vec![0; 1 << 20]);
         for _ in 0..OUTBOX_BYTES_MAX / large.len() {
             assert_eq!(outbox.send(large.clone(), false), Ok(()));
@@ -413,16 +417,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_urgent_overtakes_what_waits_where_that_is_much() {
+    async fn urgent_frame_overtakes_large_backlog() {
         let (mut remote, own) = pair().await;
-        let outbox = spawn((), &Guard::default(), own, mpsc::channel(1).0);
+        let outbox = spawn((), &Authenticator::default(), own, mpsc::channel(1).0);
         // Nothing is written in between, because the writer task runs only when this task yields.
         let me = ME.parse().unwrap();
-        let say_ping = |nonce| outbox.say(&Message::Ping { nonce }, Wire::Native, me).unwrap();
+        let send_ping = |nonce| outbox.send_message(&Message::Ping { nonce }, Wire::Native, me).unwrap();
         outbox.send(Bytes::from_static(b"little"), false).unwrap();
-        say_ping(1);
+        send_ping(1);
         outbox.send(Bytes::from(vec![0; WRITE_BYTES]), false).unwrap();
-        say_ping(2);
+        send_ping(2);
         outbox.close();
         let mut read = Vec::new();
         remote.read_to_end(&mut read).await.unwrap();
@@ -431,10 +435,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_says_nothing_at_first_is_closed_with_the_reason() {
+    async fn silent_new_connection_times_out() {
         let (_remote, own) = pair().await;
         let (inbox, mut events) = mpsc::channel(1);
-        let _outbox = spawn((), &Guard::default(), own, inbox);
+        let _outbox = spawn((), &Authenticator::default(), own, inbox);
         let early = FIRST_FRAME_TIME_MAX - Duration::from_millis(10);
         assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
@@ -445,10 +449,10 @@ mod tests {
 
     /// Each fragment is a complete frame, so the timeout must apply to the whole message.
     #[tokio::test(start_paused = true)]
-    async fn a_message_in_pieces_that_never_ends_is_closed_with_the_reason() {
+    async fn unfinished_fragmented_message_times_out() {
         let (mut remote, own) = pair().await;
         let (inbox, mut events) = mpsc::channel(1);
-        let _outbox = spawn((), &Guard::default(), own, inbox);
+        let _outbox = spawn((), &Authenticator::default(), own, inbox);
         remote.write_all(&[0, 0, 0, 2, 0xfe, 1]).await.unwrap();
         let early = FRAME_TIME_MAX - Duration::from_millis(10);
         assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
@@ -459,10 +463,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_takes_nothing_is_given_up() {
+    async fn blocked_write_closes_connection() {
         let (mut remote, own) = pair().await;
         let (inbox, mut events) = mpsc::channel(4);
-        let outbox = spawn((), &Guard::default(), own, inbox);
+        let outbox = spawn((), &Authenticator::default(), own, inbox);
         remote.write_all(&ping(1)).await.unwrap();
         assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Message { .. }))));
         // This exceeds both socket buffers, and the remote end does not read.

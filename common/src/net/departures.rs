@@ -2,7 +2,7 @@
 
 use super::Failure;
 use super::observer::Observer;
-use crate::limits::ENDED_KEPT;
+use crate::limits::TOMBSTONES_KEPT;
 use crate::message::{ClusterId, SessionMessage};
 use crate::{Address, Epoch, Incarnation, MemberId, Past};
 
@@ -32,16 +32,16 @@ impl Departures {
             }
             _ => None,
         };
-        seed.ask(SessionMessage::PastRequest, is_complete).await?;
+        seed.request(SessionMessage::PastRequest, is_complete).await?;
         Ok(Departures { cluster, past })
     }
 
     /// Reads a record that includes everything committed before the call. Fails without a quorum.
     pub async fn read_linearizable(seed: &mut Observer) -> Result<Self, Failure> {
-        let nobody =
+        let placeholder =
             MemberId { address: Address::new([0, 0, 0, 0].into(), 1), incarnation: Incarnation::NONE };
         let is_answer = |message| matches!(message, SessionMessage::Confirmed { .. }).then_some(());
-        seed.ask(SessionMessage::Confirm(nobody), is_answer).await?;
+        seed.request(SessionMessage::Confirm(placeholder), is_answer).await?;
         Self::read(seed).await
     }
 
@@ -53,6 +53,7 @@ impl Departures {
     /// Returns whether the seeds may have dropped a departure after `epoch`. They keep the last [`TOMBSTONES_KEPT`].
     pub fn has_gap_after(&self, epoch: Epoch) -> bool {
         let mut ended = self.past.iter().flat_map(|past| &past.ended);
-        ended.clone().count() >= ENDED_KEPT && ended.next().is_some_and(|(oldest, _)| oldest.epoch > epoch)
+        ended.clone().count() >= TOMBSTONES_KEPT
+            && ended.next().is_some_and(|(oldest, _)| oldest.epoch > epoch)
     }
 }

@@ -28,17 +28,17 @@ pub(super) fn open() -> io::Result<()> {
 
 /// Queues output from `tracing`.
 #[cfg(feature = "cli")]
-pub(super) fn take(text: &[u8]) {
+pub(super) fn write(text: &[u8]) {
     if let Some(sink) = STDERR.get() {
-        sink.take(text);
+        sink.push(text);
     }
 }
 
 /// Writes a line for the user to stderr, such as a reply to a console command.
-pub fn say(line: &str) {
+pub fn print_line(line: &str) {
     let line = format!("{line}\n");
     match STDERR.get() {
-        Some(sink) => sink.take(line.as_bytes()),
+        Some(sink) => sink.push(line.as_bytes()),
         // Ignore errors, because there is nowhere left to report them.
         None => drop(io::stderr().write_all(line.as_bytes())),
     }

@@ -46,12 +46,13 @@ impl Pinger {
     pub fn new() -> (Self, Option<String>) {
         let pinger = Pinger { v4: Socket::default(), v6: Socket::default(), sequence: AtomicU16::new(0) };
         // A simulated network has no ICMP.
-        let may = if cfg!(coterie_simulated) { Ok(()) } else { pinger.v4.open(&Config::default()).map(drop) };
-        (pinger, may.err().map(|error| trouble(&error)))
+        let opened =
+            if cfg!(coterie_simulated) { Ok(()) } else { pinger.v4.open(&Config::default()).map(drop) };
+        (pinger, opened.err().map(|error| warning(&error)))
     }
 
     /// Pings `ip`, and waits up to `timeout` for the reply.
-    pub async fn ping(&self, ip: IpAddr, patience: Duration) -> HostEvidence {
+    pub async fn ping(&self, ip: IpAddr, timeout: Duration) -> HostEvidence {
         if cfg!(coterie_simulated) {
             return HostEvidence::Unknown;
         }
@@ -62,7 +63,7 @@ impl Pinger {
         let Ok(client) = client else { return HostEvidence::Unknown };
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let mut pinger = client.pinger(ip, PingIdentifier(std::process::id() as u16)).await;
-        pinger.timeout(patience);
+        pinger.timeout(timeout);
         match pinger.ping(PingSequence(sequence), &[0; 8]).await {
             Ok((packet, _)) if is_echo_reply(&packet) => HostEvidence::Answers,
             Ok(_) | Err(SurgeError::Timeout { .. }) => HostEvidence::Silent,
@@ -81,7 +82,7 @@ fn is_echo_reply(packet: &IcmpPacket) -> bool {
     }
 }
 
-fn trouble(error: &io::Error) -> String {
+fn warning(error: &io::Error) -> String {
     format!("ICMP is unavailable ({error}); failure detection continues with TCP probes only")
 }
 
@@ -90,17 +91,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn icmp_tells_of_the_host_and_survives_a_lack_of_permission() {
-        let (pinger, trouble) = Pinger::new();
+    async fn loopback_ping_answers_or_warns() {
+        let (pinger, warning) = Pinger::new();
         let local = pinger.ping([127, 0, 0, 1].into(), Duration::from_secs(30)).await;
-        match trouble {
+        match warning {
             None => {
                 assert_eq!(local, HostEvidence::Answers);
                 let is_open = pinger.v4.open.lock().unwrap().upgrade().is_some();
                 assert!(!is_open, "the socket stayed open after the ping");
             }
-            Some(trouble) => {
-                assert!(trouble.starts_with("ICMP is unavailable ("), "{trouble}");
+            Some(warning) => {
+                assert!(warning.starts_with("ICMP is unavailable ("), "{warning}");
                 assert_eq!(local, HostEvidence::Unknown);
             }
         }

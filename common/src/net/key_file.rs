@@ -22,7 +22,7 @@ pub fn key_file_of(pattern: &str, host: &str, port: u16) -> PathBuf {
 
 /// Reads the key in `file`.
 pub fn read_key(file: &Path) -> Result<SeedKey, Failure> {
-    let named = |why: String| Failure::usage(format!("{}: {why}", file.display()));
+    let named = |reason: String| Failure::usage(format!("{}: {reason}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|e| {
         named(format!(
             "{e}; pass the key with --key-file, or create the keys of a new cluster with `coterie keygen`"
@@ -46,7 +46,7 @@ pub fn read_key(file: &Path) -> Result<SeedKey, Failure> {
 pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure> {
     let Some(listed) = own.key else { return Ok(None) };
     let key = read_key(file)?;
-    if key.follows(listed) {
+    if key.is_or_succeeds(listed) {
         Ok(Some(key))
     } else {
         let file = file.display();
@@ -58,7 +58,7 @@ pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure>
 }
 
 /// Generates a key in `file`, unless the file exists. Returns the public key in either case.
-pub fn make_key(file: &Path) -> Result<PublicKey, Failure> {
+pub fn generate_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = SecretKey::from_bytes(entropy());
     let written = private_file(file).and_then(|mut file| {
         writeln!(file, "{}", key.to_text())?;
@@ -72,8 +72,8 @@ pub fn make_key(file: &Path) -> Result<PublicKey, Failure> {
 }
 
 /// Rotates the key in `file`, and returns the new public key.
-pub fn exchange_key(file: &Path) -> Result<PublicKey, Failure> {
-    let key = read_key(file)?.exchanged(SecretKey::from_bytes(entropy()));
+pub fn rotate_key(file: &Path) -> Result<PublicKey, Failure> {
+    let key = read_key(file)?.rotated(SecretKey::from_bytes(entropy()));
     let changes = key.changes.iter().map(|change| format!("{change}\n"));
     replace_private(file, &(key.secret.to_text() + "\n" + &changes.collect::<String>()))?;
     Ok(key.secret.public())
@@ -97,17 +97,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_stays_and_is_refused_where_others_may_read_it() {
+    fn key_file_persists_and_must_be_private() {
         let directory = std::env::temp_dir().join(format!("coterie-key-{}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
         let file = directory.join("seed.key");
-        let made = make_key(&file).unwrap();
-        assert_eq!(make_key(&file).unwrap(), made);
+        let made = generate_key(&file).unwrap();
+        assert_eq!(generate_key(&file).unwrap(), made);
         assert_eq!(read_key(&file).unwrap().secret.public(), made);
-        let exchanged = exchange_key(&file).unwrap();
-        assert!(exchanged != made && read_key(&file).unwrap().follows(made));
+        let rotated = rotate_key(&file).unwrap();
+        assert!(rotated != made && read_key(&file).unwrap().is_or_succeeds(made));
         let own = |key| SeedEntry { host: "s1".to_owned(), port: 1, key };
-        assert_eq!(own_key(&file, &own(Some(made))).unwrap().unwrap().secret.public(), exchanged);
+        assert_eq!(own_key(&file, &own(Some(made))).unwrap().unwrap().secret.public(), rotated);
         assert!(own_key(&file, &own(None)).unwrap().is_none());
         let other = Some(SecretKey::from_bytes([1; 32]).public());
         assert!(own_key(&file, &own(other)).unwrap_err().to_string().contains("but the seed list has "));

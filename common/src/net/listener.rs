@@ -10,11 +10,11 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::guard::Guard;
+use super::auth::Authenticator;
 use super::platform::{descriptor_limit, is_own_shortage};
 use super::stream::Stream;
-use super::tcp::{TcpListener, TcpStream, VANISHED_AFTER, notice_vanishing};
-use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_SET_ASIDE, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
+use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
+use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
 
 /// The delay before accepting again when no descriptor is available.
 const NO_DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
@@ -49,7 +49,7 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
         match listener.accept().await {
             Ok((stream, _)) => {
                 if stream.set_nodelay(true).is_ok() {
-                    notice_vanishing(&stream, VANISHED_AFTER);
+                    notice_vanishing(&stream, ACK_TIMEOUT);
                     return stream;
                 }
             }
@@ -66,25 +66,25 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
 /// Sends each connection of `listener` to `arrivals`, wrapped by `arrival`, with backpressure.
 ///
 /// In a secure cluster, the TLS handshakes come first and run concurrently, so a slow client does not delay others.
-pub async fn feed<A>(
+pub async fn accept_loop<A>(
     listener: TcpListener,
-    guard: Guard,
+    auth: Authenticator,
     arrivals: mpsc::Sender<A>,
     arrival: fn(Stream) -> A,
 ) {
     let mut handshakes = JoinSet::new();
-    let mut in_order = VecDeque::new();
+    let mut pending = VecDeque::new();
     while !arrivals.is_closed() {
         let arrived = tokio::select! {
             biased;
             Some(done) = handshakes.join_next() => done.ok().flatten(),
-            stream = accept(&listener) => if guard.is_closed() {
-                let guard = guard.clone();
+            stream = accept(&listener) => if auth.is_secure() {
+                let auth = auth.clone();
                 let host = stream.peer_addr().map(|remote| remote.ip()).ok();
                 let handshake = handshakes.spawn(async move {
-                    timeout(HANDSHAKE_TIME_MAX, guard.accepted(stream)).await.ok()?.ok()
+                    timeout(HANDSHAKE_TIME_MAX, auth.secure_inbound(stream)).await.ok()?.ok()
                 });
-                in_order.push_back((host, handshake));
+                pending.push_back((host, handshake));
                 None
             } else {
                 Some(stream.into())
@@ -93,21 +93,21 @@ pub async fn feed<A>(
         if let Some(stream) = arrived {
             let _ = arrivals.send(arrival(stream)).await;
         }
-        in_order.retain(|(_, handshake)| !handshake.is_finished());
-        if in_order.len() > HANDSHAKES_MAX {
-            give_up_one(&mut in_order);
+        pending.retain(|(_, handshake)| !handshake.is_finished());
+        if pending.len() > HANDSHAKES_MAX {
+            evict_handshake(&mut pending);
         }
     }
 }
 
 /// Aborts the oldest handshake of the host that has the most. Legitimate handshakes finish quickly, so a stalling host
 /// cannot lock out others.
-fn give_up_one(in_order: &mut VecDeque<(Option<IpAddr>, AbortHandle)>) {
+fn evict_handshake(pending: &mut VecDeque<(Option<IpAddr>, AbortHandle)>) {
     let mut hosts = BTreeMap::new();
-    in_order.iter().for_each(|(host, _)| *hosts.entry(*host).or_insert(0) += 1);
-    let most = hosts.into_iter().max_by_key(|(_, count)| *count).map(|(host, _)| host);
-    let oldest = in_order.iter().position(|(host, _)| Some(*host) == most);
-    if let Some((_, oldest)) = oldest.and_then(|place| in_order.remove(place)) {
+    pending.iter().for_each(|(host, _)| *hosts.entry(*host).or_insert(0) += 1);
+    let busiest = hosts.into_iter().max_by_key(|(_, count)| *count).map(|(host, _)| host);
+    let oldest = pending.iter().position(|(host, _)| Some(*host) == busiest);
+    if let Some((_, oldest)) = oldest.and_then(|index| pending.remove(index)) {
         oldest.abort();
     }
 }
@@ -117,6 +117,6 @@ fn give_up_one(in_order: &mut VecDeque<(Option<IpAddr>, AbortHandle)>) {
 /// It reads the limit on each call, because the limit can be lowered at run time.
 pub fn connections_max() -> usize {
     let Some(descriptors) = descriptor_limit() else { return CONNECTIONS_MAX };
-    let left = descriptors.saturating_sub(descriptors / 4 + DESCRIPTORS_SET_ASIDE);
+    let left = descriptors.saturating_sub(descriptors / 4 + DESCRIPTORS_RESERVED);
     usize::try_from(left).unwrap_or(CONNECTIONS_MAX).clamp(1, CONNECTIONS_MAX)
 }

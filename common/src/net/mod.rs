@@ -1,16 +1,17 @@
 //! The operating-system half of the crate: sockets, TLS, probes, the event log, options and process setup.
 
+pub mod auth;
 #[cfg(feature = "tls")]
 mod certificate;
 pub mod check;
 pub mod connection;
 pub mod departures;
 pub mod diagnostics;
-mod failure;
-pub mod guard;
+pub mod event_log;
+mod exit;
 pub mod icmp;
-pub mod journal;
 pub mod key_file;
+pub mod limiter;
 pub mod listener;
 pub mod observer;
 #[cfg(feature = "cli")]
@@ -23,9 +24,9 @@ pub mod ports;
 pub mod probe;
 #[cfg(feature = "cli")]
 pub mod process;
-pub mod question;
+pub mod request;
 pub mod resolve;
-pub mod shortages;
+pub mod resources;
 mod sink;
 pub mod stream;
 #[cfg(feature = "cli")]
@@ -37,13 +38,22 @@ mod timer;
 mod tls;
 #[cfg(feature = "cli")]
 pub mod token_file;
-pub mod visitors;
 
+pub use auth::{Authenticator, Identity};
 pub use connection::ConnectionEvent;
-pub use failure::Failure;
-pub use guard::{Guard, Whom};
-pub use journal::{Journal, JournalOptions};
+pub use event_log::{EventLog, EventLogOptions};
+pub use exit::Failure;
 pub use outbox::{Outbox, Overflow};
 pub use probe::Prober;
 pub use stream::Stream;
 pub use timer::Timer;
+
+/// The earlier name of [`event_log`].
+#[deprecated = "use `event_log`"]
+pub mod journal {
+    pub use super::event_log::{EventLogOptions as JournalOptions, Events, Format};
+}
+
+/// The earlier name of [`EventLogOptions`].
+#[deprecated = "use `EventLogOptions`"]
+pub type JournalOptions = EventLogOptions;

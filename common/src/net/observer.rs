@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::Failure;
 use super::connection;
-use super::{ConnectionEvent, Guard, Outbox, Whom};
+use super::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::message::{CloseReason, SeedStatus, SessionMessage};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Message, Wire};
@@ -31,18 +31,18 @@ pub struct Observer {
 
 impl Observer {
     /// Opens a session with `seed`, a `host:port` as in the seed list.
-    pub async fn open(guard: &Guard, seed: &str) -> Result<Self, Failure> {
+    pub async fn open(auth: &Authenticator, seed: &str) -> Result<Self, Failure> {
         let name = seed.to_owned();
         let problem = |text: String| Failure::running(format!("{name}: {text}"));
         let (_, port) = split_host_port(&name).map_err(Failure::usage)?;
         parse_port(port).map_err(Failure::usage)?;
-        let stream = guard.dial_named(&name, Whom::Seed(&name), ANSWER_TIME_MAX).await.map_err(problem)?;
+        let stream = auth.dial_named(&name, Identity::Seed(&name), ANSWER_TIME_MAX).await.map_err(problem)?;
         let me = Address::from(stream.local_addr()?);
         let (events, inbox) = mpsc::channel(64);
-        let outbox = connection::spawn((), guard, stream, events);
+        let outbox = connection::spawn((), auth, stream, events);
         let observer = Observer { name, outbox, inbox, me, unanswered: 0 };
-        if let Some(pass) = guard.pass() {
-            observer.say(SessionMessage::Show(Box::new(pass)));
+        if let Some(credentials) = auth.credentials() {
+            observer.send(SessionMessage::Authorize(Box::new(credentials)));
         }
         Ok(observer)
     }
@@ -58,9 +58,9 @@ impl Observer {
     }
 
     /// Sends `message` to the seed.
-    pub fn say(&self, message: SessionMessage) {
+    pub fn send(&self, message: SessionMessage) {
         // The outbox cannot overflow, because an observer sends only a few bytes per second.
-        let _ = self.outbox.say(&Message::Session(message), Wire::Native, self.me);
+        let _ = self.outbox.send_message(&Message::Session(message), Wire::Native, self.me);
     }
 
     /// Waits for the next session message.
@@ -74,7 +74,7 @@ impl Observer {
                 }
                 Some((
                     (),
-                    ConnectionEvent::Message { message: Message::Close(CloseReason::Refused(why)), .. },
+                    ConnectionEvent::Message { message: Message::Close(CloseReason::Rejected(why)), .. },
                 )) => {
                     return Err(self.failure(&why));
                 }
@@ -98,7 +98,7 @@ impl Observer {
             return Err(self.no_answer());
         }
         self.unanswered += 1;
-        let _ = self.outbox.say(&Message::Ping { nonce: 1 }, Wire::Native, self.me);
+        let _ = self.outbox.send_message(&Message::Ping { nonce: 1 }, Wire::Native, self.me);
         Ok(())
     }
 
@@ -112,12 +112,12 @@ impl Observer {
     }
 
     /// Sends `request`, and returns the first value that `wanted` extracts from a message.
-    pub async fn ask<T>(
+    pub async fn request<T>(
         &mut self,
-        question: SessionMessage,
+        request: SessionMessage,
         wanted: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<T, Failure> {
-        self.say(question);
+        self.send(request);
         self.wait_for(ANSWER_TIME_MAX, wanted).await
     }
 
@@ -127,13 +127,13 @@ impl Observer {
             SessionMessage::Status(status) => Some(*status),
             _ => None,
         };
-        self.ask(SessionMessage::StatusRequest, is_status).await
+        self.request(SessionMessage::StatusRequest, is_status).await
     }
 
     /// Waits up to `time_limit` for `wanted` to extract a value from a message, and pings the seed meanwhile.
     pub async fn wait_for<T>(
         &mut self,
-        patience: Duration,
+        time_limit: Duration,
         mut wanted: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<T, Failure> {
         let found = async {
@@ -148,14 +148,14 @@ impl Observer {
                 }
             }
         };
-        match timeout(patience, found).await {
+        match timeout(time_limit, found).await {
             Ok(found) => found,
             Err(_) => Err(self.no_answer()),
         }
     }
 
     /// Returns an error that names the seed.
-    pub fn failure(&self, why: &str) -> Failure {
-        Failure::running(format!("{}: {why}", self.name))
+    pub fn failure(&self, reason: &str) -> Failure {
+        Failure::running(format!("{}: {reason}", self.name))
     }
 }

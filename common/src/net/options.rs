@@ -10,13 +10,13 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, ValueEnum};
 
-use super::journal::{Events, Format, JournalOptions, PLACEHOLDERS};
-use super::{Failure, Guard};
+use super::event_log::{EventLogOptions, Events, Format, PLACEHOLDERS};
+use super::{Authenticator, Failure};
 use crate::Role;
-use crate::limits::LEASES;
+use crate::limits::LEASE_RANGE;
 use crate::network::NetworkKind;
-use crate::patience::{self, Patience};
 use crate::seed_list::{SeedList, parse_host, parse_port, split_host_port};
+use crate::timeouts::{self, Timeouts};
 
 /// Command-line options that seeds and peers share.
 #[derive(Args, Clone, Debug)]
@@ -79,10 +79,10 @@ pub struct NodeArgs {
         alias = "patience",
         value_name = "TIME",
         env = env_name("COTERIE_FAILURE_TIMEOUT", "COTERIE_PATIENCE"),
-        value_parser = parse_patience
+        value_parser = parse_failure_timeout
     )]
     #[arg(help_heading = "Failure detection")]
-    pub patience: Option<Patience>,
+    pub timeouts: Option<Timeouts>,
 
     /// Check a running node instead of starting one: exit 0 if it replies within a second and is ready, otherwise 1
     #[arg(long, value_name = "IP:PORT", conflicts_with = "place")]
@@ -133,7 +133,7 @@ fn one_line(text: &str) -> String {
 
 /// The host and port that a node advertises, before name resolution.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct HostPort {
     /// An IP address, a host name or `auto`.
     pub host: String,
     /// The port.
@@ -142,17 +142,17 @@ pub struct Place {
 
 impl NodeArgs {
     /// Returns the failure-detection timeouts, from `--failure-timeout` or else from `--network`.
-    pub fn patience(&self) -> Patience {
-        self.patience.unwrap_or_else(|| self.network.patience())
+    pub fn timeouts(&self) -> Timeouts {
+        self.timeouts.unwrap_or_else(|| self.network.patience())
     }
 
     /// Returns the node's advertised address and its seed list. Prompts on the terminal if the address is missing.
-    pub fn place(&self, role: Role) -> Result<(Place, SeedList), Failure> {
+    pub fn place(&self, role: Role) -> Result<(HostPort, SeedList), Failure> {
         let mut words = self.place.clone();
         if words.is_empty() {
-            words.push(ask_for_address(role)?);
+            words.push(prompt_for_address(role)?);
         }
-        let (place, rest) = parse_place(&words).map_err(Failure::usage)?;
+        let (place, rest) = parse_host_port(&words).map_err(Failure::usage)?;
         let file = match rest {
             [] => find_seed_list(self.config.as_deref())?,
             [config] => PathBuf::from(config),
@@ -162,23 +162,23 @@ impl NodeArgs {
     }
 
     /// Returns an authenticator with the seed list's keys, for a request to a node. It is insecure if there is no list.
-    pub fn guard(&self) -> Result<Guard, Failure> {
+    pub fn auth(&self) -> Result<Authenticator, Failure> {
         match find_seed_list(self.config.as_deref()) {
-            Ok(file) => Ok(Guard::of(&read_seed_list(&file)?.seeds)?),
-            Err(_) => Ok(Guard::default()),
+            Ok(file) => Ok(Authenticator::for_seeds(&read_seed_list(&file)?.seeds)?),
+            Err(_) => Ok(Authenticator::default()),
         }
     }
 
     /// Returns the seed list's file name, for the first line of the event log.
     pub fn config_name(&self) -> String {
-        let rest = parse_place(&self.place).map_or(&[][..], |(_, rest)| rest);
+        let rest = parse_host_port(&self.place).map_or(&[][..], |(_, rest)| rest);
         let found = || find_seed_list(self.config.as_deref()).unwrap_or_default().display().to_string();
         rest.first().cloned().unwrap_or_else(found)
     }
 
     /// Returns the configuration of the event log.
-    pub fn journal(&self) -> JournalOptions {
-        JournalOptions {
+    pub fn event_log(&self) -> EventLogOptions {
+        EventLogOptions {
             files: self.log_file.iter().filter(|pattern| *pattern != "none").cloned().collect(),
             format: self.log_format,
             events: self.log_events,
@@ -191,9 +191,9 @@ impl NodeArgs {
 const SEED_LISTS: [&str; 3] = ["config.csv", "config.txt", "config.json"];
 
 /// Returns `requested`, or else the first default seed list that exists.
-pub fn find_seed_list(wished: Option<&Path>) -> Result<PathBuf, Failure> {
-    if let Some(wished) = wished {
-        return Ok(wished.to_owned());
+pub fn find_seed_list(requested: Option<&Path>) -> Result<PathBuf, Failure> {
+    if let Some(requested) = requested {
+        return Ok(requested.to_owned());
     }
     let found = SEED_LISTS.iter().map(PathBuf::from).find(|file| file.exists());
     let names = SEED_LISTS.join(", ");
@@ -211,16 +211,16 @@ fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
 }
 
 /// Parses an address from the first one or two `words`, and returns it with the remaining words.
-fn parse_place(words: &[String]) -> Result<(Place, &[String]), String> {
+fn parse_host_port(words: &[String]) -> Result<(HostPort, &[String]), String> {
     let Some((first, rest)) = words.split_first() else { return Err("missing address".to_owned()) };
     if first.chars().all(|c| c.is_ascii_digit()) {
-        return Ok((Place { host: "127.0.0.1".to_owned(), port: parse_port(first)? }, rest));
+        return Ok((HostPort { host: "127.0.0.1".to_owned(), port: parse_port(first)? }, rest));
     }
     if let Ok((host, port)) = split_host_port(first) {
-        return Ok((Place { host: parse_own_host(host)?, port: parse_port(port)? }, rest));
+        return Ok((HostPort { host: parse_own_host(host)?, port: parse_port(port)? }, rest));
     }
     match rest.split_first() {
-        Some((port, rest)) => Ok((Place { host: parse_own_host(first)?, port: parse_port(port)? }, rest)),
+        Some((port, rest)) => Ok((HostPort { host: parse_own_host(first)?, port: parse_port(port)? }, rest)),
         None => Err(format!("missing port after {first:?}; use IP PORT, IP:PORT or PORT")),
     }
 }
@@ -238,7 +238,7 @@ fn parse_own_host(text: &str) -> Result<String, String> {
 }
 
 /// Prompts for the node's address. Fails if stdin is not a terminal.
-fn ask_for_address(role: Role) -> Result<String, Failure> {
+fn prompt_for_address(role: Role) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         let port = match role {
             Role::Seed => 5011,
@@ -255,7 +255,7 @@ fn ask_for_address(role: Role) -> Result<String, Failure> {
 }
 
 /// Returns the command-line spelling of an option's value.
-pub fn as_typed(value: &impl ValueEnum) -> String {
+pub fn value_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
@@ -266,22 +266,22 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if duration.is_zero() { Err("must be greater than zero".to_owned()) } else { Ok(duration) }
 }
 
-fn parse_patience(text: &str) -> Result<Patience, String> {
+fn parse_failure_timeout(text: &str) -> Result<Timeouts, String> {
     let duration = parse_duration(text)?;
-    if patience::RANGE.contains(&duration) {
-        Ok(Patience::new(duration))
+    if timeouts::RANGE.contains(&duration) {
+        Ok(Timeouts::new(duration))
     } else {
-        Err(format!("must be between {:?} and {:?}", patience::RANGE.start(), patience::RANGE.end()))
+        Err(format!("must be between {:?} and {:?}", timeouts::RANGE.start(), timeouts::RANGE.end()))
     }
 }
 
 /// Parses a lease duration, and checks its range.
 pub fn parse_lease(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
-    if LEASES.contains(&duration) {
+    if LEASE_RANGE.contains(&duration) {
         Ok(duration)
     } else {
-        Err(format!("must be between {:?} and {:?}", LEASES.start(), LEASES.end()))
+        Err(format!("must be between {:?} and {:?}", LEASE_RANGE.start(), LEASE_RANGE.end()))
     }
 }
 
@@ -306,11 +306,11 @@ mod tests {
 
     fn place(words: &str) -> Result<(String, u16, usize), String> {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        parse_place(&words).map(|(place, rest)| (place.host, place.port, rest.len()))
+        parse_host_port(&words).map(|(place, rest)| (place.host, place.port, rest.len()))
     }
 
     #[test]
-    fn all_spellings_of_an_address_are_taken() {
+    fn all_address_forms_are_parsed() {
         assert_eq!(place("5011"), Ok(("127.0.0.1".to_owned(), 5011, 0)));
         assert_eq!(place("10.0.0.1 5011"), Ok(("10.0.0.1".to_owned(), 5011, 0)));
         assert_eq!(place("10.0.0.1:5011 list.txt"), Ok(("10.0.0.1".to_owned(), 5011, 1)));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_address_is_named() {
+    fn invalid_address_errors_name_the_value() {
         assert_eq!(place("70000"), Err("port 70000 is not between 1 and 65535".to_owned()));
         assert_eq!(place("0"), Err("port 0 is not between 1 and 65535".to_owned()));
         assert_eq!(
@@ -351,7 +351,7 @@ mod tests {
     fn patience_is_an_alias_of_failure_timeout() {
         for flag in ["--failure-timeout", "--patience"] {
             let node = Node::try_parse_from(["node", flag, "2s"]).unwrap();
-            assert_eq!(node.args.patience(), Patience::new(Duration::from_secs(2)), "{flag}");
+            assert_eq!(node.args.timeouts(), Timeouts::new(Duration::from_secs(2)), "{flag}");
         }
     }
 

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use super::connection::ConnectionEvent;
 use super::stream::WriteHalf;
+use crate::fragment::{Fragment, split};
 use crate::limits::{MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
-use crate::pieces::{Piece, cut};
 use crate::{Address, Message, Wire, codec};
 
 /// The batch size of one write, and the backlog at which urgent frames overtake others.
@@ -27,8 +27,8 @@ const KEPT_BYTES: usize = 4 << 10;
 enum Out {
     Frames(Bytes),
     /// The fragments of a long message, queued together so that no other message's fragments come between them.
-    Pieces(Vec<Piece>),
-    Piece(Piece),
+    Fragments(Vec<Fragment>),
+    Fragment(Fragment),
     /// Frames that overtake the backlog.
     Urgent(Bytes),
     Mark,
@@ -69,7 +69,7 @@ pub struct Outbox {
     queue: mpsc::UnboundedSender<Out>,
     unwritten: Arc<Unwritten>,
     closing: Arc<Notify>,
-    cut: Arc<Notify>,
+    abort: Arc<Notify>,
     remote: Option<Address>,
     is_from_this_host: bool,
 }
@@ -88,11 +88,12 @@ impl Outbox {
     ) -> (Self, Lanes) {
         let (queue, sent) = mpsc::unbounded_channel();
         let unwritten = Arc::new(Unwritten::default());
-        let cut = Arc::new(Notify::new());
+        let abort = Arc::new(Notify::new());
         let urgent = VecDeque::new();
         let others = VecDeque::new();
-        let lanes = Lanes { sent, urgent, others, unwritten: Arc::clone(&unwritten), cut: Arc::clone(&cut) };
-        (Outbox { queue, unwritten, closing, cut, remote, is_from_this_host }, lanes)
+        let lanes =
+            Lanes { sent, urgent, others, unwritten: Arc::clone(&unwritten), abort: Arc::clone(&abort) };
+        (Outbox { queue, unwritten, closing, abort, remote, is_from_this_host }, lanes)
     }
 
     /// Returns the remote address, formatted for messages.
@@ -112,9 +113,9 @@ impl Outbox {
         if frames.is_empty() {
             return Ok(());
         }
-        if let Some(pieces) = cut(&frames) {
-            self.unwritten.add(pieces.len(), pieces.iter().map(Piece::bytes).sum())?;
-            let _ = self.queue.send(Out::Pieces(pieces));
+        if let Some(fragments) = split(&frames) {
+            self.unwritten.add(fragments.len(), fragments.iter().map(Fragment::bytes).sum())?;
+            let _ = self.queue.send(Out::Fragments(fragments));
             return Ok(());
         }
         // With a small backlog, even urgent frames keep their order.
@@ -130,13 +131,13 @@ impl Outbox {
     }
 
     /// Returns whether at least `bytes` are queued, or an equal share of the frame limit.
-    pub fn has_waiting(&self, bytes: usize) -> bool {
+    pub fn has_backlog(&self, bytes: usize) -> bool {
         let frames = bytes * (OUTBOX_FRAMES_MAX / 1_024) / (OUTBOX_BYTES_MAX / 1_024);
         self.unwritten() >= bytes || self.unwritten.frames.load(Ordering::Relaxed) >= frames
     }
 
     /// Encodes `message` from the sender `me` for `wire`, and queues it.
-    pub fn say(&self, message: &Message, wire: Wire, me: Address) -> Result<(), Overflow> {
+    pub fn send_message(&self, message: &Message, wire: Wire, me: Address) -> Result<(), Overflow> {
         let frames = codec::encode(message, wire, me);
         if wire == Wire::Native && frames.len() > MESSAGE_BYTES_MAX {
             // The receiver would close the connection. The limits on views and content should prevent this.
@@ -166,8 +167,8 @@ impl Outbox {
     }
 
     /// Closes the connection at once, and discards the queued frames.
-    pub fn cut(&self) {
-        self.cut.notify_one();
+    pub fn abort(&self) {
+        self.abort.notify_one();
         self.closing.notify_one();
     }
 }
@@ -190,7 +191,7 @@ pub(super) struct Lanes {
     urgent: VecDeque<Bytes>,
     others: VecDeque<Out>,
     unwritten: Arc<Unwritten>,
-    cut: Arc<Notify>,
+    abort: Arc<Notify>,
 }
 
 impl Lanes {
@@ -200,8 +201,8 @@ impl Lanes {
             return Some(next);
         }
         match self.sent.recv().await? {
-            Out::Pieces(pieces) => {
-                self.others.extend(pieces.into_iter().map(Out::Piece));
+            Out::Fragments(fragments) => {
+                self.others.extend(fragments.into_iter().map(Out::Fragment));
                 self.others.pop_front()
             }
             out => Some(out),
@@ -214,7 +215,7 @@ impl Lanes {
         while let Ok(out) = self.sent.try_recv() {
             match out {
                 Out::Urgent(frames) => self.urgent.push_back(frames),
-                Out::Pieces(pieces) => self.others.extend(pieces.into_iter().map(Out::Piece)),
+                Out::Fragments(fragments) => self.others.extend(fragments.into_iter().map(Out::Fragment)),
                 other => self.others.push_back(other),
             }
         }
@@ -229,10 +230,10 @@ pub(super) async fn write<K: Copy>(
     lanes: Lanes,
     inbox: mpsc::Sender<(K, ConnectionEvent)>,
 ) {
-    let cut = Arc::clone(&lanes.cut);
+    let abort = Arc::clone(&lanes.abort);
     tokio::select! {
         () = write_all(key, write, lanes, inbox) => {}
-        () = cut.notified() => {}
+        () = abort.notified() => {}
     }
 }
 
@@ -254,12 +255,12 @@ async fn write_all<K: Copy>(
                     gathered.extend_from_slice(&more);
                     frames += 1;
                 }
-                Out::Piece(Piece { head, part }) => {
+                Out::Fragment(Fragment { head, part }) => {
                     gathered.extend_from_slice(&head);
                     gathered.extend_from_slice(&part);
                     frames += 1;
                 }
-                Out::Pieces(_) => unreachable!("`Lanes` yields fragments one by one"),
+                Out::Fragments(_) => unreachable!("`Lanes` yields fragments one by one"),
                 Out::Mark => marked = true,
                 Out::Finish(it) => end = Some(it),
             }

@@ -10,37 +10,38 @@ use tokio::time::timeout;
 
 use super::tcp::{self, TcpStream};
 use crate::message::{CloseReason, Registration, SessionMessage};
-use crate::{Address, Message, Refusal, Why, Wire, codec};
+use crate::{Address, Message, RejectReason, Rejection, Wire, codec};
 
 /// The first byte of a TLS handshake. No frame length begins with it.
-const TLS_BEGINS: u8 = 0x16;
+const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// The size of a frame's length prefix. The next byte identifies the encoding.
 const FRAME_HEAD: usize = 4;
 
 /// How long a rejected client has to read the error.
-const READS_WITHIN: Duration = Duration::from_millis(500);
+const LINGER: Duration = Duration::from_millis(500);
 
-const CLOSED: &str = "this cluster is secure and requires TLS; use the seed list that has the seeds' keys";
+const TLS_REQUIRED: &str =
+    "this cluster is secure and requires TLS; use the seed list that has the seeds' keys";
 
 /// Returns the connection if it begins with TLS. Otherwise sends the client an error and fails.
-pub(super) async fn turn_away_plain(mut stream: TcpStream) -> io::Result<TcpStream> {
+pub(super) async fn reject_plaintext(mut stream: TcpStream) -> io::Result<TcpStream> {
     let mut first = [0; FRAME_HEAD + 1];
     let count = tcp::peek(&mut stream, &mut first).await?;
-    if count == 0 || first[0] == TLS_BEGINS {
+    if count == 0 || first[0] == TLS_FIRST_BYTE {
         return Ok(stream);
     }
     let (message, wire) = match first[..count].get(FRAME_HEAD) {
         Some(b'{') => {
-            let refusal = Refusal::new(Why::BadRequest, CLOSED);
-            (Message::Session(SessionMessage::Registered(Registration::Refused(refusal))), Wire::Json)
+            let rejection = Rejection::new(RejectReason::BadRequest, TLS_REQUIRED);
+            (Message::Session(SessionMessage::Registered(Registration::Rejected(rejection))), Wire::Json)
         }
-        Some(_) | None => (Message::Close(CloseReason::Refused(CLOSED.to_owned())), Wire::Native),
+        Some(_) | None => (Message::Close(CloseReason::Rejected(TLS_REQUIRED.to_owned())), Wire::Native),
     };
     let here = Address::from(stream.local_addr()?);
     stream.write_all(&codec::encode(&message, wire, here)).await?;
     stream.shutdown().await?;
     // Drain the input, because closing with unread data resets the connection and discards the error.
-    let _ = timeout(READS_WITHIN, copy(&mut stream, &mut sink())).await;
-    Err(io::Error::other(CLOSED))
+    let _ = timeout(LINGER, copy(&mut stream, &mut sink())).await;
+    Err(io::Error::other(TLS_REQUIRED))
 }

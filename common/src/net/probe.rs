@@ -17,8 +17,8 @@ use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::auth::{Authenticator, Identity};
 use super::connection::is_hang_up;
-use super::guard::{Guard, Whom};
 use super::icmp::Pinger;
 use super::platform::is_own_shortage;
 use super::stream::Stream;
@@ -26,13 +26,13 @@ use super::tcp::connect;
 use crate::clock::Clock;
 use crate::codec::{self, Decoded};
 use crate::frame::Frames;
-use crate::{Address, Finding, HostEvidence, Instant, Life, Message, ProbeOrder};
+use crate::{Address, Finding, HostEvidence, Instant, Message, ProbeOrder, RunId};
 
 /// The delay before the ICMP ping. A refusal within this time already shows that the host is up.
 const ICMP_AFTER: Duration = Duration::from_millis(5);
 
 /// The timer delay at which this process counts as stalled or starved.
-const LATE: Duration = Duration::from_millis(100);
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// The nonce of the ping. It can be constant, because each attempt has its own connection.
 const NONCE: u64 = 7;
@@ -42,23 +42,23 @@ const NONCE: u64 = 7;
 pub struct Prober {
     me: Address,
     icmp: Arc<Pinger>,
-    guard: Guard,
+    auth: Authenticator,
 }
 
 /// The outcome of one connection of a probe.
 enum Attempt {
-    Answered(Option<Life>),
+    Answered(Option<RunId>),
     Refused,
     /// The connection closed without an answer. The process may just have been killed, so the probe retries at once.
     Closed,
-    OwnShortage,
-    Nothing,
+    LocalShortage,
+    Failed,
 }
 
 impl Prober {
     /// Creates a prober that sends its pings as `me`.
-    pub fn new(me: Address, icmp: Arc<Pinger>, guard: Guard) -> Self {
-        Prober { me, icmp, guard }
+    pub fn new(me: Address, icmp: Arc<Pinger>, auth: Authenticator) -> Self {
+        Prober { me, icmp, auth }
     }
 
     /// Executes `order`, and returns the finding and the result of the concurrent ICMP ping.
@@ -66,20 +66,20 @@ impl Prober {
         let icmp = async {
             sleep(ICMP_AFTER).await;
             // The ping must time out before the probe does, or its silence would not be reported.
-            let patience = order.open_within.saturating_sub(ICMP_AFTER * 4);
-            self.icmp.ping(order.address.ip(), patience).await
+            let icmp_timeout = order.connect_timeout.saturating_sub(ICMP_AFTER * 4);
+            self.icmp.ping(order.address.ip(), icmp_timeout).await
         };
         let shortages = AtomicU32::new(0);
         let opened = Arc::new(OpenConnections::default());
         let silence = async {
             // If the timer fired late, this node may not have processed the events that arrived meanwhile.
-            let in_time = punctually(order.open_within).await;
+            let in_time = sleep_on_time(order.connect_timeout).await;
             if in_time && !opened.ever.load(Ordering::Relaxed) {
                 return Finding::Silent;
             }
-            let rest = order.patience.saturating_sub(order.open_within);
+            let rest = order.timeout.saturating_sub(order.connect_timeout);
             // Without a second wait, the first one's lateness stands.
-            let in_time = if rest.is_zero() { in_time } else { punctually(rest).await };
+            let in_time = if rest.is_zero() { in_time } else { sleep_on_time(rest).await };
             if in_time { Finding::Silent } else { Finding::CannotProbe }
         };
         let probe = async {
@@ -95,14 +95,14 @@ impl Prober {
         };
         tokio::pin!(icmp, probe);
         let mut host = HostEvidence::Unknown;
-        let mut asked = true;
+        let mut icmp_pending = true;
         loop {
             tokio::select! {
                 biased;
                 finding = &mut probe => return (finding, host),
-                evidence = &mut icmp, if asked => {
+                evidence = &mut icmp, if icmp_pending => {
                     host = evidence;
-                    asked = false;
+                    icmp_pending = false;
                 }
             }
         }
@@ -119,13 +119,13 @@ impl Prober {
         opened: &Arc<OpenConnections>,
     ) -> Finding {
         let clock = Clock::start();
-        let mut opens_at = order.opens_at().into_iter().peekable();
+        let mut opens_at = order.connect_schedule().into_iter().peekable();
         let mut running = JoinSet::new();
         let mut begun = 0;
         while opens_at.next().is_some() {
             if opened.now.load(Ordering::Relaxed) < order.open_at_once() {
                 begun += 1;
-                running.spawn(attempt(order, self.me, self.guard.clone(), Arc::clone(opened)));
+                running.spawn(attempt(order, self.me, self.auth.clone(), Arc::clone(opened)));
             }
             let next = opens_at.peek().copied();
             let pause = sleep(next.unwrap_or_default().saturating_sub(clock.now().since(Instant::START)));
@@ -133,25 +133,25 @@ impl Prober {
             loop {
                 let ended = tokio::select! {
                     biased;
-                    Some(ended) = running.join_next() => ended.unwrap_or(Attempt::Nothing),
+                    Some(ended) = running.join_next() => ended.unwrap_or(Attempt::Failed),
                     () = &mut pause, if next.is_some() => break,
                     // The last connection has started, and all attempts have ended.
                     else => break,
                 };
                 match ended {
-                    Attempt::Answered(life) if life.unwrap_or(Life::NONE) == order.life => {
+                    Attempt::Answered(run_id) if run_id.unwrap_or(RunId::NONE) == order.run_id => {
                         return Finding::Alive;
                     }
-                    Attempt::Answered(life) => return Finding::OtherLife(life.unwrap_or(Life::NONE)),
+                    Attempt::Answered(run_id) => return Finding::OtherLife(run_id.unwrap_or(RunId::NONE)),
                     Attempt::Refused => return Finding::Refused,
-                    Attempt::OwnShortage => {
+                    Attempt::LocalShortage => {
                         let all_short = shortages.fetch_add(1, Ordering::Relaxed) + 1 == begun;
                         if all_short && next.is_none() {
                             return Finding::CannotProbe;
                         }
                     }
                     Attempt::Closed if next.is_some() => break,
-                    Attempt::Closed | Attempt::Nothing => {}
+                    Attempt::Closed | Attempt::Failed => {}
                 }
             }
         }
@@ -168,7 +168,7 @@ struct OpenConnections {
 
 impl OpenConnections {
     /// Counts a connection as open until the returned guard is dropped.
-    fn one(&self) -> impl Drop {
+    fn track(&self) -> impl Drop {
         self.ever.store(true, Ordering::Relaxed);
         self.now.fetch_add(1, Ordering::Relaxed);
         Open(self)
@@ -184,45 +184,50 @@ impl Drop for Open<'_> {
 }
 
 /// Sleeps for `time`, and returns whether the timer fired on time.
-async fn punctually(time: Duration) -> bool {
+async fn sleep_on_time(time: Duration) -> bool {
     let clock = Clock::start();
     sleep(time).await;
-    clock.now() < Instant::START + time + LATE
+    clock.now() < Instant::START + time + STALL_THRESHOLD
 }
 
-async fn attempt(order: ProbeOrder, me: Address, guard: Guard, opened: Arc<OpenConnections>) -> Attempt {
-    match ask(order, me, &guard, &opened).await {
-        Ok(Some(life)) => Attempt::Answered(life),
+async fn attempt(
+    order: ProbeOrder,
+    me: Address,
+    auth: Authenticator,
+    opened: Arc<OpenConnections>,
+) -> Attempt {
+    match ping(order, me, &auth, &opened).await {
+        Ok(Some(run_id)) => Attempt::Answered(run_id),
         Ok(None) => Attempt::Closed,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Attempt::Refused,
-        Err(error) if is_own_shortage(&error) => Attempt::OwnShortage,
+        Err(error) if is_own_shortage(&error) => Attempt::LocalShortage,
         Err(error) if is_hang_up(&error) => Attempt::Closed,
-        Err(_) => Attempt::Nothing,
+        Err(_) => Attempt::Failed,
     }
 }
 
 /// Connects, pings, and returns the run ID in the `Pong`. Returns `None` if the connection ends first.
-async fn ask(
+async fn ping(
     order: ProbeOrder,
     me: Address,
-    guard: &Guard,
+    auth: &Authenticator,
     opened: &OpenConnections,
-) -> io::Result<Option<Option<Life>>> {
+) -> io::Result<Option<Option<RunId>>> {
     let stream = connect(order.address.socket()).await?;
-    let _open = opened.one();
+    let _open = opened.track();
     stream.set_nodelay(true)?;
-    let mut stream = guard.dialled(stream, Whom::Anybody(order.wire)).await?;
+    let mut stream = auth.secure_outbound(stream, Identity::Any(order.wire)).await?;
     // In a secure cluster, the TLS key determines the run ID, whatever the `Pong` claims.
-    let proven = stream.remote().map(|key| key.life(order.address));
-    if proven.is_some_and(|life| life != order.life) {
+    let proven = stream.remote().map(|key| key.run_id(order.address));
+    if proven.is_some_and(|run_id| run_id != order.run_id) {
         return Ok(Some(proven));
     }
-    stream.say(&Message::Ping { nonce: NONCE }, order.wire, me).await?;
+    stream.send_message(&Message::Ping { nonce: NONCE }, order.wire, me).await?;
     let pong = read_message(&mut stream, |message| match message {
-        Message::Pong { life, nonce: NONCE | 0, .. } => Some(life),
+        Message::Pong { run_id, nonce: NONCE | 0, .. } => Some(run_id),
         _ => None,
     });
-    Ok(pong.await?.map(|said| proven.or(said)))
+    Ok(pong.await?.map(|claimed| proven.or(claimed)))
 }
 
 /// Reads until `wanted` extracts a value from a message. Returns `None` if the connection ends or decoding fails.

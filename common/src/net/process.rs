@@ -18,7 +18,7 @@ pub fn exit(name: &str, result: Result<(), Failure>) -> ExitCode {
         Failure::Usage(_) => 2,
         Failure::Running(_) => 1,
     };
-    diagnostics::say(&format!("{name}: {failure}"));
+    diagnostics::print_line(&format!("{name}: {failure}"));
     diagnostics::close();
     ExitCode::from(code)
 }

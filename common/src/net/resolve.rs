@@ -10,12 +10,12 @@ use tokio::time::timeout;
 use crate::Address;
 
 /// The timeout of one lookup.
-const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(3);
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The maximum number of concurrent lookups. An unanswered lookup holds its thread until the system gives up.
-const LOOK_UPS_MAX: usize = 32;
+const LOOKUPS_MAX: usize = 32;
 
-static LOOK_UPS: Semaphore = Semaphore::const_new(LOOK_UPS_MAX);
+static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
 /// Resolves `host`, an IP address or a name, to its first address. A node listens at this address.
 pub async fn resolve(host: &str, port: u16) -> Result<Address, String> {
@@ -27,8 +27,8 @@ pub async fn resolve_all(host: &str, port: u16) -> Result<Vec<Address>, String> 
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![Address::new(ip, port)]);
     }
-    let silent = || format!("{host}: DNS lookup timed out after {LOOK_UP_TIME_MAX:?}");
-    let found = timeout(LOOK_UP_TIME_MAX, look_up(host, port)).await.map_err(|_| silent())?;
+    let timed_out = || format!("{host}: DNS lookup timed out after {LOOKUP_TIME_MAX:?}");
+    let found = timeout(LOOKUP_TIME_MAX, look_up(host, port)).await.map_err(|_| timed_out())?;
     let mut addresses = found.map_err(|error| format!("{host}: {error}"))?;
     addresses.sort();
     addresses.dedup();
@@ -40,7 +40,7 @@ pub async fn resolve_all(host: &str, port: u16) -> Result<Vec<Address>, String> 
 
 /// Looks up `host` on a detached thread, so that a slow lookup does not delay the exit of the process.
 async fn look_up(host: &str, port: u16) -> io::Result<Vec<Address>> {
-    let permit = LOOK_UPS.acquire().await.map_err(io::Error::other)?;
+    let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
     let (reply, found) = oneshot::channel();
     let host = host.to_owned();
     std::thread::Builder::new().name("look-up".to_owned()).spawn(move || {

@@ -25,13 +25,13 @@ const WRITE_AT_BYTES: usize = 64 << 10;
 const GATHER: Duration = Duration::from_millis(5);
 
 /// The interval at which an idle sink retries writing its count of dropped lines.
-const TELL_LOST_EVERY: Duration = Duration::from_secs(1);
+const REPORT_LOST_EVERY: Duration = Duration::from_secs(1);
 
 /// The duration after which a write counts as hung.
 const HANGS_AFTER: Duration = Duration::from_secs(1);
 
 /// The reason reported for a sink that is blocked without a write error.
-const STANDS_STILL: &str = "the reader or the disk is stalled";
+const STALLED: &str = "the reader or the disk is stalled";
 
 /// How long `close` waits for the remaining lines to reach a pipe or a terminal.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -92,7 +92,7 @@ pub(super) struct LineSink {
     wake: Alarm,
     done: Condvar,
     /// Whether the sink logs its own problems as diagnostics. This is false for the diagnostics sink itself.
-    is_said: bool,
+    logs_problems: bool,
 }
 
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl SinkState {
         match self.buffer.len() {
             _ if self.closed => Some(Duration::ZERO),
             // Retry writing the count of dropped lines, even if no new line arrives.
-            0 => (self.lost > 0).then_some(TELL_LOST_EVERY),
+            0 => (self.lost > 0).then_some(REPORT_LOST_EVERY),
             WRITE_AT_BYTES.. => Some(Duration::ZERO),
             _ => Some(GATHER),
         }
@@ -128,13 +128,19 @@ impl LineSink {
     pub(super) fn start(
         name: String,
         (file, path): (File, Option<PathBuf>),
-        is_said: bool,
+        logs_problems: bool,
         lost_line: impl Fn(u64) -> String + Send + 'static,
     ) -> io::Result<Arc<Self>> {
         let wake = Alarm::new()?;
         let done = Condvar::new();
-        let sink =
-            Arc::new(LineSink { name, path, state: Mutex::new(SinkState::default()), wake, done, is_said });
+        let sink = Arc::new(LineSink {
+            name,
+            path,
+            state: Mutex::new(SinkState::default()),
+            wake,
+            done,
+            logs_problems,
+        });
         let writer = Arc::clone(&sink);
         std::thread::Builder::new().name("sink".to_owned()).spawn(move || writer.run(file, lost_line))?;
         Ok(sink)
@@ -146,16 +152,16 @@ impl LineSink {
     }
 
     /// Queues `text` for writing, or drops it if the buffer is full.
-    pub(super) fn take(&self, text: &[u8]) {
+    pub(super) fn push(&self, text: &[u8]) {
         let mut state = self.lock();
         if state.finished {
             return;
         }
         if state.buffer.len() + text.len() > BUFFER_BYTES_MAX {
             state.lost += 1;
-            let is_first = state.blocked.replace(STANDS_STILL.to_owned()).is_none();
+            let is_first = state.blocked.replace(STALLED.to_owned()).is_none();
             drop(state);
-            if is_first && self.is_said {
+            if is_first && self.logs_problems {
                 tracing::warn!("{}: the write buffer is full; dropping log lines", self.name);
             }
             return;
@@ -176,18 +182,19 @@ impl LineSink {
             state.seen.get_or_insert(now);
         }
         let hangs = state.seen.is_some_and(|since| now.since(since) >= HANGS_AFTER);
-        let why = state.blocked.clone().or(hangs.then(|| STANDS_STILL.to_owned()));
-        (format!("cannot write to {}", self.name), why.filter(|_| !state.finished))
+        let reason = state.blocked.clone().or(hangs.then(|| STALLED.to_owned()));
+        (format!("cannot write to {}", self.name), reason.filter(|_| !state.finished))
     }
 
     fn run(&self, file: File, lost_line: impl Fn(u64) -> String) {
         let mut target = LineFile { file, is_torn: false };
         let mut reopened = REOPENED.load(Ordering::Relaxed);
         while let Some((buffer, lost)) = self.next() {
-            let wished = REOPENED.load(Ordering::Relaxed);
-            if let (Some(path), true) = (&self.path, std::mem::replace(&mut reopened, wished) != wished) {
+            let requested = REOPENED.load(Ordering::Relaxed);
+            if let (Some(path), true) = (&self.path, std::mem::replace(&mut reopened, requested) != requested)
+            {
                 match open_append(path) {
-                    Ok(anew) => target.file = anew,
+                    Ok(new_file) => target.file = new_file,
                     // Keep writing to the rotated file.
                     Err(error) => tracing::warn!("{}: cannot reopen the log file: {error}", self.name),
                 }
@@ -197,10 +204,10 @@ impl LineSink {
                 result = target.write(lost_line(lost).as_bytes()).map_err(|(_, error)| (lost, error));
             }
             match result {
-                Ok(()) => self.took_it(),
+                Ok(()) => self.record_success(),
                 // A closed pipe ends the sink. Any other error drops only this batch.
                 Err((_, error)) if error.kind() == io::ErrorKind::BrokenPipe => break,
-                Err((lost, error)) => self.lose(lost, &error),
+                Err((lost, error)) => self.record_loss(lost, &error),
             }
         }
         self.lock().finished = true;
@@ -232,7 +239,7 @@ impl LineSink {
     }
 
     /// Records a successful write. The sink is no longer blocked, unless it dropped more lines meanwhile.
-    fn took_it(&self) {
+    fn record_success(&self) {
         let mut state = self.lock();
         if state.lost == 0 {
             state.blocked = None;
@@ -240,12 +247,12 @@ impl LineSink {
     }
 
     /// Records that a write error, such as a full disk, dropped `lost` lines.
-    fn lose(&self, lost: u64, error: &io::Error) {
+    fn record_loss(&self, lost: u64, error: &io::Error) {
         let mut state = self.lock();
         state.lost += lost;
         let is_first = state.blocked.replace(error.to_string()).is_none();
         drop(state);
-        if is_first && self.is_said {
+        if is_first && self.logs_problems {
             tracing::warn!("{}: {error}; dropped {lost} log lines", self.name);
         }
     }
@@ -291,23 +298,23 @@ mod tests {
 
     /// A blocked destination must neither block the node nor drop lines silently.
     #[test]
-    fn a_reader_that_stands_still_loses_lines_which_are_counted_later() {
+    fn stalled_reader_drops_and_counts_lines() {
         let (mut reader, sink) = pipe();
         let line = format!("{}\n", "x".repeat(1023));
         // This exceeds the pipe's capacity. Once one byte has arrived, the thread is blocked in this write.
-        sink.take(format!("{}\n", "-".repeat(2 << 20)).as_bytes());
+        sink.push(format!("{}\n", "-".repeat(2 << 20)).as_bytes());
         io::Read::read_exact(&mut reader, &mut [0]).unwrap();
         let lines = 2 * BUFFER_BYTES_MAX / line.len();
-        (0..lines).for_each(|_| sink.take(line.as_bytes()));
+        (0..lines).for_each(|_| sink.push(line.as_bytes()));
         assert!(sink.lock().lost > 0, "a full buffer and pipe must drop lines");
-        let (what, why) = sink.blockage(Instant::START);
-        assert_eq!((what.as_str(), why.is_some()), ("cannot write to a pipe", true), "{why:?}");
+        let (subject, reason) = sink.blockage(Instant::START);
+        assert_eq!((subject.as_str(), reason.is_some()), ("cannot write to a pipe", true), "{reason:?}");
         let reading = std::thread::spawn(move || {
             let mut text = String::new();
             io::Read::read_to_string(&mut reader, &mut text).unwrap();
             text
         });
-        sink.take(b"the last\n");
+        sink.push(b"the last\n");
         sink.close();
         let text = reading.join().unwrap();
         let kept = text.lines().filter(|line| line.starts_with('x')).count();
@@ -318,73 +325,73 @@ mod tests {
 
     /// Without the line feed, the next line, often the count of dropped lines, would be appended to the partial one.
     #[test]
-    fn a_half_written_line_is_ended_and_counts_as_lost() {
+    fn partial_line_is_terminated_and_counted() {
         // A full non-blocking socket accepts a partial write and then fails, like a full disk.
         let (mut reader, writer) = UnixStream::pair().unwrap();
         writer.set_nonblocking(true).unwrap();
         let sink = start(writer);
         let line = format!("{}\n", "x".repeat(1_008));
         let lines = 4_000;
-        (0..lines).for_each(|_| sink.take(line.as_bytes()));
-        let comes_true = |is: fn(&SinkState) -> bool| {
+        (0..lines).for_each(|_| sink.push(line.as_bytes()));
+        let wait_until = |is: fn(&SinkState) -> bool| {
             (0..10_000).any(|_| {
                 std::thread::park_timeout(Duration::from_millis(1));
                 is(&sink.lock())
             })
         };
-        assert!(comes_true(|state| state.lost > 0), "an unread socket must drop lines");
+        assert!(wait_until(|state| state.lost > 0), "an unread socket must drop lines");
         let reading = std::thread::spawn(move || {
             let mut text = String::new();
             io::Read::read_to_string(&mut reader, &mut text).unwrap();
             text
         });
-        assert!(comes_true(|state| state.blocked.is_none()), "the sink must recover once it is read");
+        assert!(wait_until(|state| state.blocked.is_none()), "the sink must recover once it is read");
         sink.close();
         let text = reading.join().unwrap();
         let (whole, others): (Vec<&str>, Vec<&str>) =
             text.lines().partition(|found| *found == line.trim_end());
-        let (halves, told): (Vec<&str>, Vec<&str>) =
+        let (halves, counts): (Vec<&str>, Vec<&str>) =
             others.into_iter().partition(|found| found.trim_start_matches('x').is_empty());
         let lost =
-            told.iter().map(|told| told.strip_prefix("LOST lines=").unwrap().parse::<usize>().unwrap());
+            counts.iter().map(|counts| counts.strip_prefix("LOST lines=").unwrap().parse::<usize>().unwrap());
         assert_eq!(whole.len() + lost.sum::<usize>(), lines);
         assert!(!halves.is_empty(), "no line was half written");
     }
 
     /// The warning comes long before the buffer is full.
     #[test]
-    fn a_write_that_hangs_is_told_and_that_it_is_done() {
+    fn hung_write_raises_and_clears_warning() {
         let (mut reader, sink) = pipe();
         // The simulated time runs 1,000 times faster than real time.
         let mut now = Instant::START;
-        let mut comes_true = |what: bool| {
+        let mut wait_until = |subject: bool| {
             (0..10_000).any(|_| {
                 std::thread::park_timeout(Duration::from_millis(1));
                 now = now + HANGS_AFTER;
-                sink.blockage(now).1.is_some() == what
+                sink.blockage(now).1.is_some() == subject
             })
         };
-        sink.take(&vec![b'x'; 256 << 10]);
+        sink.push(&vec![b'x'; 256 << 10]);
         assert_eq!(sink.blockage(Instant::START).1, None, "a new write does not count as hung");
-        assert!(comes_true(true), "the write must hang on a full pipe");
+        assert!(wait_until(true), "the write must hang on a full pipe");
         let reading =
             std::thread::spawn(move || io::Read::read_to_end(&mut reader, &mut Vec::new()).unwrap());
-        assert!(comes_true(false), "reading must clear the warning");
+        assert!(wait_until(false), "reading must clear the warning");
         sink.close();
         drop(sink);
         assert_eq!(reading.join().unwrap(), 256 << 10);
     }
 
     #[test]
-    fn a_closed_sink_takes_no_more_and_harms_nobody() {
+    fn closed_pipe_ends_sink_quietly() {
         let (reader, sink) = pipe();
         drop(reader);
-        sink.take(b"into the void\n");
+        sink.push(b"into the void\n");
         sink.close();
         let ending =
             sink.done.wait_timeout_while(sink.lock(), Duration::from_secs(30), |state| !state.finished);
         assert!(ending.unwrap().0.finished, "the sink's thread must end");
-        sink.take(b"and again\n");
+        sink.push(b"and again\n");
         sink.close();
     }
 }

@@ -12,22 +12,22 @@ use super::tcp::{self, TcpStream};
 use crate::{Address, Message, PublicKey, Wire, codec};
 
 #[cfg(feature = "tls")]
-type TlsStream = tokio_rustls::TlsStream<Beneath>;
+type TlsStream = tokio_rustls::TlsStream<DetachableTcp>;
 
 /// The TCP stream under TLS. It is `None` while the connection moves between runtimes.
 #[cfg(feature = "tls")]
 #[derive(Debug)]
-pub(super) struct Beneath(Option<TcpStream>);
+pub(super) struct DetachableTcp(Option<TcpStream>);
 
 #[cfg(feature = "tls")]
-impl From<TcpStream> for Beneath {
+impl From<TcpStream> for DetachableTcp {
     fn from(stream: TcpStream) -> Self {
-        Beneath(Some(stream))
+        DetachableTcp(Some(stream))
     }
 }
 
 #[cfg(feature = "tls")]
-impl Beneath {
+impl DetachableTcp {
     fn get(&self) -> io::Result<&TcpStream> {
         self.0.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
@@ -38,7 +38,7 @@ impl Beneath {
 }
 
 #[cfg(feature = "tls")]
-impl AsyncRead for Beneath {
+impl AsyncRead for DetachableTcp {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -49,7 +49,7 @@ impl AsyncRead for Beneath {
 }
 
 #[cfg(feature = "tls")]
-impl AsyncWrite for Beneath {
+impl AsyncWrite for DetachableTcp {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.pinned()?.poll_write(cx, bytes)
     }
@@ -139,13 +139,13 @@ impl Stream {
     }
 
     /// Writes `message` and flushes it, because TLS may buffer the data.
-    pub async fn say(&mut self, message: &Message, wire: Wire, me: Address) -> io::Result<()> {
+    pub async fn send_message(&mut self, message: &Message, wire: Wire, me: Address) -> io::Result<()> {
         self.write_all(&codec::encode(message, wire, me)).await?;
         self.flush().await
     }
 
     /// Makes the kernel close the connection if the remote end acknowledges nothing for `after`.
-    pub fn notice_vanishing(&self, after: Duration) {
+    pub fn enable_keepalive(&self, after: Duration) {
         if let Ok(stream) = self.tcp() {
             tcp::notice_vanishing(stream, after);
         }
@@ -176,8 +176,8 @@ impl ReadHalf {
             #[cfg(feature = "tls")]
             (ReadHalf::Secured(read), WriteHalf::Secured(write)) => {
                 let mut stream = Box::new(read.unsplit(write));
-                let beneath = tcp::detach(stream.get_mut().0.0.take()?).ok()?;
-                Some(Detached::Secured(stream, beneath))
+                let detached_tcp = tcp::detach(stream.get_mut().0.0.take()?).ok()?;
+                Some(Detached::Secured(stream, detached_tcp))
             }
             #[cfg(feature = "tls")]
             (ReadHalf::Plain(_), WriteHalf::Secured(_)) | (ReadHalf::Secured(_), WriteHalf::Plain(_)) => None,
@@ -191,8 +191,8 @@ impl Detached {
         let transport = match self {
             Detached::Plain(detached) => Transport::Plain(tcp::attach(detached)?),
             #[cfg(feature = "tls")]
-            Detached::Secured(mut stream, beneath) => {
-                *stream.get_mut().0 = tcp::attach(beneath)?.into();
+            Detached::Secured(mut stream, detached_tcp) => {
+                *stream.get_mut().0 = tcp::attach(detached_tcp)?.into();
                 Transport::Secured(stream)
             }
         };

@@ -13,27 +13,27 @@ use super::{Failure, diagnostics};
 
 /// Installs the subscriber.
 pub(super) fn init() -> Result<(), Failure> {
-    let wish = match env::var("RUST_LOG") {
-        Ok(wish) => wish,
+    let directives = match env::var("RUST_LOG") {
+        Ok(directives) => directives,
         Err(VarError::NotPresent) => String::new(),
         Err(error @ VarError::NotUnicode(_)) => {
             return Err(Failure::usage(format_args!("RUST_LOG: {error}")));
         }
     };
-    let filter = filter(&wish)?;
+    let filter = filter(&directives)?;
     diagnostics::open()?;
     // Module paths help only a reader who filters by them.
-    let written = tracing_subscriber::fmt::layer().with_target(!wish.is_empty()).with_writer(|| Stderr);
-    let _ = tracing_subscriber::registry().with(written).with(filter).try_init();
+    let layer = tracing_subscriber::fmt::layer().with_target(!directives.is_empty()).with_writer(|| Stderr);
+    let _ = tracing_subscriber::registry().with(layer).with(filter).try_init();
     Ok(())
 }
 
 /// Parses comma-separated `LEVEL` or `TARGET=LEVEL` directives. The default is warnings, except from openraft.
-fn filter(wish: &str) -> Result<Targets, Failure> {
-    let filter = if wish.is_empty() { "warn,openraft=off" } else { wish };
+fn filter(directives: &str) -> Result<Targets, Failure> {
+    let filter = if directives.is_empty() { "warn,openraft=off" } else { directives };
     // The released name of the integrations crate still selects it.
     let filter = filter.replace("coterie_outlets", "coterie_integrations");
-    filter.parse().map_err(|error| Failure::usage(format_args!("RUST_LOG={wish:?}: {error}")))
+    filter.parse().map_err(|error| Failure::usage(format_args!("RUST_LOG={directives:?}: {error}")))
 }
 
 /// A writer that passes each line to the diagnostics sink.
@@ -41,7 +41,7 @@ struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        diagnostics::take(text);
+        diagnostics::write(text);
         Ok(text.len())
     }
 
@@ -57,14 +57,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn diagnostics_are_warnings_unless_somebody_wishes_others() {
-        let usual = filter("").unwrap();
-        assert!(usual.would_enable("coterie_seed", &Level::WARN));
-        assert!(!usual.would_enable("coterie_seed", &Level::INFO));
-        assert!(!usual.would_enable("openraft::core", &Level::ERROR));
-        let wished = filter("info,coterie_peer=debug").unwrap();
-        assert!(wished.would_enable("openraft::core", &Level::INFO));
-        assert!(wished.would_enable("coterie_peer::shell", &Level::DEBUG));
+    fn filter_defaults_to_warnings() {
+        let default_filter = filter("").unwrap();
+        assert!(default_filter.would_enable("coterie_seed", &Level::WARN));
+        assert!(!default_filter.would_enable("coterie_seed", &Level::INFO));
+        assert!(!default_filter.would_enable("openraft::core", &Level::ERROR));
+        let custom = filter("info,coterie_peer=debug").unwrap();
+        assert!(custom.would_enable("openraft::core", &Level::INFO));
+        assert!(custom.would_enable("coterie_peer::shell", &Level::DEBUG));
     }
 
     #[test]
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_filter_is_named() {
+    fn invalid_filter_is_a_usage_error() {
         let failure = filter("warn,openraft=loud").unwrap_err();
         assert!(matches!(failure, Failure::Usage(_)));
         assert!(failure.to_string().starts_with("RUST_LOG=\"warn,openraft=loud\": "), "{failure}");

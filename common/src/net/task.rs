@@ -52,13 +52,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_reports_as_well() {
+    async fn panicking_task_still_reports() {
         let (to, mut reports) = mpsc::channel(4);
         report(to.clone(), async { "done".to_owned() }, |_| "otherwise".to_owned());
         assert_eq!(reports.recv().await.as_deref(), Some("done"));
-        report(to.clone(), async { panic!("no thread") }, |why| format!("otherwise: {why}"));
-        let said = reports.recv().await.unwrap_or_default();
-        assert!(said.starts_with("otherwise: ") && said.contains("no thread"), "{said}");
+        report(to.clone(), async { panic!("no thread") }, |reason| format!("otherwise: {reason}"));
+        let message = reports.recv().await.unwrap_or_default();
+        assert!(message.starts_with("otherwise: ") && message.contains("no thread"), "{message}");
         report(to, std::future::pending(), |_| "otherwise".to_owned()).abort();
         assert_eq!(reports.recv().await, None, "an aborted task sends nothing");
     }

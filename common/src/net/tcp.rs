@@ -28,23 +28,23 @@ pub use turmoil::net::{
 };
 
 /// The time without an acknowledgement after which the kernel closes a connection.
-pub const VANISHED_AFTER: Duration = Duration::from_secs(15);
+pub const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to retry binding an address that the previous process, or its child, still holds.
 const IN_USE_MAX: Duration = Duration::from_secs(1);
 
 /// The interval between those retries.
-const TRIED_EVERY: Duration = Duration::from_millis(20);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listens at `address`, and retries for up to a second while the address is in use.
-pub async fn bind_soon(address: SocketAddr) -> io::Result<Bound> {
+pub async fn bind_with_retry(address: SocketAddr) -> io::Result<Bound> {
     let clock = Clock::start();
     loop {
         match bind(address) {
             Err(error)
                 if error.kind() == io::ErrorKind::AddrInUse && clock.now() < Instant::START + IN_USE_MAX =>
             {
-                sleep(TRIED_EVERY).await;
+                sleep(BIND_RETRY_INTERVAL).await;
             }
             bound => return bound,
         }
@@ -58,7 +58,7 @@ pub(super) async fn peek(stream: &mut TcpStream, into: &mut [u8]) -> io::Result<
 }
 
 /// Returns the address at which this host reaches its own `listener`. A wildcard address becomes the loopback address.
-pub fn from_here(listener: SocketAddr) -> SocketAddr {
+pub fn local_dial_address(listener: SocketAddr) -> SocketAddr {
     let ip = match listener.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -76,7 +76,7 @@ mod real {
     use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-    use crate::net::platform::{give_up_unacknowledged, limit_segments};
+    use crate::net::platform::{limit_segments, set_ack_timeout};
 
     /// The listen backlog. It holds 1,000 simultaneous connections with a margin.
     const BACKLOG: i32 = 4_096;
@@ -84,9 +84,9 @@ mod real {
     /// The idle time before the first keepalive probe. Up to 12 probes follow, one second apart.
     ///
     /// At 20% loss in each direction, three probes in a row fail once in 20 times (0.36^3), and 12 once in 200,000.
-    const ASK_AFTER: Duration = Duration::from_secs(3);
-    const ASKS: u32 = 12;
-    const ASK_EVERY: Duration = Duration::from_secs(1);
+    const KEEPALIVE_IDLE: Duration = Duration::from_secs(3);
+    const KEEPALIVE_PROBES: u32 = 12;
+    const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
     /// The maximum TCP segment size: the 1,280 bytes that every IPv6 path and almost every IPv4 path carries, minus
     /// headers.
@@ -140,10 +140,13 @@ mod real {
     /// `after`.
     pub fn notice_vanishing(stream: &TcpStream, after: Duration) {
         let socket = SockRef::from(stream);
-        let keepalive = TcpKeepalive::new().with_time(ASK_AFTER).with_interval(ASK_EVERY).with_retries(ASKS);
+        let keepalive = TcpKeepalive::new()
+            .with_time(KEEPALIVE_IDLE)
+            .with_interval(KEEPALIVE_INTERVAL)
+            .with_retries(KEEPALIVE_PROBES);
         // The socket works without this option. It only detects a dead connection later.
         let _ = socket.set_tcp_keepalive(&keepalive);
-        give_up_unacknowledged(&socket, after);
+        set_ack_timeout(&socket, after);
     }
 }
 

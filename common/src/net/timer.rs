@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::platform::TaskAlarm;
 use crate::Instant;
-use crate::clock::{Clock, IS_THE_KERNELS};
+use crate::clock::{Clock, IS_SYSTEM_TIME};
 
 /// Whether a node in this process has the kernel timer. Only one gets it, because thousands of nodes in one process
 /// have no spare descriptors and share their wake-ups anyway.
@@ -29,7 +29,7 @@ pub struct Timer {
 impl Timer {
     /// Creates a timer for `clock` on the current runtime.
     pub fn new(clock: Clock) -> Self {
-        let is_first = IS_THE_KERNELS && !IS_TAKEN.swap(true, Ordering::Relaxed);
+        let is_first = IS_SYSTEM_TIME && !IS_TAKEN.swap(true, Ordering::Relaxed);
         Timer { clock, alarm: is_first.then(TaskAlarm::new).and_then(Result::ok), set_for: None }
     }
 
@@ -68,13 +68,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_deadline_that_was_given_up_neither_ends_the_next_nor_hides_it() {
+    async fn cancelled_deadline_does_not_affect_next() {
         let clock = Clock::start();
         drop(Timer::new(clock));
         let mut timer = Timer::new(clock);
         assert_eq!(timer.alarm.is_some(), cfg!(target_os = "linux"), "dropping a timer releases the alarm");
-        for given_up in [clock.now() + 2 * FAR, Instant::NEVER] {
-            let _ = timeout(Duration::ZERO, timer.until(given_up)).await;
+        for cancelled in [clock.now() + 2 * FAR, Instant::NEVER] {
+            let _ = timeout(Duration::ZERO, timer.until(cancelled)).await;
             sleep(3 * FAR).await;
             let deadline = clock.now() + 2 * FAR;
             tokio::select! {

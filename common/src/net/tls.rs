@@ -25,8 +25,8 @@ use rustls::{
 };
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
-use super::certificate::{certificate, key_in, written};
-use super::stream::Beneath;
+use super::certificate::{certificate, encode_raw_key, find_key};
+use super::stream::DetachableTcp;
 use super::tcp::TcpStream;
 use crate::clock::entropy;
 use crate::codec::{from_bytes, to_bytes};
@@ -37,9 +37,9 @@ use crate::{KeyChange, PublicKey, SecretKey, SeedKey, Signature, Wire};
 pub(super) struct Tls {
     /// The public key.
     pub(super) key: PublicKey,
-    with_nodes: Configs,
+    native: Configs,
     /// The configurations for JSON clients.
-    with_programs: Configs,
+    json: Configs,
 }
 
 #[derive(Clone, Debug)]
@@ -50,56 +50,56 @@ struct Configs {
 
 impl Tls {
     /// Creates configurations that present `key` and its rotation history.
-    pub(super) fn of(key: &SeedKey) -> Result<Self, Error> {
+    pub(super) fn new(key: &SeedKey) -> Result<Self, Error> {
         let SeedKey { secret, changes } = key;
-        let own = |shown: Vec<Vec<u8>>| {
-            let shown = shown.into_iter().map(CertificateDer::from).collect();
-            Arc::new(CertifiedKey::new(shown, Arc::new(OwnKey(secret.clone()))))
+        let own = |presented: Vec<Vec<u8>>| {
+            let presented = presented.into_iter().map(CertificateDer::from).collect();
+            Arc::new(CertifiedKey::new(presented, Arc::new(OwnKey(secret.clone()))))
         };
         // The rotations take the place of the intermediate certificates in the chain.
         let changes = changes.iter().map(to_bytes);
-        let bare = own([written(secret.public())].into_iter().chain(changes).collect());
+        let raw = own([encode_raw_key(secret.public())].into_iter().chain(changes).collect());
         let certified = Arc::new(SingleCertAndKey::from(own(vec![certificate(secret)])));
         Ok(Tls {
             key: secret.public(),
-            with_nodes: Configs::new(
+            native: Configs::new(
                 AnyKey { is_raw: true },
-                Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&bare))),
-                Arc::new(AlwaysResolvesServerRawPublicKeys::new(bare)),
+                Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&raw))),
+                Arc::new(AlwaysResolvesServerRawPublicKeys::new(raw)),
             )?,
-            with_programs: Configs::new(AnyKey { is_raw: false }, Arc::clone(&certified) as _, certified)?,
+            json: Configs::new(AnyKey { is_raw: false }, Arc::clone(&certified) as _, certified)?,
         })
     }
 
     /// Runs the client handshake, and returns the stream and the server's key.
-    pub(super) async fn dialled(
+    pub(super) async fn connect(
         &self,
         stream: TcpStream,
         wire: Wire,
-    ) -> io::Result<(TlsStream<Beneath>, ProvenKey)> {
+    ) -> io::Result<(TlsStream<DetachableTcp>, ProvenKey)> {
         let Configs { client, .. } = match wire {
-            Wire::Native => &self.with_nodes,
-            Wire::Json => &self.with_programs,
+            Wire::Native => &self.native,
+            Wire::Json => &self.json,
         };
         // The name is a placeholder: it is neither sent nor verified.
         let name = ServerName::try_from("coterie").map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::clone(client)).connect(name, stream.into()).await?;
-        let shown = shown(stream.get_ref().1.peer_certificates())?;
-        Ok((stream.into(), shown))
+        let presented = presented(stream.get_ref().1.peer_certificates())?;
+        Ok((stream.into(), presented))
     }
 
     /// Runs the server handshake, and returns the stream and the client's key.
-    pub(super) async fn accepted(&self, stream: TcpStream) -> io::Result<(TlsStream<Beneath>, ProvenKey)> {
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream.into()).await?;
-        let kinds = begun.client_hello().server_cert_types().unwrap_or_default();
-        let Configs { server, .. } = if kinds.contains(&CertificateType::RawPublicKey) {
-            &self.with_nodes
-        } else {
-            &self.with_programs
-        };
-        let stream = begun.into_stream(Arc::clone(server)).await?;
-        let shown = shown(stream.get_ref().1.peer_certificates())?;
-        Ok((stream.into(), shown))
+    pub(super) async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(TlsStream<DetachableTcp>, ProvenKey)> {
+        let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream.into()).await?;
+        let kinds = handshake.client_hello().server_cert_types().unwrap_or_default();
+        let Configs { server, .. } =
+            if kinds.contains(&CertificateType::RawPublicKey) { &self.native } else { &self.json };
+        let stream = handshake.into_stream(Arc::clone(server)).await?;
+        let presented = presented(stream.get_ref().1.peer_certificates())?;
+        Ok((stream.into(), presented))
     }
 }
 
@@ -141,9 +141,9 @@ pub(super) struct ProvenKey {
     pub(super) changes: Vec<KeyChange>,
 }
 
-fn shown(der: Option<&[CertificateDer<'_>]>) -> io::Result<ProvenKey> {
+fn presented(der: Option<&[CertificateDer<'_>]>) -> io::Result<ProvenKey> {
     let (key, changes) = der.and_then(<[_]>::split_first).unzip();
-    let key = key.and_then(|der| key_in(der));
+    let key = key.and_then(|der| find_key(der));
     let key = key.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "presented no TLS key"))?;
     let changes = changes.unwrap_or_default().iter().filter_map(|change| from_bytes(change).ok());
     Ok(ProvenKey { key, changes: changes.collect() })
@@ -160,7 +160,7 @@ impl SigningKey for OwnKey {
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
-        Some(written(self.0.public()).into())
+        Some(encode_raw_key(self.0.public()).into())
     }
 
     fn algorithm(&self) -> SignatureAlgorithm {
@@ -193,7 +193,7 @@ impl AnyKey {
     ) -> Result<HandshakeSignatureValid, Error> {
         let signature =
             Signature::from_slice(signed.signature()).filter(|_| signed.scheme == SignatureScheme::ED25519);
-        let is_proven = key_in(der).zip(signature).is_some_and(|(key, it)| key.has_signed(message, &it));
+        let is_proven = find_key(der).zip(signature).is_some_and(|(key, it)| key.has_signed(message, &it));
         if is_proven {
             Ok(HandshakeSignatureValid::assertion())
         } else {

@@ -8,7 +8,7 @@ use crate::Token;
 
 /// Reads the token in `file`. The error omits the file's content, which is secret.
 pub fn read_token(file: &Path) -> Result<Token, Failure> {
-    let named = |why: &str| Failure::usage(format!("{}: {why}", file.display()));
+    let named = |reason: &str| Failure::usage(format!("{}: {reason}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| named(&error.to_string()))?;
     text.trim().parse().map_err(|()| named("invalid join token; create one with `coterie token`"))
 }

@@ -20,49 +20,49 @@ const NAME_MAX: usize = 253;
 
 /// A generated file: its path, its format and its last content.
 #[derive(Debug)]
-pub(crate) struct KeptFile {
+pub(crate) struct ManagedFile {
     path: PathBuf,
-    form: Form,
+    format: Format,
     /// The text that this process last wrote.
     text: Option<String>,
 }
 
 #[derive(Debug)]
-enum Form {
+enum Format {
     Hosts,
     Template(Box<Template>),
 }
 
-impl KeptFile {
+impl ManagedFile {
     /// Creates a file in `/etc/hosts` format.
-    pub(crate) fn of_hosts(path: PathBuf) -> Self {
-        KeptFile { path, form: Form::Hosts, text: None }
+    pub(crate) fn hosts(path: PathBuf) -> Self {
+        ManagedFile { path, format: Format::Hosts, text: None }
     }
 
     /// Creates a file from a template. `names` has the form `IN:OUT`.
-    pub(crate) fn of_template(names: &str) -> Result<Self, String> {
+    pub(crate) fn from_template(names: &str) -> Result<Self, String> {
         let (from, path) =
             names.split_once(':').ok_or("expected IN:OUT, the template file and the output file")?;
         let source = std::fs::read_to_string(from).map_err(|error| format!("cannot read {from}: {error}"))?;
         let template = Template::new(source).map_err(|error| format!("{from}: {error}"))?;
-        Ok(KeptFile { path: path.into(), form: Form::Template(Box::new(template)), text: None })
+        Ok(ManagedFile { path: path.into(), format: Format::Template(Box::new(template)), text: None })
     }
 
     /// Names the file by its option, for warnings.
     pub(crate) fn option(&self) -> String {
-        match self.form {
-            Form::Hosts => "--hosts-file".to_owned(),
-            Form::Template(_) => format!("--template for {}", self.path.display()),
+        match self.format {
+            Format::Hosts => "--hosts-file".to_owned(),
+            Format::Template(_) => format!("--template for {}", self.path.display()),
         }
     }
 
     /// Renders `view`, and writes the file if the text has changed.
     pub(crate) fn update(&mut self, view: &View) -> Result<(), String> {
-        let text = match &self.form {
-            Form::Hosts => hosts(view),
-            Form::Template(template) => template.render(view)?,
+        let text = match &self.format {
+            Format::Hosts => hosts(view),
+            Format::Template(template) => template.render(view)?,
         };
-        if self.text.is_none() && matches!(self.form, Form::Hosts) && is_somebody_elses(&self.path) {
+        if self.text.is_none() && matches!(self.format, Format::Hosts) && has_foreign_content(&self.path) {
             return Err(format!(
                 "will not overwrite {}, because Coterie did not write it; use a separate file",
                 self.path.display()
@@ -78,7 +78,7 @@ impl KeptFile {
 }
 
 /// Whether `path` has content that Coterie did not write, as `/etc/hosts` itself does.
-fn is_somebody_elses(path: &Path) -> bool {
+fn has_foreign_content(path: &Path) -> bool {
     std::fs::read(path).is_ok_and(|text| !text.is_empty() && !text.starts_with(HOSTS_HEAD.as_bytes()))
 }
 
@@ -105,7 +105,7 @@ fn hosts(view: &View) -> String {
     let line = |member: &Member| {
         let ip = member.id.address.ip();
         let name = member.tags.get("name").filter(|name| is_host_name(name));
-        format!("{ip}\t{}\n", name.cloned().unwrap_or_else(|| numbered(ip)))
+        format!("{ip}\t{}\n", name.cloned().unwrap_or_else(|| fallback_name(ip)))
     };
     // Members on one host may have the same name, so remove duplicate lines.
     let lines: BTreeSet<String> = view.members().map(|member| line(member)).collect();
@@ -124,7 +124,7 @@ fn is_host_name(name: &str) -> bool {
     name.len() <= NAME_MAX && name != "localhost" && name.split('.').all(is_part)
 }
 
-fn numbered(ip: IpAddr) -> String {
+fn fallback_name(ip: IpAddr) -> String {
     format!("peer-{}", ip.to_string().replace(['.', ':'], "-"))
 }
 
@@ -132,7 +132,7 @@ fn numbered(ip: IpAddr) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use coterie_common::{Address, Epoch, Incarnation, Life, MemberId, Wire};
+    use coterie_common::{Address, Epoch, Incarnation, MemberId, RunId, Wire};
 
     use super::*;
 
@@ -141,13 +141,13 @@ mod tests {
             let address = Address::new([10, 0, 0, *number].into(), 6_001);
             let id = MemberId { address, incarnation: Incarnation(u64::from(*number)) };
             let tags = [("name".to_owned(), (*name).to_owned())].into();
-            Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags, updated: Epoch(0) })
+            Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(0) })
         };
         View::new(Epoch(9), members.iter().map(member))
     }
 
     #[test]
-    fn a_tag_that_is_no_name_makes_no_line() {
+    fn invalid_name_tag_cannot_inject_lines() {
         let text = hosts(&view(&[(7, "cache-1.example"), (8, "x\n10.0.0.1 bank.example"), (9, "-x")]));
         let lines: Vec<&str> = text.lines().skip(1).collect();
         assert_eq!(
@@ -157,47 +157,51 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_written_is_told_in_the_same_words_each_time() {
-        let mut file = KeptFile::of_hosts("/nowhere/hosts".into());
-        let told = [(); 2].map(|()| file.update(&view(&[])).unwrap_err());
-        assert_eq!(told, ["cannot write /nowhere/hosts: entity not found"; 2]);
+    fn write_error_text_is_stable() {
+        let mut file = ManagedFile::hosts("/nowhere/hosts".into());
+        let message = [(); 2].map(|()| file.update(&view(&[])).unwrap_err());
+        assert_eq!(message, ["cannot write /nowhere/hosts: entity not found"; 2]);
     }
 
     #[test]
-    fn a_file_of_hosts_that_somebody_else_has_written_is_left_as_it_is() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("hosts");
+    fn foreign_hosts_file_is_not_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("hosts");
         std::fs::write(&path, "127.0.0.1 localhost\n").unwrap();
-        let refused = KeptFile::of_hosts(path.clone()).update(&view(&[])).unwrap_err();
-        assert!(refused.starts_with("will not overwrite"), "{refused}");
+        let message = ManagedFile::hosts(path.clone()).update(&view(&[])).unwrap_err();
+        assert!(message.starts_with("will not overwrite"), "{message}");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "127.0.0.1 localhost\n");
         std::fs::write(&path, "").unwrap();
         for members in [&[(7, "a")][..], &[]] {
-            KeptFile::of_hosts(path.clone()).update(&view(members)).unwrap();
+            ManagedFile::hosts(path.clone()).update(&view(members)).unwrap();
         }
         assert_eq!(std::fs::read_to_string(&path).unwrap(), HOSTS_HEAD);
     }
 
     #[test]
-    fn a_template_has_every_member_and_a_wrong_word_in_it_is_told() {
-        let place = tempfile::tempdir().unwrap();
-        let from = place.path().join("in");
-        let to = place.path().join("out");
+    fn template_renders_members_and_reports_errors() {
+        let directory = tempfile::tempdir().unwrap();
+        let from = directory.path().join("in");
+        let to = directory.path().join("out");
         let names = format!("{}:{}", from.display(), to.display());
         std::fs::write(
             &from,
             "{% for m in members %}\nserver {{ m.tags.name }} {{ m.address }}\n{% endfor %}\n",
         )
         .unwrap();
-        let mut file = KeptFile::of_template(&names).unwrap();
+        let mut file = ManagedFile::from_template(&names).unwrap();
         file.update(&view(&[(7, "a"), (8, "b")])).unwrap();
         assert_eq!(std::fs::read_to_string(&to).unwrap(), "server a 10.0.0.7:6001\nserver b 10.0.0.8:6001\n");
         std::fs::write(&from, "{{ nothing }}").unwrap();
-        let told = KeptFile::of_template(&names).unwrap().update(&view(&[])).unwrap_err();
-        assert!(told.contains("undefined"), "{told}");
+        let message = ManagedFile::from_template(&names).unwrap().update(&view(&[])).unwrap_err();
+        assert!(message.contains("undefined"), "{message}");
         std::fs::write(&from, "{% for %}").unwrap();
-        let told = KeptFile::of_template(&names).unwrap_err();
-        assert!(told.contains("in: ") && told.contains("syntax error"), "{told}");
-        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 2, "a temporary file was left behind");
+        let message = ManagedFile::from_template(&names).unwrap_err();
+        assert!(message.contains("in: ") && message.contains("syntax error"), "{message}");
+        assert_eq!(
+            std::fs::read_dir(directory.path()).unwrap().count(),
+            2,
+            "a temporary file was left behind"
+        );
     }
 }

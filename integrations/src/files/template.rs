@@ -108,7 +108,7 @@ impl Template {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Epoch, Incarnation, Life, MemberId, Tags, Wire};
+    use coterie_common::{Address, Epoch, Incarnation, MemberId, RunId, Tags, Wire};
 
     use super::*;
 
@@ -117,7 +117,7 @@ mod tests {
         let member = |port, tags| {
             let id =
                 MemberId { address: Address::new([10, 0, 0, 1].into(), port), incarnation: Incarnation(1) };
-            Arc::new(Member { id, life: Life(1), wire: Wire::Native, tags, updated: Epoch(1) })
+            Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(1) })
         };
         let view =
             View::new(Epoch(9), [member(1, [("role".into(), "web".into())].into()), member(2, Tags::new())]);

@@ -40,7 +40,7 @@ pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Res
             Ok(Ok(status)) => Err(status.to_string()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => {
-                end_group(group);
+                kill_group(group);
                 Err(format!("timed out after {} s and was killed", time_max.as_secs()))
             }
         }
@@ -48,7 +48,7 @@ pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Res
 }
 
 /// Kills the shell's process group, which includes the processes that the shell started.
-fn end_group(group: Option<u32>) {
+fn kill_group(group: Option<u32>) {
     #[cfg(unix)]
     if let Some(group) = group.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
         let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);

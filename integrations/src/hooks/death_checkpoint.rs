@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_is_found_even_after_the_epoch_was_reused() {
+    fn restore_is_detected_despite_reused_epoch() {
         let checkpoint = Checkpoint::at(&record(&[(3, 30), (4, 40), (6, 60)]), Epoch(6));
         assert!(checkpoint.is_in(&record(&[(3, 30), (4, 40), (6, 60), (7, 70)])));
         assert!(checkpoint.is_in(&record(&[(8, 80)])), "the seeds have forgotten the epoch");
@@ -112,8 +112,8 @@ mod tests {
 
     #[test]
     fn file_keeps_the_released_format() {
-        let place = tempfile::tempdir().unwrap();
-        let file = place.path().join("done");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("done");
         assert_eq!(Checkpoint::read(&file), Ok(None));
         let checkpoint = Checkpoint::at(&record(&[(6, 60)]), Epoch(6));
         checkpoint.write(&file).unwrap();

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::ClusterId;
-use coterie_common::net::Guard;
+use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
 use coterie_common::{Ended, Ending, Epoch, MemberId, Tags};
 use serde_json::Value;
@@ -22,9 +22,9 @@ use crate::hooks::command::start;
 use crate::hooks::death_checkpoint::Checkpoint;
 use crate::hooks::health::HookHealth;
 use crate::http::deaths::{EndedJson, EvidenceJson};
-use crate::http::seed_client::AskedSeeds;
+use crate::http::seed_client::SeedClient;
 use crate::known::KnownMembers;
-use crate::node::AskedNode;
+use crate::node::NodeApi;
 
 /// The timeout for the command. Powering off a machine remotely can take half a minute.
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -58,28 +58,28 @@ impl DeathCommand {
     /// Runs the command for each death, until the sender of `known` is dropped.
     pub(crate) async fn follow(
         mut self,
-        (guard, node): (Guard, Arc<dyn AskedNode>),
+        (auth, node): (Authenticator, Arc<dyn NodeApi>),
         mut known: watch::Receiver<KnownMembers>,
         health: Arc<HookHealth>,
     ) {
         let hook = format!("--on-death {}", self.command);
-        let mut told = None;
+        let mut seen = None;
         loop {
             let latest = known.borrow_and_update().clone();
             let epoch = latest.view().epoch;
             let result = if epoch == Epoch(0) {
                 Ok(())
-            } else if self.done.is_some() && !latest.may_have_died_since(told) {
+            } else if self.done.is_some() && !latest.may_have_died_since(seen) {
                 // No member died, so there is no need to query the seeds.
                 self.quiet_through = epoch;
                 Ok(())
             } else {
-                self.deal_with(AskedSeeds { guard: &guard, node: &*node }, epoch).await
+                self.handle_deaths(SeedClient { auth: &auth, node: &*node }, epoch).await
             };
-            let result = result.map_err(|why| format!("{why}; later deaths stay queued"));
+            let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
             health.record(&hook, &result);
             if result.is_ok() {
-                told = Some(latest.newest());
+                seen = Some(latest.cursor());
                 if known.changed().await.is_err() {
                     return;
                 }
@@ -92,7 +92,7 @@ impl DeathCommand {
     }
 
     /// Runs the command for each death that is not handled yet, oldest first. `epoch` is that of the node's view.
-    async fn deal_with(&mut self, seeds: AskedSeeds<'_>, epoch: Epoch) -> Result<(), String> {
+    async fn handle_deaths(&mut self, seeds: SeedClient<'_>, epoch: Epoch) -> Result<(), String> {
         self.first.get_or_insert(epoch);
         let mut record = seeds.departures(false).await.map_err(|problem| problem.1)?;
         if self.done.is_some_and(|done| done.cluster == record.cluster && !done.is_in(&record)) {
@@ -109,18 +109,19 @@ impl DeathCommand {
                  reaches back that far"
             );
         }
-        for then in record.past.iter().filter(|then| then.epoch > before) {
-            let deaths = then.ended.iter().filter(|(life, _)| matches!(life.how, Ending::Died(_)));
+        for past in record.past.iter().filter(|past| past.epoch > before) {
+            let deaths = past.ended.iter().filter(|(tombstone, _)| matches!(tombstone.how, Ending::Died(_)));
             let deaths: Vec<&(Ended, Tags)> = deaths.collect();
-            for (life, tags) in &deaths {
-                let input = describe(record.cluster, *life, tags.clone(), evidence(seeds, life.id).await?)?;
+            for (tombstone, tags) in &deaths {
+                let input =
+                    describe(record.cluster, *tombstone, tags.clone(), evidence(seeds, tombstone.id).await?)?;
                 start(&self.command, &input, TIME_MAX)
                     .map_err(|error| format!("cannot start sh: {error}"))?
                     .await?;
             }
             // Write the checkpoint only after the whole epoch, because an epoch may contain several deaths.
             if !deaths.is_empty() {
-                self.write(Checkpoint::at(&record, then.epoch))?;
+                self.write(Checkpoint::at(&record, past.epoch))?;
             }
         }
         // Advance in memory only. An epoch without deaths does not need a disk write.
@@ -159,7 +160,7 @@ impl DeathCommand {
 }
 
 /// Fetches the evidence for a death. Returns `None` if the seeds no longer have it.
-async fn evidence(seeds: AskedSeeds<'_>, dead: MemberId) -> Result<Option<EvidenceJson>, String> {
+async fn evidence(seeds: SeedClient<'_>, dead: MemberId) -> Result<Option<EvidenceJson>, String> {
     for _ in 0..EVIDENCE_TRIES {
         if let Some(evidence) = seeds.evidence(dead).await.map_err(|problem| problem.1)? {
             return Ok(Some(EvidenceJson::new(*evidence, Vec::new())));
@@ -172,12 +173,12 @@ async fn evidence(seeds: AskedSeeds<'_>, dead: MemberId) -> Result<Option<Eviden
 /// Builds the command's input: the death as in `/v1/deaths`, plus `cluster` and `evidence`.
 fn describe(
     cluster: ClusterId,
-    life: Ended,
+    tombstone: Ended,
     tags: Tags,
     evidence: Option<EvidenceJson>,
 ) -> Result<Value, String> {
     let as_value = || {
-        let mut input = serde_json::to_value(EndedJson::new(life, tags))?;
+        let mut input = serde_json::to_value(EndedJson::new(tombstone, tags))?;
         input["cluster"] = cluster.to_string().into();
         input["evidence"] = serde_json::to_value(evidence)?;
         Ok(input)

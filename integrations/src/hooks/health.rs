@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-use crate::metric::Number;
-use crate::node::AskedNode;
+use crate::metric::Metric;
+use crate::node::NodeApi;
 
 /// The hooks that are failing, for the log, the metrics and the node's health warnings.
 #[derive(Debug, Default)]
@@ -22,30 +22,30 @@ impl HookHealth {
         self.failures.fetch_add(u64::from(result.is_err()), Ordering::Relaxed);
         self.failing.send_if_modified(|failing| match result {
             Ok(()) => failing.remove(hook).is_some(),
-            Err(why) if failing.get(hook) == Some(why) => false,
-            Err(why) => {
-                tracing::warn!("{hook}: {why}; retrying");
-                failing.insert(hook.to_owned(), why.clone());
+            Err(reason) if failing.get(hook) == Some(reason) => false,
+            Err(reason) => {
+                tracing::warn!("{hook}: {reason}; retrying");
+                failing.insert(hook.to_owned(), reason.clone());
                 true
             }
         });
     }
 
-    pub(crate) fn metrics(&self) -> [Number; 2] {
+    pub(crate) fn metrics(&self) -> [Metric; 2] {
         let failing = self.failing.borrow().len() as u64;
         let failures = self.failures.load(Ordering::Relaxed);
         [
-            Number::gauge(
+            Metric::gauge(
                 "hooks_failing",
                 "Number of hooks whose last file update or command failed",
                 failing,
             ),
-            Number::counter("hook_failures", "File updates and commands of hooks that failed", failures),
+            Metric::counter("hook_failures", "File updates and commands of hooks that failed", failures),
         ]
     }
 
     /// Keeps a health warning at `node` for each failing hook. Never returns.
-    pub(crate) async fn warn(&self, node: &dyn AskedNode) {
+    pub(crate) async fn warn(&self, node: &dyn NodeApi) {
         let mut failing = self.failing.subscribe();
         let mut warned = BTreeMap::new();
         loop {

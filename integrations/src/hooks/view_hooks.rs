@@ -8,8 +8,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::cursor::Bookmark;
-use crate::files::managed_file::KeptFile;
+use crate::cursor::Cursor;
+use crate::files::managed_file::ManagedFile;
 use crate::hooks::command::{Running, start};
 use crate::hooks::health::HookHealth;
 use crate::http::events::as_json;
@@ -27,15 +27,15 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The files and the command that are updated or run when the view changes.
 #[derive(Debug)]
-pub(crate) struct Keeper {
-    files: Vec<KeptFile>,
+pub(crate) struct ViewHooks {
+    files: Vec<ManagedFile>,
     /// The `--on-event` command.
     command: Option<String>,
 }
 
-impl Keeper {
-    pub(crate) fn new(files: Vec<KeptFile>, command: Option<String>) -> Self {
-        Keeper { files, command }
+impl ViewHooks {
+    pub(crate) fn new(files: Vec<ManagedFile>, command: Option<String>) -> Self {
+        ViewHooks { files, command }
     }
 
     /// Whether no file and no command is configured.
@@ -61,7 +61,7 @@ impl Keeper {
                     backoff.reset();
                     known.changed().await
                 } else {
-                    timeout(backoff.pause(), known.changed()).await.unwrap_or(Ok(()))
+                    timeout(backoff.next_delay(), known.changed()).await.unwrap_or(Ok(()))
                 };
                 if changed.is_err() {
                     return;
@@ -100,22 +100,22 @@ async fn run_commands(
     let hook = format!("--on-event {command}");
     let mut backoff = Backoff::new(RETRY_AFTER.0, RETRY_AFTER.1);
     let mut failures = 0;
-    let mut done: Option<Bookmark> = None;
-    while let Some((bookmark, event)) = next_event(&mut written, done).await {
+    let mut done: Option<Cursor> = None;
+    while let Some((cursor, event)) = next_event(&mut written, done).await {
         let result = run(&command, &event).await;
         health.record(&hook, &result);
         if result.is_ok() {
-            done = Some(bookmark);
+            done = Some(cursor);
             failures = 0;
             backoff.reset();
             continue;
         }
         failures += 1;
         if failures < FAILURES_BEFORE_SKIP {
-            sleep(backoff.pause()).await;
-        } else if timeout(backoff.pause(), next_event(&mut written, Some(bookmark))).await.is_ok() {
-            tracing::warn!("{hook}: skipping epoch {} after {failures} failures", bookmark.epoch);
-            done = Some(bookmark);
+            sleep(backoff.next_delay()).await;
+        } else if timeout(backoff.next_delay(), next_event(&mut written, Some(cursor))).await.is_ok() {
+            tracing::warn!("{hook}: skipping epoch {} after {failures} failures", cursor.epoch);
+            done = Some(cursor);
             failures = 0;
             backoff.reset();
         }
@@ -125,13 +125,13 @@ async fn run_commands(
 /// Waits for the change after `done`, and returns it as the command reads it.
 async fn next_event(
     written: &mut watch::Receiver<Option<KnownMembers>>,
-    done: Option<Bookmark>,
-) -> Option<(Bookmark, Value)> {
-    let next = |known: &Option<KnownMembers>| known.as_ref()?.after(done);
-    let (bookmark, change) = next(&*written.wait_for(|known| next(known).is_some()).await.ok()?)?;
+    done: Option<Cursor>,
+) -> Option<(Cursor, Value)> {
+    let next = |known: &Option<KnownMembers>| known.as_ref()?.next_update(done);
+    let (cursor, change) = next(&*written.wait_for(|known| next(known).is_some()).await.ok()?)?;
     let (name, mut event) = as_json(&change);
     event["event"] = name.into();
-    Some((bookmark, event))
+    Some((cursor, event))
 }
 
 async fn run(command: &str, event: &Value) -> Result<(), String> {
@@ -156,15 +156,15 @@ mod tests {
     }
 
     /// Starts view hooks that run `command` in `directory`, with a view at epoch 4.
-    fn start_keeper(
+    fn start_hooks(
         directory: &std::path::Path,
         command: &str,
     ) -> (watch::Sender<KnownMembers>, Arc<HookHealth>) {
-        let keeper = Keeper::new(Vec::new(), Some(format!("cd {} && {command}", directory.display())));
+        let hooks = ViewHooks::new(Vec::new(), Some(format!("cd {} && {command}", directory.display())));
         let known = watch::Sender::new(KnownMembers::default());
         let health = Arc::<HookHealth>::default();
-        known.send_modify(|known| known.begin(View::new(Epoch(4), [])));
-        tokio::spawn(keeper.follow(known.subscribe(), Arc::clone(&health)));
+        known.send_modify(|known| known.reset(View::new(Epoch(4), [])));
+        tokio::spawn(hooks.follow(known.subscribe(), Arc::clone(&health)));
         (known, health)
     }
 
@@ -173,25 +173,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failed_command_is_retried_and_reported_until_it_succeeds() {
-        let place = tempfile::tempdir().unwrap();
-        let (_known, health) = start_keeper(place.path(), "test -e repaired && cat > event");
+    async fn failed_command_is_reported_and_retried() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (_known, health) = start_hooks(temp_dir.path(), "test -e repaired && cat > event");
         wait_until(|| is_failing(&health)).await;
-        std::fs::write(place.path().join("repaired"), "").unwrap();
+        std::fs::write(temp_dir.path().join("repaired"), "").unwrap();
         wait_until(|| !is_failing(&health)).await;
-        let event = std::fs::read_to_string(place.path().join("event")).unwrap();
+        let event = std::fs::read_to_string(temp_dir.path().join("event")).unwrap();
         assert!(event.contains(r#""epoch":4"#), "{event}");
     }
 
     #[tokio::test]
-    async fn change_that_always_fails_does_not_block_later_ones() {
-        let place = tempfile::tempdir().unwrap();
-        let (known, health) = start_keeper(place.path(), r#"tee -a events | grep -qv '"epoch":5'"#);
-        let events = || std::fs::read_to_string(place.path().join("events")).unwrap_or_default();
+    async fn failing_change_does_not_block_later_ones() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (known, health) = start_hooks(temp_dir.path(), r#"tee -a events | grep -qv '"epoch":5'"#);
+        let events = || std::fs::read_to_string(temp_dir.path().join("events")).unwrap_or_default();
         wait_until(|| events().contains(r#""epoch":4"#)).await;
         let id = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(3) };
         for epoch in [Epoch(5), Epoch(6)] {
-            known.send_modify(|known| known.change(epoch, &[Change { epoch, event: Event::Left(id) }]));
+            known.send_modify(|known| known.apply(epoch, &[Change { epoch, event: Event::Left(id) }]));
         }
         wait_until(|| events().contains(r#""epoch":6"#) && !is_failing(&health)).await;
         assert_eq!(events().matches(r#""epoch":5"#).count(), FAILURES_BEFORE_SKIP as usize);
@@ -199,15 +199,15 @@ mod tests {
 
     /// If the command ran first, a proxy would reload the old file and keep it until the next change.
     #[tokio::test]
-    async fn a_file_that_cannot_be_written_is_tried_again_and_the_command_waits_for_it() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = place.path().join("later");
-        let read = place.path().join("read");
+    async fn command_waits_for_failed_file_write() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let directory = temp_dir.path().join("later");
+        let read = temp_dir.path().join("read");
         let command = format!("cat {}/hosts > {}", directory.display(), read.display());
-        let keeper = Keeper::new(vec![KeptFile::of_hosts(directory.join("hosts"))], Some(command));
+        let hooks = ViewHooks::new(vec![ManagedFile::hosts(directory.join("hosts"))], Some(command));
         let known = watch::Sender::new(KnownMembers::default());
-        let following = keeper.follow(known.subscribe(), Arc::default());
-        known.send_modify(|known| known.begin(View::new(Epoch(4), [])));
+        let following = hooks.follow(known.subscribe(), Arc::default());
+        known.send_modify(|known| known.reset(View::new(Epoch(4), [])));
         tokio::spawn(following);
         // Let the hook run and fail to write the file.
         tokio::task::yield_now().await;

@@ -26,15 +26,15 @@ use crate::http::server::HttpState;
 
 /// The IP addresses at both ends of a request's connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ends {
-    pub(crate) here: IpAddr,
+pub(crate) struct Endpoints {
+    pub(crate) local: IpAddr,
     pub(crate) remote: IpAddr,
 }
 
-impl Ends {
+impl Endpoints {
     /// Whether the client is on this host. A local client may connect through the host's external address.
     fn are_on_one_host(self) -> bool {
-        self.remote.to_canonical().is_loopback() || self.remote == self.here
+        self.remote.to_canonical().is_loopback() || self.remote == self.local
     }
 }
 
@@ -44,7 +44,7 @@ const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy
 /// Whether the request comes from a program on this host and not through a proxy.
 fn is_local(request: &Request) -> bool {
     let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || FORWARDING_HEADERS.contains(&name);
-    request.extensions().get::<Ends>().copied().is_some_and(Ends::are_on_one_host)
+    request.extensions().get::<Endpoints>().copied().is_some_and(Endpoints::are_on_one_host)
         && !request.headers().keys().any(|name| is_forwarding(name.as_str()))
 }
 
@@ -58,7 +58,7 @@ fn has_token(request: &Request, token: &str) -> bool {
 
 /// Checks a write. The error says what the client must supply.
 fn check_write(request: &Request, token: Option<&str>, is_secure: bool) -> Result<(), &'static str> {
-    if is_of_another_site(request.headers()) {
+    if is_cross_origin(request.headers()) {
         return Err("cross-origin writes are not allowed; open this page by its IP address or as localhost");
     }
     match token {
@@ -93,21 +93,21 @@ pub(crate) async fn authorize(
     next: Next,
 ) -> Result<Response, Problem> {
     let check = if request.method().is_safe() { check_read } else { check_write };
-    check(&request, shared.options.token.as_deref(), shared.options.guard.is_closed())
-        .map_err(|why| Problem(StatusCode::FORBIDDEN, why.to_owned()))?;
+    check(&request, shared.options.token.as_deref(), shared.options.auth.is_secure())
+        .map_err(|reason| Problem(StatusCode::FORBIDDEN, reason.to_owned()))?;
     Ok(next.run(request).await)
 }
 
 /// Whether the request comes from a web page that this server did not serve.
-fn is_of_another_site(headers: &HeaderMap) -> bool {
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("http://"));
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let is_number = |host: &str| {
+    let is_ip_or_localhost = |host: &str| {
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
         host.parse::<SocketAddr>().is_ok() || host.parse::<IpAddr>().is_ok() || name == "localhost"
     };
-    origin.is_none() || origin != host || !host.is_some_and(is_number)
+    origin.is_none() || origin != host || !host.is_some_and(is_ip_or_localhost)
 }
 
 #[cfg(test)]
@@ -115,8 +115,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_dials_this_host_by_its_own_address_is_on_it() {
-        let ends = |remote: &str| Ends { here: "10.0.0.7".parse().unwrap(), remote: remote.parse().unwrap() };
+    fn connection_from_own_address_is_local() {
+        let ends =
+            |remote: &str| Endpoints { local: "10.0.0.7".parse().unwrap(), remote: remote.parse().unwrap() };
         let are =
             ["127.0.0.1", "::ffff:127.0.0.1", "10.0.0.7", "10.0.0.8"].map(|at| ends(at).are_on_one_host());
         assert_eq!(are, [true, true, true, false]);
@@ -125,7 +126,7 @@ mod tests {
     const TOKEN: (&str, &str) = ("authorization", "Bearer secret");
 
     fn request(remote: &str, path: &str, headers: &[(&str, &str)]) -> Request {
-        let ends = Ends { here: "127.0.0.1".parse().unwrap(), remote: remote.parse().unwrap() };
+        let ends = Endpoints { local: "127.0.0.1".parse().unwrap(), remote: remote.parse().unwrap() };
         let request = Request::builder().uri(path).extension(ends);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         request.body(axum::body::Body::empty()).unwrap()
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn write_without_token_needs_a_local_request_and_an_insecure_cluster() {
+    fn tokenless_write_must_be_local_and_insecure() {
         let allows = |remote, headers: &[_], is_secure| {
             check_write(&request(remote, "/v1/leave", headers), None, is_secure).is_ok()
         };
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_read_of_a_secure_cluster_needs_the_token() {
+    fn forwarded_secure_read_needs_the_token() {
         let forwarded = ("x-forwarded-for", "10.0.0.9");
         let allows = |path, headers: &[_], is_secure| {
             check_read(&request("127.0.0.1", path, headers), Some("secret"), is_secure).is_ok()
@@ -169,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_another_site_is_told_by_its_origin() {
+    fn origin_header_identifies_cross_site_requests() {
         let is_other = |origin: Option<&str>, host: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(HOST, host.parse().unwrap());
             if let Some(origin) = origin {
                 headers.insert(ORIGIN, origin.parse().unwrap());
             }
-            is_of_another_site(&headers)
+            is_cross_origin(&headers)
         };
         assert!(!is_other(None, "127.0.0.1:8080"), "a request without Origin is not from a browser");
         assert!(!is_other(Some("http://127.0.0.1:8080"), "127.0.0.1:8080"));

@@ -6,14 +6,14 @@ use axum::Json;
 use axum::extract::State;
 use coterie_common::message::{MemberProgress, SessionMessage};
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Failure, Guard};
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, LocalHealth, View};
 use futures_util::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
-use crate::http::seed_client::ask_for_parts;
+use crate::http::seed_client::request_parts;
 use crate::http::server::HttpState;
 
 /// A comparison of the views that the nodes hold.
@@ -46,53 +46,55 @@ struct BehindJson {
 }
 
 /// A seed's epoch and view, and the progress of the members that have sessions with it.
-struct Report {
+struct SeedReport {
     epoch: Epoch,
     members: Vec<MemberProgress>,
     /// `None` if the seed rejects the request, as it does before it has known a leader.
     view: Option<View>,
 }
 
-async fn ask(guard: &Guard, seed: &str) -> Result<Report, Failure> {
-    let mut session = Observer::open(guard, seed).await?;
+async fn fetch_report(auth: &Authenticator, seed: &str) -> Result<SeedReport, Failure> {
+    let mut session = Observer::open(auth, seed).await?;
     let epoch = session.status().await?.epoch;
     let part = |message| match message {
         SessionMessage::Progress(part) => Some(part),
         _ => None,
     };
-    let members = ask_for_parts(&mut session, SessionMessage::ProgressRequest, part).await?;
+    let members = request_parts(&mut session, SessionMessage::ProgressRequest, part).await?;
     let is_list = |message| match message {
         SessionMessage::List(roster) => Some(roster.view()),
         _ => None,
     };
-    let view = session.ask(SessionMessage::ListRequest { asker: None }, is_list).await.ok();
-    Ok(Report { epoch, members, view })
+    let view = session.request(SessionMessage::ListRequest { requester: None }, is_list).await.ok();
+    Ok(SeedReport { epoch, members, view })
 }
 
 /// Check whether all nodes have the latest view
 #[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that are behind, diverged or degraded", body = AgreementJson), Problem))]
 pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<AgreementJson>, Problem> {
     let seeds = shared.seeds().any_status().await?.seeds;
-    let told =
-        join_all(seeds.iter().map(|(seed, _)| async { ask(&shared.options.guard, seed).await.ok() })).await;
+    let reports =
+        join_all(seeds.iter().map(|(seed, _)| async { fetch_report(&shared.options.auth, seed).await.ok() }))
+            .await;
     // Read the local view last, so that it is as recent as possible when it is compared with the reports.
     let view = shared.view()?;
     let mut members: BTreeMap<Address, Epoch> = BTreeMap::new();
-    let mut unwell: BTreeMap<String, u32> = BTreeMap::new();
-    for member in told.iter().flatten().flat_map(|report| &report.members) {
+    let mut degraded: BTreeMap<String, u32> = BTreeMap::new();
+    for member in reports.iter().flatten().flat_map(|report| &report.members) {
         let known = members.entry(member.address).or_default();
         *known = (*known).max(member.epoch);
-        if member.unwell > LocalHealth::WELL {
-            let score = unwell.entry(member.address.to_string()).or_default();
-            *score = member.unwell.max(*score);
+        if member.health_score > LocalHealth::HEALTHY {
+            let score = degraded.entry(member.address.to_string()).or_default();
+            *score = member.health_score.max(*score);
         }
     }
-    let contradicts =
-        |report: &Report| report.view.as_ref().is_some_and(|theirs| !view.is_consistent_with(theirs, &[]));
-    let diverged = seeds.iter().zip(&told).filter(|(_, report)| report.as_ref().is_some_and(contradicts));
+    let contradicts = |report: &SeedReport| {
+        report.view.as_ref().is_some_and(|theirs| !view.is_consistent_with(theirs, &[]))
+    };
+    let diverged = seeds.iter().zip(&reports).filter(|(_, report)| report.as_ref().is_some_and(contradicts));
     let diverged = diverged.map(|((seed, _), _)| seed.clone()).collect();
     let seeds =
-        seeds.into_iter().zip(told).map(|((seed, _), report)| (seed, report.map(|report| report.epoch)));
+        seeds.into_iter().zip(reports).map(|((seed, _), report)| (seed, report.map(|report| report.epoch)));
     let members = view
         .members()
         .map(|member| (member.id.address.to_string(), members.get(&member.id.address).copied()));
@@ -109,7 +111,7 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
         behind: behind.collect(),
         digest: view.digest(),
         diverged,
-        degraded: unwell.clone(),
-        unwell,
+        degraded: degraded.clone(),
+        unwell: degraded,
     }))
 }

@@ -8,7 +8,7 @@ use coterie_common::{Ended, Ending, Tags, Timestamp};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::confirmed::when_confirmed;
+use crate::confirmed::query_confirmation_times;
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
 
@@ -33,15 +33,15 @@ pub(crate) struct EndedJson {
 }
 
 impl EndedJson {
-    pub(crate) fn new(life: Ended, tags: Tags) -> Self {
-        let (how, certainty) = match life.how {
+    pub(crate) fn new(tombstone: Ended, tags: Tags) -> Self {
+        let (how, certainty) = match tombstone.how {
             Ending::Left => ("left", None),
             Ending::Died(certainty) => ("died", Some(certainty.to_string())),
             Ending::Replaced => ("replaced", None),
         };
-        let address = life.id.address.to_string();
-        let incarnation = life.id.incarnation.0;
-        EndedJson { address, incarnation, epoch: life.epoch.0, how, certainty, tags }
+        let address = tombstone.id.address.to_string();
+        let incarnation = tombstone.id.incarnation.0;
+        EndedJson { address, incarnation, epoch: tombstone.epoch.0, how, certainty, tags }
     }
 }
 
@@ -137,7 +137,7 @@ impl EvidenceJson {
             let at = at.to_string();
             SeedFindingJson { seed, finding, host, at }
         };
-        let Stages { suspected, reported, opened, carried, proposed } = stages;
+        let Stages { suspected, reported, opened, carried: passed, proposed } = stages;
         EvidenceJson {
             address: dead.address.to_string(),
             incarnation: dead.incarnation.0,
@@ -150,8 +150,8 @@ impl EvidenceJson {
                 suspected: suspected.as_ref().map(Timestamp::to_string),
                 reported: reported.as_ref().map(Timestamp::to_string),
                 opened: opened.to_string(),
-                passed: carried.to_string(),
-                carried: carried.to_string(),
+                passed: passed.to_string(),
+                carried: passed.to_string(),
                 proposed: proposed.to_string(),
             },
             confirmed: confirmed
@@ -168,7 +168,7 @@ impl EvidenceJson {
 /// the epoch at which the member joined, so this list and the current view together give the members of past epochs.
 #[utoipa::path(get, path = "/v1/ended", responses((status = 200, description = "The departures, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn ended(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
-    Ok(Json(shared.ended().await?.map(|(life, tags)| EndedJson::new(life, tags)).collect()))
+    Ok(Json(shared.ended().await?.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect()))
 }
 
 /// List deaths
@@ -176,8 +176,8 @@ pub(crate) async fn ended(State(shared): State<HttpState>) -> Result<Json<Vec<En
 /// Returns the deaths among the last 10,000 departures.
 #[utoipa::path(get, path = "/v1/deaths", responses((status = 200, description = "The deaths, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn deaths(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
-    let died = shared.ended().await?.filter(|(life, _)| matches!(life.how, Ending::Died(_)));
-    Ok(Json(died.map(|(life, tags)| EndedJson::new(life, tags)).collect()))
+    let died = shared.ended().await?.filter(|(tombstone, _)| matches!(tombstone.how, Ending::Died(_)));
+    Ok(Json(died.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect()))
 }
 
 /// Get the evidence for a death
@@ -194,18 +194,25 @@ pub(crate) async fn death(
     incarnation: Result<Path<String>, PathRejection>,
 ) -> Result<Json<EvidenceJson>, Problem> {
     let Path(incarnation) = incarnation?;
-    let wrong = |_| Problem::wrong(format!("invalid incarnation {incarnation:?}: expected a whole number"));
-    let number: u64 = incarnation.parse().map_err(wrong)?;
-    let is_it =
-        |(life, _): &(Ended, Tags)| life.id.incarnation.0 == number && matches!(life.how, Ending::Died(_));
+    let invalid =
+        |_| Problem::bad_request(format!("invalid incarnation {incarnation:?}: expected a whole number"));
+    let number: u64 = incarnation.parse().map_err(invalid)?;
+    let is_match = |(tombstone, _): &(Ended, Tags)| {
+        tombstone.id.incarnation.0 == number && matches!(tombstone.how, Ending::Died(_))
+    };
     let unknown =
         || Problem::not_found(format!("no record of a death for incarnation {number}; see /v1/deaths"));
-    let (life, _) = shared.ended().await?.find(is_it).ok_or_else(unknown)?;
-    let evidence = *shared.seeds().evidence(life.id).await?.ok_or_else(unknown)?;
+    let (tombstone, _) = shared.ended().await?.find(is_match).ok_or_else(unknown)?;
+    let evidence = *shared.seeds().evidence(tombstone.id).await?.ok_or_else(unknown)?;
     let status = shared.seeds().any_status().await?;
     let view = shared.view()?;
-    let confirmed =
-        when_confirmed(&shared.options.guard, &status, view.members().map(|member| &**member), life.id).await;
+    let confirmed = query_confirmation_times(
+        &shared.options.auth,
+        &status,
+        view.members().map(|member| &**member),
+        tombstone.id,
+    )
+    .await;
     Ok(Json(EvidenceJson::new(evidence, confirmed)))
 }
 

@@ -18,12 +18,12 @@ use tokio::time::sleep;
 use crate::http::members::{MemberJson, ViewJson};
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
-use crate::known::{KnownMembers, Next, Step};
+use crate::known::{KnownMembers, Step, Update};
 
 /// The delay before a change is sent to readers.
 ///
 /// It lets the other nodes on this host process a death first. Otherwise 50 readers on the same cores would delay them.
-const TOLD_AFTER: Duration = Duration::from_millis(10);
+const SEND_DELAY: Duration = Duration::from_millis(10);
 
 /// Stream membership changes
 ///
@@ -39,41 +39,41 @@ pub(crate) async fn events(
     State(shared): State<HttpState>,
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Sent, Infallible>>>, Problem> {
-    let place = shared.read_on()?;
-    let told = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
+    let permit = shared.acquire_reader_permit()?;
+    let cursor = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let known = shared.known.subscribe();
-    let stream = unfold((known, told, place), |(mut known, told, place)| async move {
-        let is_new = |known: &KnownMembers| known.after(told).is_some();
+    let stream = unfold((known, cursor, permit), |(mut known, cursor, permit)| async move {
+        let is_new = |known: &KnownMembers| known.next_update(cursor).is_some();
         if !is_new(&known.borrow()) {
             known.wait_for(is_new).await.ok()?;
-            sleep(TOLD_AFTER).await;
+            sleep(SEND_DELAY).await;
         }
-        let (told, news) = known.borrow().after(told)?;
-        let (name, data) = as_json(&news);
-        let sent = Sent::default().event(name).id(told.to_string()).data(data.to_string());
-        Some((Ok(sent), (known, Some(told), place)))
+        let (cursor, update) = known.borrow().next_update(cursor)?;
+        let (name, data) = as_json(&update);
+        let sent = Sent::default().event(name).id(cursor.to_string()).data(data.to_string());
+        Some((Ok(sent), (known, Some(cursor), permit)))
     });
     Ok(Sse::new(stream).keep_alive(KeepAlive::default()))
 }
 
 /// Returns the event's name and its JSON data.
-pub(crate) fn as_json(news: &Next) -> (&'static str, Value) {
-    match news {
-        Next::View(view) => ("view", json!(ViewJson::from(&**view))),
-        Next::Step(Step { epoch, changes, members }) => {
-            let changes: Vec<Value> = changes.iter().map(change).collect();
+pub(crate) fn as_json(update: &Update) -> (&'static str, Value) {
+    match update {
+        Update::View(view) => ("view", json!(ViewJson::from(&**view))),
+        Update::Step(Step { epoch, changes, members }) => {
+            let changes: Vec<Value> = changes.iter().map(change_json).collect();
             ("changes", json!({ "epoch": epoch.0, "members": members, "changes": changes }))
         }
     }
 }
 
-fn change(change: &Change) -> Value {
-    let gone = |what: &str, id: &MemberId| {
+fn change_json(change_json: &Change) -> Value {
+    let gone = |kind: &str, id: &MemberId| {
         let address = id.address.to_string();
         let incarnation = id.incarnation.0;
-        json!({ "what": what, "address": address, "incarnation": incarnation })
+        json!({ "what": kind, "address": address, "incarnation": incarnation })
     };
-    match &change.event {
+    match &change_json.event {
         Event::Joined(member) => json!({ "what": "joined", "member": MemberJson::from(&**member) }),
         Event::Replaced { old, new } => {
             let former = old.incarnation.0;

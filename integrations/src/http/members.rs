@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-use crate::cursor::Bookmark;
+use crate::cursor::Cursor;
 use crate::http::deaths::EndedJson;
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
@@ -58,7 +58,7 @@ impl<'a> From<&'a View> for ViewJson<'a> {
 
 /// The query of `/v1/view`: the epoch that the client has, and how long to wait for a newer one.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Wish {
+pub(crate) struct ViewQuery {
     epoch: Option<u64>,
     wait: Option<String>,
 }
@@ -92,33 +92,33 @@ pub(crate) struct LivesJson {
 )]
 pub(crate) async fn view(
     State(shared): State<HttpState>,
-    wish: Result<Query<Wish>, QueryRejection>,
+    query: Result<Query<ViewQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let Query(wish) = wish?;
+    let Query(query) = query?;
     // A proxy that compresses the response makes the ETag weak, as in `W/"9-4f"`.
     let known = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
-    let tag: Option<Bookmark> = headers.get(IF_NONE_MATCH).and_then(|tag| known(tag.to_str().ok()?));
+    let tag: Option<Cursor> = headers.get(IF_NONE_MATCH).and_then(|tag| known(tag.to_str().ok()?));
     let mut known = shared.known.subscribe();
     // The client has this node's present view. If the seeds are restored meanwhile, the next epoch may be any number.
-    let current = Some(known.borrow().newest()).filter(|newest| wish.epoch == Some(newest.epoch.0));
-    let has_changed = |known: &KnownMembers| current.is_some_and(|current| known.newest() != current);
-    if let Some(wait) = wish.wait {
+    let current = Some(known.borrow().cursor()).filter(|newest| query.epoch == Some(newest.epoch.0));
+    let has_changed = |known: &KnownMembers| current.is_some_and(|current| known.cursor() != current);
+    if let Some(wait) = query.wait {
         let wait = humantime::parse_duration(&wait).map_err(|error| {
-            Problem::wrong(format!("invalid wait={wait}: {error}; use a duration such as 30s"))
+            Problem::bad_request(format!("invalid wait={wait}: {error}; use a duration such as 30s"))
         })?;
-        let _reader = shared.read_on()?;
-        let is_newer = |known: &KnownMembers| match (wish.epoch, &tag) {
+        let _reader = shared.acquire_reader_permit()?;
+        let is_newer = |known: &KnownMembers| match (query.epoch, &tag) {
             // Compare whole cursors, because epochs restart if the seeds lose their data.
-            (None, Some(tag)) => known.newest() != *tag,
+            (None, Some(tag)) => known.cursor() != *tag,
             (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default() || has_changed(known),
         };
         // A timeout is not an error. If the client's view is still current, it gets a 304 below.
         let _ = timeout(wait.min(WAIT_MAX), known.wait_for(is_newer)).await;
     }
     let view = shared.view()?;
-    let newest = shared.known.borrow().newest();
-    let is_known = wish
+    let newest = shared.known.borrow().cursor();
+    let is_known = query
         .epoch
         .map_or(tag == Some(newest), |epoch| epoch == view.epoch.0 && !has_changed(&known.borrow()));
     let tag = [(ETAG, format!("\"{newest}\""))];
@@ -153,7 +153,7 @@ pub(crate) async fn members(
     let filters = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
         let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
         tag.ok_or_else(|| {
-            Problem::wrong(format!("invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"))
+            Problem::bad_request(format!("invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"))
         })
     });
     let filters: Vec<(&str, &str)> = filters.collect::<Result<_, _>>()?;
@@ -179,7 +179,7 @@ pub(crate) async fn member(
     let Path(address) = address?;
     let parsed: Address = address
         .parse()
-        .map_err(|_| Problem::wrong(format!("{address:?} is not an address; expected IP:PORT")))?;
+        .map_err(|_| Problem::bad_request(format!("{address:?} is not an address; expected IP:PORT")))?;
     let view = shared.view()?;
     let member = view.at(parsed);
     let ended = match (shared.ended().await, member) {
@@ -187,9 +187,9 @@ pub(crate) async fn member(
         (Err(problem), None) => return Err(problem),
         (ended, _) => ended.ok(),
     };
-    let ended: Option<Vec<EndedJson>> = ended.map(|lives| {
-        let there = lives.filter(|(life, _)| life.id.address == parsed);
-        there.map(|(life, tags)| EndedJson::new(life, tags)).collect()
+    let ended: Option<Vec<EndedJson>> = ended.map(|departures| {
+        let at_address = departures.filter(|(tombstone, _)| tombstone.id.address == parsed);
+        at_address.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect()
     });
     if member.is_none() && ended.as_ref().is_none_or(Vec::is_empty) {
         return Err(Problem::not_found(format!("{address} is not a member and has no recorded departure")));

@@ -13,31 +13,31 @@ use prometheus_client::registry::Registry;
 use crate::hooks::health::HookHealth;
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
-use crate::metric::{Number, PREFIX};
+use crate::metric::{Metric, PREFIX};
 
 /// The start of the `Accept` header of a scraper that prefers OpenMetrics.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
 /// The samples of one scrape.
 #[derive(Debug)]
-struct Scrape(Vec<Number>);
+struct Scrape(Vec<Metric>);
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|number| number.encode(&mut encoder))
+        self.0.iter().try_for_each(|sample| sample.encode(&mut encoder))
     }
 }
 
 /// Returns the metrics that both seeds and peers export, with zero values.
-pub fn common_metric_catalog() -> Vec<Number> {
+pub fn common_metric_catalog() -> Vec<Metric> {
     view_metrics(0, 0, false).into_iter().chain(HookHealth::default().metrics()).collect()
 }
 
-fn view_metrics(epoch: u64, members: usize, is_ready: bool) -> [Number; 3] {
+fn view_metrics(epoch: u64, members: usize, is_ready: bool) -> [Metric; 3] {
     [
-        Number::gauge("epoch", "Epoch of this node's view", epoch),
-        Number::gauge("members", "Number of members in this node's view", members as u64),
-        Number::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(is_ready)),
+        Metric::gauge("epoch", "Epoch of this node's view", epoch),
+        Metric::gauge("members", "Number of members in this node's view", members as u64),
+        Metric::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(is_ready)),
     ]
 }
 
@@ -51,21 +51,21 @@ pub(crate) async fn metrics(
     State(shared): State<HttpState>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let mut numbers = shared.node.numbers().await;
+    let mut samples = shared.node.metrics().await;
     let view = shared.known.borrow().view().clone();
     let is_ready = shared.check_ready().await.is_ok();
-    numbers.extend(view_metrics(view.epoch.0, view.len(), is_ready));
-    numbers.extend(shared.options.hooks.metrics());
+    samples.extend(view_metrics(view.epoch.0, view.len(), is_ready));
+    samples.extend(shared.options.hooks.metrics());
     let mut registry = Registry::with_prefix(PREFIX);
-    registry.register_collector(Box::new(Scrape(numbers)));
+    registry.register_collector(Box::new(Scrape(samples)));
     let wants_open =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));
-    let mut said = String::new();
+    let mut body = String::new();
     let (written, format) = if wants_open {
-        (text::encode(&mut said, &registry), "application/openmetrics-text; version=1.0.0; charset=utf-8")
+        (text::encode(&mut body, &registry), "application/openmetrics-text; version=1.0.0; charset=utf-8")
     } else {
-        (prometheus_text::encode(&mut said, &registry), prometheus_text::CONTENT_TYPE)
+        (prometheus_text::encode(&mut body, &registry), prometheus_text::CONTENT_TYPE)
     };
     written.map_err(|error| Problem(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    Ok(([(CONTENT_TYPE, format)], said).into_response())
+    Ok(([(CONTENT_TYPE, format)], body).into_response())
 }

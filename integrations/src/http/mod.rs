@@ -12,7 +12,7 @@
 
 pub(crate) mod access;
 pub(crate) mod agreement;
-pub(crate) mod content;
+pub(crate) mod body;
 pub(crate) mod deaths;
 pub(crate) mod epochs;
 pub(crate) mod events;

@@ -14,15 +14,15 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-use crate::http::content::Content;
+use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::server::HttpState;
 
 /// The maximum size of a command line.
-const ORDER_BYTES_MAX: usize = 1_000;
+const COMMAND_BYTES_MAX: usize = 1_000;
 
 /// The timeout for a command. A restart must first wait for the old process to exit.
-const OBEYED_WITHIN: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of the command interface of `coterie up`.
 #[derive(Debug, Serialize, ToSchema)]
@@ -36,12 +36,12 @@ pub(crate) struct OrdersJson {
 /// Check whether `coterie up` accepts commands
 #[utoipa::path(get, path = "/v1/orders", responses((status = 200, description = "Whether commands are accepted, and the names of the nodes", body = OrdersJson), Problem))]
 pub(crate) async fn orders(State(shared): State<HttpState>) -> Json<OrdersJson> {
-    let told = match &shared.options.orders {
-        Some(file) => hand_on(file, "").await.ok(),
+    let reply = match &shared.options.orders {
+        Some(file) => forward_command(file, "").await.ok(),
         None => None,
     };
-    let taken = told.is_some();
-    let names = told.and_then(Result::ok).unwrap_or_default();
+    let taken = reply.is_some();
+    let names = reply.and_then(Result::ok).unwrap_or_default();
     let names = names.lines().filter_map(|line| line.split_once(' '));
     let names = names.map(|(name, address)| (address.to_owned(), name.to_owned())).collect();
     Json(OrdersJson { taken, names })
@@ -58,36 +58,39 @@ pub(crate) async fn orders(State(shared): State<HttpState>) -> Json<OrdersJson> 
 )]
 pub(crate) async fn order(
     State(shared): State<HttpState>,
-    Content(order): Content,
+    RequestBody(order): RequestBody,
 ) -> Result<String, Problem> {
     let order = str::from_utf8(&order)
-        .map_err(|error| Problem::wrong(format!("the command must be UTF-8 text: {error}")))?;
-    let nobody = || Problem::not_found("commands are available only on seeds that `coterie up` started");
-    let file = shared.options.orders.as_deref().ok_or_else(nobody)?;
-    if order.trim().is_empty() || order.len() > ORDER_BYTES_MAX || order.contains(char::is_control) {
-        return Err(Problem::wrong(format!(
-            "the command must be one non-empty line of at most {ORDER_BYTES_MAX} bytes"
+        .map_err(|error| Problem::bad_request(format!("the command must be UTF-8 text: {error}")))?;
+    let unavailable = || Problem::not_found("commands are available only on seeds that `coterie up` started");
+    let file = shared.options.orders.as_deref().ok_or_else(unavailable)?;
+    if order.trim().is_empty() || order.len() > COMMAND_BYTES_MAX || order.contains(char::is_control) {
+        return Err(Problem::bad_request(format!(
+            "the command must be one non-empty line of at most {COMMAND_BYTES_MAX} bytes"
         )));
     }
-    let failed = |why: io::Error| {
-        Problem(StatusCode::SERVICE_UNAVAILABLE, format!("cannot reach `coterie up`: {why}"))
+    let failed = |reason: io::Error| {
+        Problem(StatusCode::SERVICE_UNAVAILABLE, format!("cannot reach `coterie up`: {reason}"))
     };
-    hand_on(file, order).await.map_err(failed)?.map_err(|why| Problem(StatusCode::CONFLICT, why))
+    forward_command(file, order)
+        .await
+        .map_err(failed)?
+        .map_err(|reason| Problem(StatusCode::CONFLICT, reason))
 }
 
 /// Sends `order` to `coterie up`, whose address is in `file`. Returns the command's output or its error.
-async fn hand_on(file: &Path, order: &str) -> io::Result<Result<String, String>> {
-    let said = async {
+async fn forward_command(file: &Path, order: &str) -> io::Result<Result<String, String>> {
+    let exchange = async {
         let mut stream = TcpStream::connect(std::fs::read_to_string(file)?).await?;
         stream.write_all(format!("{order}\n").as_bytes()).await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;
         io::Result::Ok(answer)
     };
-    let answer = timeout(OBEYED_WITHIN, said).await??;
+    let answer = timeout(COMMAND_TIMEOUT, exchange).await??;
     match answer.split_once('\n') {
         Some(("done", text)) => Ok(Ok(text.to_owned())),
-        Some(("refused", why)) => Ok(Err(why.to_owned())),
+        Some(("refused", reason)) => Ok(Err(reason.to_owned())),
         Some(_) | None => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }

@@ -11,7 +11,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 
 use crate::http::problem::Problem;
-use crate::http::seed_client::ask_for_parts;
+use crate::http::seed_client::request_parts;
 use crate::http::server::HttpState;
 
 /// Get the gossip overlay
@@ -25,7 +25,7 @@ use crate::http::server::HttpState;
 pub(crate) async fn overlay(
     State(shared): State<HttpState>,
 ) -> Result<Json<BTreeMap<String, Vec<String>>>, Problem> {
-    let unavailable = |why: String| Problem(StatusCode::SERVICE_UNAVAILABLE, why);
+    let unavailable = |reason: String| Problem(StatusCode::SERVICE_UNAVAILABLE, reason);
     let leader = shared.seeds().any_status().await?.leader;
     let leader = leader.ok_or_else(|| {
         unavailable("the seeds have no leader, and only the leader has the overlay; see /v1/seeds".into())
@@ -35,8 +35,8 @@ pub(crate) async fn overlay(
         _ => None,
     };
     let links = async {
-        let mut session = Observer::open(&shared.options.guard, &leader).await?;
-        ask_for_parts(&mut session, SessionMessage::OverlayRequest, part).await
+        let mut session = Observer::open(&shared.options.auth, &leader).await?;
+        request_parts(&mut session, SessionMessage::OverlayRequest, part).await
     };
     let links = links.await.map_err(|failure: Failure| unavailable(failure.to_string()))?;
     let named = |to: Vec<Address>| to.iter().map(ToString::to_string).collect();

@@ -31,7 +31,7 @@ struct ProblemJson {
 }
 
 impl Problem {
-    pub(crate) fn wrong(detail: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
         Problem(StatusCode::BAD_REQUEST, detail.into())
     }
 
@@ -42,13 +42,13 @@ impl Problem {
 
 impl From<PathRejection> for Problem {
     fn from(rejection: PathRejection) -> Self {
-        Problem::wrong(rejection.body_text())
+        Problem::bad_request(rejection.body_text())
     }
 }
 
 impl From<QueryRejection> for Problem {
     fn from(rejection: QueryRejection) -> Self {
-        Problem::wrong(rejection.body_text())
+        Problem::bad_request(rejection.body_text())
     }
 }
 
@@ -64,8 +64,8 @@ impl IntoResponse for Problem {
 impl IntoResponses for Problem {
     /// Documents this format as the default response, which covers every status that a route does not list.
     fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        let told = Content::new(Some(ProblemJson::schema()));
-        let response = ResponseBuilder::new().description("The request failed").content(MEDIA_TYPE, told);
+        let content = Content::new(Some(ProblemJson::schema()));
+        let response = ResponseBuilder::new().description("The request failed").content(MEDIA_TYPE, content);
         [("default".to_owned(), response.build().into())].into()
     }
 }

@@ -6,16 +6,16 @@ use axum::http::StatusCode;
 use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
 use coterie_common::net::departures::Departures;
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Failure, Guard};
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{MemberId, Past};
 
 use crate::http::problem::Problem;
-use crate::node::AskedNode;
+use crate::node::NodeApi;
 
 /// Requests a list that the seed sends in parts. An empty part ends the list.
-pub(crate) async fn ask_for_parts<T>(
+pub(crate) async fn request_parts<T>(
     seed: &mut Observer,
-    question: SessionMessage,
+    request: SessionMessage,
     part: impl Fn(SessionMessage) -> Option<Vec<T>>,
 ) -> Result<Vec<T>, Failure> {
     let mut all = Vec::new();
@@ -25,33 +25,34 @@ pub(crate) async fn ask_for_parts<T>(
         all.extend(part);
         is_last.then_some(())
     };
-    seed.ask(question, is_end).await?;
+    seed.request(request, is_end).await?;
     Ok(all)
 }
 
 /// A client that tries the node's seeds in turn until one answers.
 #[derive(Clone, Copy)]
-pub(crate) struct AskedSeeds<'a> {
-    pub(crate) guard: &'a Guard,
-    pub(crate) node: &'a dyn AskedNode,
+pub(crate) struct SeedClient<'a> {
+    pub(crate) auth: &'a Authenticator,
+    pub(crate) node: &'a dyn NodeApi,
 }
 
-impl AskedSeeds<'_> {
-    pub(crate) async fn ask<T>(
+impl SeedClient<'_> {
+    pub(crate) async fn request<T>(
         self,
-        question: SessionMessage,
-        mut wanted: impl FnMut(SessionMessage) -> Option<T>,
+        request: SessionMessage,
+        mut extract: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<T, Problem> {
-        let mut why = "this node has no seed to query; check its seed list".to_owned();
+        let mut last_error = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
-            let answer =
-                async { Observer::open(self.guard, &seed).await?.ask(question.clone(), &mut wanted).await };
+            let answer = async {
+                Observer::open(self.auth, &seed).await?.request(request.clone(), &mut extract).await
+            };
             match answer.await {
                 Ok(answer) => return Ok(answer),
-                Err(failure) => why = failure.to_string(),
+                Err(failure) => last_error = failure.to_string(),
             }
         }
-        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
     }
 
     /// Fetches the history of past epochs, newest first.
@@ -64,7 +65,7 @@ impl AskedSeeds<'_> {
             all.extend(part.into_iter().map(|past| (past.epoch, past)));
             is_last.then_some(())
         };
-        self.ask(SessionMessage::PastRequest, is_end).await?;
+        self.request(SessionMessage::PastRequest, is_end).await?;
         Ok(all.into_values().rev().collect())
     }
 
@@ -74,15 +75,15 @@ impl AskedSeeds<'_> {
             SessionMessage::Evidence(evidence) => Some(evidence),
             _ => None,
         };
-        self.ask(SessionMessage::EvidenceRequest(dead), is_answer).await
+        self.request(SessionMessage::EvidenceRequest(dead), is_answer).await
     }
 
     /// Fetches the departures from the first seed that answers.
     pub(crate) async fn departures(self, is_linearizable: bool) -> Result<Departures, Problem> {
-        let mut why = "this node has no seed to query; check its seed list".to_owned();
+        let mut last_error = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
             let read = async {
-                let mut seed = Observer::open(self.guard, &seed).await?;
+                let mut seed = Observer::open(self.auth, &seed).await?;
                 if is_linearizable {
                     Departures::read_linearizable(&mut seed).await
                 } else {
@@ -91,10 +92,10 @@ impl AskedSeeds<'_> {
             };
             match read.await {
                 Ok(record) => return Ok(record),
-                Err(failure) => why = failure.to_string(),
+                Err(failure) => last_error = failure.to_string(),
             }
         }
-        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, why))
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
     }
 
     /// Fetches the status of the first seed that answers.
@@ -103,6 +104,6 @@ impl AskedSeeds<'_> {
             SessionMessage::Status(status) => Some(*status),
             _ => None,
         };
-        self.ask(SessionMessage::StatusRequest, is_status).await
+        self.request(SessionMessage::StatusRequest, is_status).await
     }
 }

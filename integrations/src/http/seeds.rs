@@ -89,8 +89,9 @@ struct TroubleJson {
 
 impl From<SeedStatus> for SeedStatusJson {
     fn from(status: SeedStatus) -> Self {
-        let trouble = |(what, lasts): (String, Duration)| TroubleJson { what, seconds: lasts.as_secs_f64() };
-        let warnings: Vec<TroubleJson> = status.troubles.into_iter().map(trouble).collect();
+        let warning =
+            |(what, duration): (String, Duration)| TroubleJson { what, seconds: duration.as_secs_f64() };
+        let warnings: Vec<TroubleJson> = status.warnings.into_iter().map(warning).collect();
         SeedStatusJson {
             leader: status.leader,
             term: status.term,
@@ -99,9 +100,9 @@ impl From<SeedStatus> for SeedStatusJson {
             epoch: status.epoch.0,
             members: status.members,
             sessions: status.sessions,
-            health_score: status.numbers.health,
-            unwell: status.numbers.health,
-            behind_seconds: status.as_of.unwrap_or_default().as_secs_f64(),
+            health_score: status.metrics.health_score,
+            unwell: status.metrics.health_score,
+            behind_seconds: status.stale_for.unwrap_or_default().as_secs_f64(),
             health_warnings: warnings.clone(),
             troubles: warnings,
         }
@@ -119,16 +120,16 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         let seed = first.seed.clone();
         SeedJson { seed, votes: false, status: Some(first.into()), error: None }
     });
-    let guard = &shared.options.guard;
-    let asked = seeds.into_iter().map(|(seed, votes)| async move {
-        let status = async { Observer::open(guard, &seed).await?.status().await }.await;
+    let auth = &shared.options.auth;
+    let queries = seeds.into_iter().map(|(seed, votes)| async move {
+        let status = async { Observer::open(auth, &seed).await?.status().await }.await;
         (seed, votes, status)
     });
-    let mut doubted = BTreeSet::new();
-    let seeds = join_all(asked).await.into_iter().map(|(seed, votes, status)| {
+    let mut suspected = BTreeSet::new();
+    let seeds = join_all(queries).await.into_iter().map(|(seed, votes, status)| {
         let (status, error) = match status {
             Ok(status) => {
-                doubted.extend(status.doubted.iter().map(ToString::to_string));
+                suspected.extend(status.suspected.iter().map(ToString::to_string));
                 (Some(status.into()), None)
             }
             Err::<SeedStatus, Failure>(failure) => (None, Some(failure.to_string())),
@@ -139,8 +140,8 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     Ok(Json(SeedsJson {
         cluster: cluster.map(|cluster| cluster.to_string()),
         leader,
-        suspected: doubted.clone(),
-        doubted,
+        suspected: suspected.clone(),
+        doubted: suspected,
         seeds,
         waiting,
     }))

@@ -16,7 +16,7 @@ use coterie_common::limits::CONTENT_BYTES_MAX;
 use coterie_common::net::check::check;
 use coterie_common::net::listener::accept;
 use coterie_common::net::tcp::{TcpListener, TcpStream};
-use coterie_common::net::{Guard, Whom};
+use coterie_common::net::{Authenticator, Identity};
 use coterie_common::{Role, View, Wire, majority};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -29,14 +29,14 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::hooks::health::HookHealth;
-use crate::http::access::{Ends, authorize};
-use crate::http::content::Content;
+use crate::http::access::{Endpoints, authorize};
+use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
-use crate::http::seed_client::AskedSeeds;
-use crate::http::write_timeout::Impatient;
+use crate::http::seed_client::SeedClient;
+use crate::http::write_timeout::WriteTimeoutStream;
 use crate::http::{agreement, deaths, epochs, events, members, metrics, orders, overlay, seeds};
 use crate::known::KnownMembers;
-use crate::node::AskedNode;
+use crate::node::NodeApi;
 use crate::ui;
 
 /// The maximum number of open connections. Further clients wait. It allows for about 50 event streams and some
@@ -47,7 +47,7 @@ const CONNECTIONS_MAX: usize = 256;
 const READERS_MAX: usize = 192;
 
 /// The timeout for a request's headers. It also limits the idle time between requests.
-const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long `/ready` waits for a seed's status to explain a failure. Readiness probes often time out after 1 s.
 const CAUSE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -64,7 +64,7 @@ pub(crate) struct HttpOptions {
     /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
     /// The authenticator for connections to other nodes.
-    pub(crate) guard: Guard,
+    pub(crate) auth: Authenticator,
     /// The failures of this node's files and commands.
     pub(crate) hooks: Arc<HookHealth>,
 }
@@ -73,7 +73,7 @@ pub(crate) struct HttpOptions {
 #[derive(Clone, Debug)]
 pub(crate) struct HttpState {
     pub(crate) options: Arc<HttpOptions>,
-    pub(crate) node: Arc<dyn AskedNode>,
+    pub(crate) node: Arc<dyn NodeApi>,
     pub(crate) known: Arc<watch::Sender<KnownMembers>>,
     /// The permits for event streams and long polls.
     readers: Arc<Semaphore>,
@@ -81,8 +81,8 @@ pub(crate) struct HttpState {
 
 impl HttpState {
     /// Returns a client for the node's seeds.
-    pub(crate) fn seeds(&self) -> AskedSeeds<'_> {
-        AskedSeeds { guard: &self.options.guard, node: &*self.node }
+    pub(crate) fn seeds(&self) -> SeedClient<'_> {
+        SeedClient { auth: &self.options.auth, node: &*self.node }
     }
 
     /// Returns the view. Fails until the node has one, so that no client mistakes the cluster for empty.
@@ -97,8 +97,8 @@ impl HttpState {
     pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
         let local = self.options.local.to_string();
         let checked =
-            check(&self.options.guard, self.options.role, (&local, Whom::Anybody(Wire::Native))).await;
-        checked.map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))?;
+            check(&self.options.auth, self.options.role, (&local, Identity::Any(Wire::Native))).await;
+        checked.map_err(|reason| Problem(StatusCode::SERVICE_UNAVAILABLE, reason.to_string()))?;
         self.view().map(drop)
     }
 
@@ -119,7 +119,7 @@ impl HttpState {
             format!("{seed} is waiting to bootstrap a cluster or to be added to one")
         } else if available < required as u64 {
             format!("no quorum ({available} of {voters} voting seeds available, {required} required)")
-        } else if status.as_of.is_some() {
+        } else if status.stale_for.is_some() {
             format!("{seed} has no leader that can commit, or is catching up with the Raft log")
         } else {
             return None;
@@ -128,7 +128,7 @@ impl HttpState {
     }
 
     /// Acquires a permit for an event stream or a long poll. Fails if all are in use.
-    pub(crate) fn read_on(&self) -> Result<OwnedSemaphorePermit, Problem> {
+    pub(crate) fn acquire_reader_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let full = |_| {
             let detail = format!("too many event streams and long polls (limit {READERS_MAX}); retry later");
             Problem(StatusCode::SERVICE_UNAVAILABLE, detail)
@@ -141,44 +141,44 @@ impl HttpState {
 pub(crate) async fn serve(
     listener: TcpListener,
     options: HttpOptions,
-    node: Arc<dyn AskedNode>,
+    node: Arc<dyn NodeApi>,
     known: Arc<watch::Sender<KnownMembers>>,
 ) {
     let readers = Arc::new(Semaphore::new(READERS_MAX));
     let state = HttpState { options: Arc::new(options), node, known, readers };
     // Build the router on the first connection, so that a node without clients does not spend memory on it.
     let mut routes = None;
-    let doors = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(door) = Arc::clone(&doors).acquire_owned().await {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let stream = accept(&listener).await;
         let routes = routes.get_or_insert_with(|| make_routes(state.clone())).clone();
         let node = Arc::clone(&state.node);
         tokio::spawn(async move {
-            converse(stream, routes, &*node).await;
-            drop(door);
+            serve_connection(stream, routes, &*node).await;
+            drop(permit);
         });
     }
 }
 
 /// Set if the node must leave after the response is written. If it left earlier, it could exit before responding.
 #[derive(Clone, Debug, Default)]
-struct LeavesAfterwards(Arc<AtomicBool>);
+struct LeaveRequested(Arc<AtomicBool>);
 
 /// Serves the requests on one connection.
-async fn converse(stream: TcpStream, routes: Router, node: &dyn AskedNode) {
+async fn serve_connection(stream: TcpStream, routes: Router, node: &dyn NodeApi) {
     // This fails if the connection is already closed.
     let (Ok(here), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
-    let leaves = LeavesAfterwards::default();
-    let ends = Ends { here: here.ip(), remote: remote.ip() };
-    let routes = routes.layer(Extension(ends)).layer(Extension(leaves.clone()));
-    let conversation = http1::Builder::new()
+    let leave_requested = LeaveRequested::default();
+    let ends = Endpoints { local: here.ip(), remote: remote.ip() };
+    let routes = routes.layer(Extension(ends)).layer(Extension(leave_requested.clone()));
+    let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIME_MAX)
-        .serve_connection(TokioIo::new(Impatient::new(stream)), TowerToHyperService::new(routes));
-    if let Err(error) = conversation.await {
+        .header_read_timeout(HEADER_TIMEOUT)
+        .serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), TowerToHyperService::new(routes));
+    if let Err(error) = connection.await {
         tracing::debug!("HTTP connection from {remote} failed: {error}");
     }
-    if leaves.0.load(Ordering::Relaxed) {
+    if leave_requested.0.load(Ordering::Relaxed) {
         node.leave().await;
     }
 }
@@ -271,13 +271,13 @@ struct SpokenWords(String);
 )]
 async fn broadcast(
     State(shared): State<HttpState>,
-    Content(content): Content,
+    RequestBody(content): RequestBody,
 ) -> Result<StatusCode, Problem> {
     if content.is_empty() {
-        return Err(Problem::wrong("the request body is empty; send the message as the body"));
+        return Err(Problem::bad_request("the request body is empty; send the message as the body"));
     }
-    let said = shared.node.say(content).await;
-    said.map(|()| StatusCode::ACCEPTED).map_err(|why| Problem(StatusCode::SERVICE_UNAVAILABLE, why))
+    let result = shared.node.broadcast(content).await;
+    result.map(|()| StatusCode::ACCEPTED).map_err(|reason| Problem(StatusCode::SERVICE_UNAVAILABLE, reason))
 }
 
 /// Shut down gracefully
@@ -285,8 +285,8 @@ async fn broadcast(
 /// A peer leaves the cluster and exits. A seed exits but stays in the set of seeds.
 #[utoipa::path(post, path = "/v1/leave", responses((status = 202, description = "The node shuts down after this response"), Problem))]
 async fn leave(
-    Extension(leaves): Extension<LeavesAfterwards>,
+    Extension(leave_requested): Extension<LeaveRequested>,
 ) -> (StatusCode, [(HeaderName, &'static str); 1]) {
-    leaves.0.store(true, Ordering::Relaxed);
+    leave_requested.0.store(true, Ordering::Relaxed);
     (StatusCode::ACCEPTED, [(CONNECTION, "close")])
 }

@@ -13,19 +13,19 @@ use tokio::time::{Sleep, sleep};
 /// How long a write may make no progress. The value is an estimate.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) struct Impatient {
+pub(crate) struct WriteTimeoutStream {
     stream: TcpStream,
     /// The timer of the blocked write, if there is one.
-    gives_up: Option<Pin<Box<Sleep>>>,
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
-impl Impatient {
+impl WriteTimeoutStream {
     pub(crate) fn new(stream: TcpStream) -> Self {
-        Impatient { stream, gives_up: None }
+        WriteTimeoutStream { stream, deadline: None }
     }
 }
 
-impl AsyncRead for Impatient {
+impl AsyncRead for WriteTimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -35,14 +35,14 @@ impl AsyncRead for Impatient {
     }
 }
 
-impl AsyncWrite for Impatient {
+impl AsyncWrite for WriteTimeoutStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         if let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(cx, buf) {
-            self.gives_up = None;
+            self.deadline = None;
             return Poll::Ready(written);
         }
-        let gives_up = self.gives_up.get_or_insert_with(|| Box::pin(sleep(WRITE_TIME_MAX)));
-        ready!(gives_up.as_mut().poll(cx));
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(WRITE_TIME_MAX)));
+        ready!(deadline.as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 

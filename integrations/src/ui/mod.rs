@@ -52,13 +52,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_of_it_is_small() {
+    fn page_stays_under_200_kb() {
         let bytes: usize = FILES.iter().map(|(.., text)| text.len()).sum();
         assert!(bytes < 200_000, "{bytes} bytes");
     }
 
     #[test]
-    fn what_the_page_names_is_there() {
+    fn every_referenced_file_is_served() {
         for (path, _, text) in FILES.iter().filter(|(path, ..)| *path != "/page/d3.js") {
             let named = text.split(['"', '\'']).filter_map(|word| {
                 let own = word.strip_prefix("./").map(|name| format!("/page/{name}"));

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use coterie_common::network::NetworkKind;
-use coterie_common::{Patience, Tags, Timestamp, Token};
+use coterie_common::{Tags, Timeouts, Timestamp, Token};
 
 /// The strategy by which a peer chooses its neighbours and their number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Config {
     /// The number of consecutive unanswered pings that starts a suspicion. Must be at least 1.
     pub ping_misses: u32,
     /// The failure-detection timeouts.
-    pub patience: Patience,
+    pub patience: Timeouts,
     /// The time from process start within which the peer must first join, or `None` for no limit. A peer that was once
     /// a member retries forever.
     pub join_timeout: Option<Duration>,
@@ -49,6 +49,13 @@ pub struct Config {
     pub signs: bool,
     /// The wall-clock time at [`coterie_common::Instant::START`], for the timestamps in messages.
     pub started: Timestamp,
+}
+
+impl Config {
+    /// Returns the failure-detection timeouts. Their field keeps its released name.
+    pub fn timeouts(&self) -> Timeouts {
+        self.patience
+    }
 }
 
 impl Default for Config {
@@ -64,7 +71,7 @@ impl Default for Config {
             message_interval: Duration::from_secs(5),
             ping_interval: NetworkKind::Default.ping_interval(),
             ping_misses: NetworkKind::Default.ping_misses(),
-            patience: Patience::default(),
+            patience: Timeouts::default(),
             join_timeout: None,
             token: None,
             signs: false,

@@ -4,7 +4,7 @@
 //! performs the resulting action.
 
 use bytes::Bytes;
-use coterie_common::tags_in_words;
+use coterie_common::format_tags;
 
 use crate::core::Peer;
 
@@ -13,28 +13,28 @@ const HELP: &str =
 
 /// The action that a console line requests.
 #[derive(Debug)]
-pub(crate) enum Typed {
+pub(crate) enum ConsoleAction {
     /// Print these lines, which may be none.
-    Show(Vec<String>),
+    Print(Vec<String>),
     /// Broadcast this content.
-    Say(Bytes),
+    Broadcast(Bytes),
 }
 
 /// Returns the action for a console line. Strips only the line ending, so a message keeps its surrounding spaces.
-pub(crate) fn read(peer: &Peer, line: &str) -> Typed {
+pub(crate) fn interpret(peer: &Peer, line: &str) -> ConsoleAction {
     match line.trim_end_matches(['\r', '\n']) {
-        "" => Typed::Show(Vec::new()),
-        "/help" => Typed::Show(vec![HELP.to_owned()]),
-        "/members" => Typed::Show(members(peer)),
-        "/neighbours" => Typed::Show(neighbours(peer)),
-        "/counters" => {
-            Typed::Show(peer.counters().iter().map(|(name, count)| format!("{name} {count}")).collect())
-        }
+        "" => ConsoleAction::Print(Vec::new()),
+        "/help" => ConsoleAction::Print(vec![HELP.to_owned()]),
+        "/members" => ConsoleAction::Print(members(peer)),
+        "/neighbours" => ConsoleAction::Print(neighbours(peer)),
+        "/counters" => ConsoleAction::Print(
+            peer.counters().iter().map(|(name, count)| format!("{name} {count}")).collect(),
+        ),
         // A mistyped command must not be broadcast.
         unknown if unknown.starts_with('/') => {
-            Typed::Show(vec![format!("unknown command {unknown:?}; {HELP}")])
+            ConsoleAction::Print(vec![format!("unknown command {unknown:?}; {HELP}")])
         }
-        text => Typed::Say(Bytes::copy_from_slice(text.as_bytes())),
+        text => ConsoleAction::Broadcast(Bytes::copy_from_slice(text.as_bytes())),
     }
 }
 
@@ -44,7 +44,7 @@ fn members(peer: &Peer) -> Vec<String> {
     let mut lines = vec![format!("epoch {}, {} members", view.epoch, view.len())];
     for member in view.members() {
         let id = member.id;
-        let tags = tags_in_words(&member.tags);
+        let tags = format_tags(&member.tags);
         lines.push(format!("{} incarnation {}{tags}", id.address, id.incarnation));
     }
     lines

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use coterie_common::message::CloseReason;
 use coterie_common::{
-    Address, Chance, ConfirmedDeaths, Histogram, Instant, Line, MemberId, Message, SecretKey, Timestamp,
-    Troubles,
+    Address, ConfirmedDeaths, EventLine, Histogram, Instant, MemberId, Message, SecretKey, SeededRng,
+    Timestamp, Warnings,
 };
 use rand::RngExt;
 
@@ -27,31 +27,31 @@ pub(crate) struct Context {
     /// The configuration. It never changes.
     pub(crate) config: Config,
     /// The only source of randomness, so one RNG seed determines a run.
-    pub(crate) rng: Chance,
+    pub(crate) rng: SeededRng,
     /// Event counters, ordered by name for stable output.
     pub(crate) counters: BTreeMap<&'static str, u64>,
     /// Latency histograms by name. No decision depends on them.
-    pub(crate) measured: BTreeMap<&'static str, Histogram>,
+    pub(crate) histograms: BTreeMap<&'static str, Histogram>,
     /// The health warnings. No decision depends on them.
-    pub(crate) troubles: Troubles,
+    pub(crate) warnings: Warnings,
     /// The times at which this peer learned of recent deaths, for diagnostics.
-    pub(crate) confirmed: ConfirmedDeaths,
+    pub(crate) confirmed_deaths: ConfirmedDeaths,
     /// The pending effects, in order.
     effects: Vec<Effect>,
 }
 
 impl Context {
     /// Creates the context of a peer that has not started.
-    pub(crate) fn new(me: Address, config: Config, seed: [u8; 32]) -> Self {
+    pub(crate) fn new(me: Address, config: Config, rng_seed: [u8; 32]) -> Self {
         Context {
             now: Instant::START,
             me,
             config,
-            rng: Chance::new(seed),
+            rng: SeededRng::new(rng_seed),
             counters: BTreeMap::new(),
-            measured: BTreeMap::new(),
-            troubles: Troubles::default(),
-            confirmed: ConfirmedDeaths::default(),
+            histograms: BTreeMap::new(),
+            warnings: Warnings::default(),
+            confirmed_deaths: ConfirmedDeaths::default(),
             effects: Vec::new(),
         }
     }
@@ -60,7 +60,7 @@ impl Context {
     ///
     /// # Panics
     /// Panics if time went backwards or the previous step's effects were not taken. Both are bugs in the caller.
-    pub(crate) fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin_step(&mut self, now: Instant) {
         assert!(now >= self.now, "time went backwards from {:?} to {now:?}", self.now);
         assert!(self.effects.is_empty(), "{} effects of the last step were not taken", self.effects.len());
         self.now = now;
@@ -72,49 +72,49 @@ impl Context {
     }
 
     /// Queues an effect. The shell performs effects in order after the step.
-    pub(crate) fn want(&mut self, effect: Effect) {
+    pub(crate) fn emit(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 
     /// Writes a line to the event log.
-    pub(crate) fn log(&mut self, line: Line) {
-        self.want(Effect::Log(line));
+    pub(crate) fn log(&mut self, line: EventLine) {
+        self.emit(Effect::Log(line));
     }
 
     /// Sends a message on a connection, without a delivery guarantee. If the connection fails, the shell reports its
     /// end.
     pub(crate) fn send(&mut self, to: ConnectionId, message: Message) {
-        self.want(Effect::Send { to, message });
+        self.emit(Effect::Send { to, message });
     }
 
     /// Sends `reason` and closes the connection. Without the reason, the other end would suspect this peer.
     pub(crate) fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
         self.send(connection, Message::Close(reason));
-        self.want(Effect::Close(connection));
+        self.emit(Effect::Close(connection));
     }
 
     /// Warns the operator of something that they should know or can fix. Use a counter for routine events.
     pub(crate) fn warn(&mut self, text: String) {
-        self.want(Effect::Warn(text));
+        self.emit(Effect::Warn(text));
     }
 
     /// Sets or clears the health warning about `subject`. The operator is warned once it persists, and again when it
     /// clears.
-    pub(crate) fn trouble(&mut self, what: &str, why: Option<String>) {
-        self.troubles.note(self.now, what, why);
+    pub(crate) fn set_warning(&mut self, subject: &str, reason: Option<String>) {
+        self.warnings.set(self.now, subject, reason);
     }
 
     /// Emits the health warnings that are due.
-    pub(crate) fn say_troubles(&mut self) {
-        for text in self.troubles.news(self.now) {
+    pub(crate) fn emit_warnings(&mut self) {
+        for text in self.warnings.poll_messages(self.now) {
             self.warn(text);
         }
     }
 
     /// Records the time at which this peer learned of a death.
-    pub(crate) fn note_death(&mut self, dead: MemberId) {
-        let now = self.wall(self.now);
-        self.confirmed.note(dead, now);
+    pub(crate) fn record_death(&mut self, dead: MemberId) {
+        let now = self.wall_time(self.now);
+        self.confirmed_deaths.record(dead, now);
     }
 
     /// Increments a counter. Names are literals, so remote input cannot grow the table.
@@ -124,17 +124,17 @@ impl Context {
 
     /// Records a duration in a histogram.
     pub(crate) fn measure(&mut self, name: &'static str, took: Duration) {
-        self.measured.entry(name).or_default().record(took);
+        self.histograms.entry(name).or_default().record(took);
     }
 
     /// Generates the key for a new run ID.
-    pub(crate) fn draw_key(&mut self) -> SecretKey {
-        SecretKey::drawn(self.rng.random())
+    pub(crate) fn generate_key(&mut self) -> SecretKey {
+        SecretKey::derive(self.rng.random())
     }
 
     /// Converts `at` to wall-clock time, for display. The result is an offset from process start, so later clock
     /// adjustments do not affect it.
-    pub(crate) fn wall(&self, at: Instant) -> Timestamp {
+    pub(crate) fn wall_time(&self, at: Instant) -> Timestamp {
         self.config.started.after(at.since(Instant::START))
     }
 }

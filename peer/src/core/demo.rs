@@ -11,7 +11,7 @@ use crate::core::context::Context;
 #[derive(Clone, Debug)]
 pub(crate) struct Demo {
     total: u64,
-    said: u64,
+    sent: u64,
     /// When the next message is due. `None` until the first poll as a member.
     next: Option<Instant>,
 }
@@ -19,17 +19,17 @@ pub(crate) struct Demo {
 impl Demo {
     /// Creates a schedule of `total` messages.
     pub(crate) fn new(total: u64) -> Self {
-        Demo { total, said: 0, next: None }
+        Demo { total, sent: 0, next: None }
     }
 
-    fn is_over(&self) -> bool {
-        self.said >= self.total
+    fn is_finished(&self) -> bool {
+        self.sent >= self.total
     }
 
     /// Returns the next message if it is due, and counts it as sent. The first is due one interval after the first
     /// call.
-    pub(crate) fn due(&mut self, cx: &Context) -> Option<Bytes> {
-        if self.is_over() {
+    pub(crate) fn poll_message(&mut self, cx: &Context) -> Option<Bytes> {
+        if self.is_finished() {
             return None;
         }
         let interval = cx.config.message_interval;
@@ -37,18 +37,18 @@ impl Demo {
         if cx.now < next {
             return None;
         }
-        self.said += 1;
+        self.sent += 1;
         // Schedule from now, so that a stalled peer does not catch up in a burst.
         self.next = Some(next.max(cx.now) + interval);
         // The content identifies the send time, the sender and the message in the event log.
-        let time = cx.wall(cx.now).as_secs_f64();
-        let number = self.said;
+        let time = cx.wall_time(cx.now).as_secs_f64();
+        let number = self.sent;
         Some(Bytes::from(format!("{time:.6}:{}:{number}", cx.me.ip())))
     }
 
     /// Returns when the next message is due. `Instant::NEVER` before the first poll, which happens in the step that
     /// admits this peer.
     pub(crate) fn deadline(&self) -> Instant {
-        self.next.filter(|_| !self.is_over()).unwrap_or(Instant::NEVER)
+        self.next.filter(|_| !self.is_finished()).unwrap_or(Instant::NEVER)
     }
 }

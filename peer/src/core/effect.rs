@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::{
-    Address, Change, Epoch, Finding, HostEvidence, Incarnation, Instant, Line, MemberId, Message, ProbeOrder,
-    Tags, Wire,
+    Address, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, MemberId, Message,
+    ProbeOrder, Tags, Wire,
 };
 use std::time::Duration;
 
@@ -61,17 +61,17 @@ pub enum Input {
         message: Message,
     },
     /// A connection ended. Never follows [`Effect::Close`]. If the other end sent `Close`, that frame arrives first.
-    Ended {
+    ConnectionEnded {
         /// The connection.
         connection: ConnectionId,
     },
     /// The shell closed a connection because the other end reads too slowly. This is not evidence of a death.
-    CutOff {
+    SendQueueOverflowed {
         /// The connection.
         connection: ConnectionId,
     },
-    /// A send queue that had dropped gossip is now shorter than `SPEAKS_BELOW`.
-    CaughtUp {
+    /// A send queue that had dropped gossip is now shorter than `BROADCAST_BACKLOG_MAX`.
+    SendQueueDrained {
         /// The connection.
         connection: ConnectionId,
     },
@@ -85,7 +85,7 @@ pub enum Input {
         /// The seed.
         seed: SeedSlot,
         /// The cause, for the operator.
-        why: String,
+        reason: String,
     },
     /// A message arrived on a session.
     Session {
@@ -105,7 +105,7 @@ pub enum Input {
     },
     /// A juror answered an [`Effect::RequestVote`]. A missing answer produces no input, because the jury has its own
     /// deadline.
-    Answered {
+    JurorAnswered {
         /// The juror's address.
         juror: Address,
         /// The answer.
@@ -118,12 +118,12 @@ pub enum Input {
     /// The application complains about a member. This starts an ordinary suspicion.
     Complain {
         /// The member to check.
-        of: MemberId,
+        member: MemberId,
         /// The complaint, for the event log.
-        why: String,
+        reason: String,
     },
     /// The application replaces this peer's tags.
-    Carry(Tags),
+    SetTags(Tags),
     /// Leave the cluster gracefully, then exit. Idempotent.
     Stop,
 }
@@ -134,7 +134,7 @@ pub struct Activity {
     /// The incarnation that holds the grants.
     pub incarnation: Incarnation,
     /// The send time of the oldest ping that these grants answer.
-    pub asked: Instant,
+    pub ping_sent_at: Instant,
     /// The expiry time.
     pub until: Instant,
 }
@@ -174,7 +174,7 @@ pub enum Effect {
         address: String,
     },
     /// Send a message on a session.
-    Tell {
+    SendToSeed {
         /// The receiving seed.
         seed: SeedSlot,
         /// The message.
@@ -192,7 +192,7 @@ pub enum Effect {
     /// Cancel a probe whose result is no longer needed.
     CancelProbe(MemberId),
     /// Send one vote request on a new connection and wait for one answer.
-    Ask {
+    RequestVote {
         /// The juror's address.
         juror: Address,
         /// The juror's encoding.
@@ -200,10 +200,10 @@ pub enum Effect {
         /// The vote request.
         message: LinkMessage,
         /// The time limit, including the dial. A timeout produces no input.
-        patience: Duration,
+        timeout: Duration,
     },
     /// Write a line to the event log.
-    Log(Line),
+    Log(EventLine),
     /// Print a line on the console.
     Print(String),
     /// Warn the operator, on stderr.
@@ -226,11 +226,11 @@ pub enum Effect {
     /// leases.
     Active(Option<Activity>),
     /// The seeds have no capacity for the desired tags. The peer retries in a minute.
-    TagsRefused {
+    TagsRejected {
         /// The rejected tags.
         tags: Tags,
         /// The seeds' reason.
-        why: String,
+        reason: String,
     },
     /// Exit, either gracefully or with a fatal error.
     Exit(Result<(), String>),

@@ -36,7 +36,7 @@ mod seeds;
 use std::collections::BTreeMap;
 
 use coterie_common::message::ClusterId;
-use coterie_common::{Address, Histogram, Incarnation, Instant, Life, MemberId, SecretKey, View};
+use coterie_common::{Address, Histogram, Incarnation, Instant, MemberId, RunId, SecretKey, View};
 
 pub use config::{Config, OverlayKind};
 pub use effect::{Activity, ConnectionId, DialFailure, Effect, Input, SeedSlot};
@@ -66,11 +66,11 @@ pub struct Peer {
 impl Peer {
     /// Creates a peer that listens at `me` and derives all randomness from `rng_seed`. It does nothing until the first
     /// step.
-    pub fn new(me: Address, config: Config, seed: [u8; 32]) -> Self {
-        let mut cx = Context::new(me, config, seed);
+    pub fn new(me: Address, config: Config, rng_seed: [u8; 32]) -> Self {
+        let mut cx = Context::new(me, config, rng_seed);
         let seeds = SeedSessions::new(&cx.config, &mut cx.rng);
         // Keep this after the seed shuffle. Reordering RNG calls changes the run that an RNG seed produces.
-        let key = cx.draw_key();
+        let key = cx.generate_key();
         Peer {
             seeds,
             membership: Membership::new(me, key, cx.config.tags.clone()),
@@ -89,16 +89,16 @@ impl Peer {
     /// Panics if time goes backwards or an invariant is broken. Remote input cannot cause either.
     pub fn step(&mut self, now: Instant, input: Input) -> Vec<Effect> {
         // A deadline that was already past when it was set does not indicate a stall.
-        let wished = self.deadline.max(self.cx.now);
-        self.cx.begin(now);
+        let expected_wake = self.deadline.max(self.cx.now);
+        self.cx.begin_step(now);
         // Detect a stall first, so that pings left unanswered during it do not count as missed.
-        if let Some(time) = self.failure.woke(&mut self.cx, wished) {
-            self.seeds.stood_still(now, time);
+        if let Some(stall) = self.failure.handle_wake(&mut self.cx, expected_wake) {
+            self.seeds.handle_stall(now, stall);
         }
-        self.take(input);
+        self.handle_input(input);
         // Any input can make work due immediately.
-        self.settle();
-        self.deadline = self.reckon_deadline();
+        self.poll();
+        self.deadline = self.compute_deadline();
         self.cx.take_effects()
     }
 
@@ -110,7 +110,7 @@ impl Peer {
 
     /// Returns the earliest deadline of all modules. It must omit deadlines on which no step would act, because those
     /// make the shell spin.
-    fn reckon_deadline(&self) -> Instant {
+    fn compute_deadline(&self) -> Instant {
         let now = self.cx.now;
         let is_member = self.membership.is_member();
         // While no seed is reachable, due reports wait for a session instead of a deadline.
@@ -123,10 +123,10 @@ impl Peer {
             let has_to_register = self.membership.is_joining();
             self.membership.deadline(&self.cx).min(self.seeds.deadline(now, own, has_to_register))
         };
-        let said = if is_member { self.demo.deadline() } else { Instant::NEVER };
-        let told = if is_member { self.cx.troubles.deadline() } else { Instant::NEVER };
-        let rooms = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
-        own.min(rooms).min(said).min(told)
+        let demo = if is_member { self.demo.deadline() } else { Instant::NEVER };
+        let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
+        let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
+        own.min(modules).min(demo).min(warnings)
     }
 
     /// Checks the invariants within and across modules.
@@ -142,8 +142,8 @@ impl Peer {
     }
 
     /// Sets or clears a health warning that the shell detected. It is emitted with the core's own warnings.
-    pub fn trouble(&mut self, what: &str, why: Option<String>) {
-        self.cx.trouble(what, why);
+    pub fn set_warning(&mut self, subject: &str, reason: Option<String>) {
+        self.cx.set_warning(subject, reason);
     }
 
     // ---- queries ----
@@ -174,8 +174,8 @@ impl Peer {
     }
 
     /// Returns the current run ID. It changes after each removal.
-    pub fn life(&self) -> Life {
-        self.membership.life()
+    pub fn run_id(&self) -> RunId {
+        self.membership.run_id()
     }
 
     /// Returns the linked peers.
@@ -199,8 +199,8 @@ impl Peer {
     }
 
     /// Returns the health score, from 1 (healthy) to 8, and the number of running full probes.
-    pub fn strain(&self) -> (u32, usize) {
-        self.failure.strain(self.cx.now)
+    pub fn health_score_and_probes(&self) -> (u32, usize) {
+        self.failure.health_score_and_probes(self.cx.now)
     }
 
     /// Returns the counters by name. Counters that are zero are absent.
@@ -209,18 +209,18 @@ impl Peer {
     }
 
     /// Returns the latency histograms since the start, by name.
-    pub fn measured(&self) -> &BTreeMap<&'static str, Histogram> {
-        &self.cx.measured
+    pub fn histograms(&self) -> &BTreeMap<&'static str, Histogram> {
+        &self.cx.histograms
     }
 
     /// Returns whether the view shows this peer's desired tags.
-    pub fn carries_its_tags(&self) -> bool {
-        self.membership.carries_its_tags()
+    pub fn has_desired_tags(&self) -> bool {
+        self.membership.has_desired_tags()
     }
 
     /// Returns whether a seed knows this member and a seed with a quorum answered recently.
-    pub fn is_served(&self) -> bool {
-        self.seeds.is_served(self.cx.now)
+    pub fn has_seed_quorum(&self) -> bool {
+        self.seeds.has_quorum(self.cx.now)
     }
 
     /// Returns whether the seeds grant leases and this member has none.
@@ -229,8 +229,8 @@ impl Peer {
     }
 
     /// Returns whether this peer passes its health check: its seeds have a quorum and it lacks no lease.
-    pub(crate) fn takes_part(&self) -> bool {
-        self.is_served() && !self.lacks_lease()
+    pub(crate) fn is_ready(&self) -> bool {
+        self.has_seed_quorum() && !self.lacks_lease()
     }
 
     /// Returns the names of the current seeds.

@@ -22,7 +22,7 @@ pub(super) fn start() -> mpsc::Receiver<String> {
                     }
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                    diagnostics::say("ignored a line that is not valid UTF-8");
+                    diagnostics::print_line("ignored a line that is not valid UTF-8");
                 }
                 Err(_) => return,
             }

@@ -5,7 +5,7 @@
 //! command line, and `api` serves the integrations.
 
 #[cfg(feature = "cli")]
-mod asked;
+mod api;
 mod console;
 #[cfg(feature = "cli")]
 mod metrics;
@@ -17,6 +17,14 @@ pub mod tap;
 
 #[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
-pub use node::{Handle, Look, Options, PeerEvent, start};
+pub use node::{Handle, Options, PeerEvent, PeerStatus, start};
 #[cfg(feature = "cli")]
 pub use options::{PeerArgs, main, parse_tag};
+
+/// The earlier name of [`PeerEvent`].
+#[deprecated = "use `PeerEvent`"]
+pub type Happening = PeerEvent;
+
+/// The earlier name of [`PeerStatus`].
+#[deprecated = "use `PeerStatus`"]
+pub type Look = PeerStatus;

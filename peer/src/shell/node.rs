@@ -3,7 +3,7 @@
 mod activity;
 mod effects;
 mod handle;
-mod traffic;
+mod inbound;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,17 +14,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::clock::{Clock, entropy, wall};
 use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{ClusterId, LinkMessage, Pass};
+use coterie_common::message::{ClusterId, Credentials, LinkMessage};
 use coterie_common::net::Failure;
 use coterie_common::net::icmp::Pinger;
-use coterie_common::net::shortages::shortages;
+use coterie_common::net::limiter::ConnectionLimiter;
+use coterie_common::net::resources::resource_warnings;
 use coterie_common::net::tcp::{self, Bound};
-use coterie_common::net::visitors::Visitors;
 use coterie_common::net::{
-    ConnectionEvent, Guard, Journal, JournalOptions, Outbox, Prober, Stream, Timer, listener,
+    Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Stream, Timer, listener,
 };
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Finding, HostEvidence, Instant, Life, Line, MemberId, Role, Wire, majority};
+use coterie_common::{
+    Address, EventLine, Finding, HostEvidence, Instant, MemberId, Role, RunId, Wire, majority,
+};
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
@@ -32,7 +34,7 @@ use tokio::time::{sleep_until, timeout};
 use super::console;
 use crate::core::{Config, ConnectionId, Input, Peer, SeedSlot};
 
-pub use handle::{Handle, Look, PeerEvent};
+pub use handle::{Handle, PeerEvent, PeerStatus};
 
 use activity::ActivityClock;
 
@@ -41,10 +43,10 @@ const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How long a congested link may delay the application's broadcasts. A guess: longer than it takes to suspect a silent
 /// neighbour.
-const NEIGHBOURS_WAITED_FOR: Duration = Duration::from_secs(5);
+const BACKPRESSURE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for flushing the last frames at shutdown.
-const FAREWELL_TIME_MAX: Duration = Duration::from_millis(300);
+const FLUSH_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// The maximum number of events taken from one queue before the loop checks the others and the deadline.
 const BATCH_MAX: usize = 256;
@@ -64,33 +66,33 @@ pub struct Options {
     /// The HTTP address, for the `LISTENING` line.
     pub http: Option<SocketAddr>,
     /// The options of the event log.
-    pub journal: JournalOptions,
+    pub journal: EventLogOptions,
     /// Whether to read console input from stdin.
     pub console: bool,
     /// The core's configuration. `start` overwrites its `seeds`, `started` and `signs`.
     pub core: Config,
     /// The authenticator for all connections.
-    pub guard: Guard,
+    pub auth: Authenticator,
 }
 
 #[derive(Debug)]
-enum Arrival {
+enum NodeEvent {
     Accepted(Stream),
     SessionDialled(SeedSlot, u64, Result<Stream, String>),
     Dialled(Address, Wire, io::Result<Stream>),
     Probed(MemberId, Finding, HostEvidence),
-    Answered(Address, LinkMessage),
-    Look(oneshot::Sender<Look>),
+    JurorAnswered(Address, LinkMessage),
+    Status(oneshot::Sender<PeerStatus>),
     Seeds(oneshot::Sender<Vec<String>>),
     /// An input from the application.
-    Told(Input),
+    Input(Input),
     Warning(String, Option<String>),
     Stop,
 }
 
 /// Identifies the connection on which an event occurred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+enum ConnectionKey {
     Connection(ConnectionId),
     /// A session and the number of its dial attempt. Events from an older attempt are ignored.
     Session(SeedSlot, u64),
@@ -105,7 +107,7 @@ struct OpenConnection {
 /// A session that is being dialled or is open.
 #[derive(Debug)]
 struct SeedConnection {
-    dialling: u64,
+    attempt: u64,
     outbox: Option<Outbox>,
 }
 
@@ -122,11 +124,11 @@ pub fn start(
 type Queue<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
 
 /// The channels between the peer and the application. Broadcasts wait while a link is congested.
-struct Speech {
-    words: Queue<Bytes>,
-    crowded: BTreeMap<ConnectionId, CrowdedLink>,
+struct AppChannels {
+    broadcasts: Queue<Bytes>,
+    congested: BTreeMap<ConnectionId, CongestedLink>,
     /// The events for subscribers.
-    happenings: broadcast::Sender<PeerEvent>,
+    events: broadcast::Sender<PeerEvent>,
     /// The cluster and the value of `epoch_resets` at the last view that subscribers were sent.
     history: Option<(Option<ClusterId>, u64)>,
     /// How often the core has discarded its view because the seeds have another history.
@@ -136,27 +138,27 @@ struct Speech {
 }
 
 /// A connection with a long send queue.
-struct CrowdedLink {
+struct CongestedLink {
     since: Instant,
     /// Whether gossip was dropped during the congestion.
-    leaves_out: bool,
+    dropped_gossip: bool,
 }
 
-impl Speech {
+impl AppChannels {
     /// Returns the next broadcast, after waiting a limited time for congested links. A slow neighbour cannot block the
     /// application: it misses gossip and catches up later.
     async fn next(&mut self, clock: &Clock) -> Option<Bytes> {
-        if let Some(since) = self.crowded.values().map(|crowded| crowded.since).max() {
-            sleep_until(clock.timer(since + NEIGHBOURS_WAITED_FOR)).await;
+        if let Some(since) = self.congested.values().map(|congested| congested.since).max() {
+            sleep_until(clock.timer(since + BACKPRESSURE_TIME_MAX)).await;
         }
-        self.words.1.recv().await
+        self.broadcasts.1.recv().await
     }
 }
 
 /// The prober and its running tasks.
 struct Probing {
     prober: Prober,
-    under_way: BTreeMap<MemberId, AbortHandle>,
+    running: BTreeMap<MemberId, AbortHandle>,
 }
 
 struct Node {
@@ -164,81 +166,84 @@ struct Node {
     clock: Clock,
     core: Peer,
     /// The run ID whose key authenticates new connections.
-    life: Life,
-    journal: Journal,
+    run_id: RunId,
+    event_log: EventLog,
     probing: Probing,
     connections: BTreeMap<ConnectionId, OpenConnection>,
-    speech: Speech,
+    app: AppChannels,
     /// Counts connections per host, and chooses which to evict at the limit.
-    visitors: Visitors,
+    limiter: ConnectionLimiter,
     sessions: BTreeMap<SeedSlot, SeedConnection>,
     last_number: u64,
     /// The accept task. Dropping the set aborts it.
     _accepting: JoinSet<()>,
-    inbox: Queue<(Key, ConnectionEvent)>,
-    arrivals: Queue<Arrival>,
-    ended: Option<Result<(), String>>,
+    inbox: Queue<(ConnectionKey, ConnectionEvent)>,
+    node_events: Queue<NodeEvent>,
+    exit_result: Option<Result<(), String>>,
 }
 
 impl Node {
     fn new(listener: Bound, mut options: Options) -> Result<(Self, Handle), Failure> {
-        let journal = Journal::open(Role::Peer, options.address, &options.journal)?;
-        let (pinger, trouble) = Pinger::new();
-        if let Some(trouble) = trouble {
-            tracing::warn!("{trouble}");
+        let event_log = EventLog::open(Role::Peer, options.address, &options.journal)?;
+        let (pinger, warning) = Pinger::new();
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
         }
         options.core.seeds = options.seeds.iter().map(ToString::to_string).collect();
         let clock = Clock::start();
         options.core.started = wall();
-        options.core.signs = options.guard.is_closed();
-        options.guard.carry(Pass { member: Some(options.address), token: options.core.token.clone() });
-        let arrivals = mpsc::channel(INBOX_FRAMES_MAX);
+        options.core.signs = options.auth.is_secure();
+        options.auth.set_credentials(Credentials {
+            member: Some(options.address),
+            token: options.core.token.clone(),
+        });
+        let node_events = mpsc::channel(INBOX_FRAMES_MAX);
         let mut accepting = JoinSet::new();
-        accepting.spawn(listener::feed(
+        accepting.spawn(listener::accept_loop(
             tcp::adopt(listener)?,
-            options.guard.clone(),
-            arrivals.0.clone(),
-            Arrival::Accepted,
+            options.auth.clone(),
+            node_events.0.clone(),
+            NodeEvent::Accepted,
         ));
-        let happenings = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
-        let words = mpsc::channel(1);
-        let handle = Handle::new(arrivals.0.clone(), words.0.clone(), happenings.clone());
+        let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
+        let broadcasts = mpsc::channel(1);
+        let handle = Handle::new(node_events.0.clone(), broadcasts.0.clone(), events.clone());
         let activity = ActivityClock::new(handle.active_until().clone(), &clock);
         let core = Peer::new(options.address, options.core.clone(), entropy());
-        options.guard.go_by(&core.key().into());
+        options.auth.set_key(&core.key().into());
         let node = Node {
             clock,
-            life: core.life(),
+            run_id: core.run_id(),
             core,
-            journal,
+            event_log,
             probing: Probing {
-                prober: Prober::new(options.address, Arc::new(pinger), options.guard.clone()),
-                under_way: BTreeMap::new(),
+                prober: Prober::new(options.address, Arc::new(pinger), options.auth.clone()),
+                running: BTreeMap::new(),
             },
             connections: BTreeMap::new(),
-            speech: Speech {
-                words,
-                crowded: BTreeMap::new(),
-                happenings,
+            app: AppChannels {
+                broadcasts,
+                congested: BTreeMap::new(),
+                events,
                 history: None,
                 epoch_resets: 0,
                 activity,
             },
-            visitors: Visitors::default(),
+            limiter: ConnectionLimiter::default(),
             sessions: BTreeMap::new(),
             last_number: 0,
             _accepting: accepting,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
-            arrivals,
-            ended: None,
+            node_events,
+            exit_result: None,
             options,
         };
         Ok((node, handle))
     }
 
     async fn run(mut self) -> Result<(), Failure> {
-        self.journal.log(
-            &Line::new("LISTENING")
+        self.event_log.log(
+            &EventLine::new("LISTENING")
                 .with("address", self.options.address)
                 .with("config", self.options.config.as_str())
                 .with("quorum", majority(self.options.seeds.len()))
@@ -247,52 +252,52 @@ impl Node {
         let mut lines = self.options.console.then(console::start);
         self.step(Input::Start);
         let mut timer = Timer::new(self.clock);
-        while self.ended.is_none() {
+        while self.exit_result.is_none() {
             // The order matters. Queued events go before the deadline, so that a late loop does not cause timeouts.
             // Frames go before new connections, because a frame may prove a suspect alive.
             tokio::select! {
                 biased;
-                Some((key, event)) = self.inbox.1.recv() => self.on_event(key, event),
-                Some(arrival) = self.arrivals.1.recv() => self.on_arrival(arrival),
-                Some(content) = self.speech.next(&self.clock) => self.step(Input::Broadcast(content)),
+                Some((key, event)) = self.inbox.1.recv() => self.handle_event(key, event),
+                Some(arrival) = self.node_events.1.recv() => self.handle_node_event(arrival),
+                Some(content) = self.app.next(&self.clock) => self.step(Input::Broadcast(content)),
                 Some(line) = next_line(&mut lines) => self.step(Input::Console(line)),
-                () = timer.until(self.core.next_deadline()) => self.on_deadline(),
+                () = timer.until(self.core.next_deadline()) => self.handle_deadline(),
             }
-            self.take_what_waits();
+            self.drain_queues();
         }
-        self.say_farewell().await;
-        self.journal.log(&Line::new("SHUTTING_DOWN").with("message", "Shutting down."));
-        self.journal.close();
-        self.ended.unwrap_or(Ok(())).map_err(Failure::running)
+        self.flush_and_close().await;
+        self.event_log.log(&EventLine::new("SHUTTING_DOWN").with("message", "Shutting down."));
+        self.event_log.close();
+        self.exit_result.unwrap_or(Ok(())).map_err(Failure::running)
     }
 
     /// Checks for resource shortages and wakes the core. The check runs only here, when the loop is idle.
-    fn on_deadline(&mut self) {
-        for (what, why) in shortages(self.clock.now(), &self.journal) {
-            self.core.trouble(&what, why);
+    fn handle_deadline(&mut self) {
+        for (subject, reason) in resource_warnings(self.clock.now(), &self.event_log) {
+            self.core.set_warning(&subject, reason);
         }
         self.step(Input::Wake);
     }
 
     /// Handles a batch from each queue. Batching lets the resulting frames go out together. The limit keeps a flood of
     /// frames from starving probe results and new connections.
-    fn take_what_waits(&mut self) {
+    fn drain_queues(&mut self) {
         for _ in 0..BATCH_MAX {
             match self.inbox.1.try_recv() {
-                Ok((key, event)) if self.ended.is_none() => self.on_event(key, event),
+                Ok((key, event)) if self.exit_result.is_none() => self.handle_event(key, event),
                 Ok(_) | Err(_) => break,
             }
         }
         for _ in 0..BATCH_MAX {
-            match self.arrivals.1.try_recv() {
-                Ok(arrival) if self.ended.is_none() => self.on_arrival(arrival),
+            match self.node_events.1.try_recv() {
+                Ok(arrival) if self.exit_result.is_none() => self.handle_node_event(arrival),
                 Ok(_) | Err(_) => break,
             }
         }
     }
 
     /// Closes all connections and waits briefly for their last frames to be written.
-    async fn say_farewell(&mut self) {
+    async fn flush_and_close(&mut self) {
         let connections = std::mem::take(&mut self.connections);
         connections.values().for_each(|connection| connection.outbox.close());
         drop(connections);
@@ -303,7 +308,7 @@ impl Node {
         self.inbox.0 = mpsc::channel(1).0;
         // Each connection's tasks hold a sender, so the inbox closes when all have ended.
         let all_ended = async { while inbox.recv().await.is_some() {} };
-        let _ = timeout(FAREWELL_TIME_MAX, all_ended).await;
+        let _ = timeout(FLUSH_TIME_MAX, all_ended).await;
     }
 
     // ---- the core ----
@@ -317,8 +322,8 @@ impl Node {
         for effect in effects {
             self.perform(effect);
         }
-        if std::mem::replace(&mut self.life, self.core.life()) != self.core.life() {
-            self.go_by_another_key();
+        if std::mem::replace(&mut self.run_id, self.core.run_id()) != self.core.run_id() {
+            self.rotate_key();
         }
     }
 }

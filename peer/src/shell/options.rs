@@ -8,16 +8,16 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::net::Failure;
-use coterie_common::net::options::{NodeArgs, Place, parse, parse_duration};
+use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::token_file::read_token;
-use coterie_common::net::{Guard, Whom, check, connection, resolve, tcp};
+use coterie_common::net::{Authenticator, Identity, check, connection, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList};
 use coterie_common::{Address, Backoff, Role, Tags, Token, Wire, tag_bytes};
-use coterie_integrations::OutletArgs;
+use coterie_integrations::IntegrationArgs;
 
-use super::asked::AskedPeer;
+use super::api::PeerApi;
 use super::node::{Options, start};
 use crate::core::{Config, OverlayKind};
 
@@ -28,7 +28,7 @@ pub struct PeerArgs {
     node: NodeArgs,
 
     #[command(flatten)]
-    outlets: OutletArgs,
+    integrations: IntegrationArgs,
 
     /// Number of demo messages that the peer broadcasts after it joins; 0 disables them
     #[arg(long, value_name = "N", default_value_t = 10, env = "COTERIE_MESSAGES")]
@@ -87,8 +87,8 @@ impl PeerArgs {
 
     async fn run(self) -> Result<(), Failure> {
         if let Some(address) = &self.node.check {
-            let guard = self.node.guard()?;
-            return check::check(&guard, Role::Peer, (address, Whom::Anybody(Wire::Native))).await;
+            let auth = self.node.auth()?;
+            return check::check(&auth, Role::Peer, (address, Identity::Any(Wire::Native))).await;
         }
         let (place, list) = self.node.place(Role::Peer)?;
         let tags = self.tags()?;
@@ -100,21 +100,21 @@ impl PeerArgs {
             )));
         }
         let bind = self.node.listen.unwrap_or_else(|| address.socket());
-        let listener = tcp::bind_soon(bind)
+        let listener = tcp::bind_with_retry(bind)
             .await
             .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
-        let guard = Guard::of(&list.seeds)?;
-        let local = tcp::from_here(listener.local_addr()?);
-        let outlets = self.outlets.prepare(&guard)?;
+        let auth = Authenticator::for_seeds(&list.seeds)?;
+        let local = tcp::local_dial_address(listener.local_addr()?);
+        let integrations = self.integrations.prepare(&auth)?;
         let network = self.node.network;
         let options = Options {
             address,
             config: self.node.config_name(),
-            http: outlets.http(),
+            http: integrations.http(),
             seeds: list.seeds,
-            journal: self.node.journal(),
+            journal: self.node.event_log(),
             console: true,
-            guard: guard.clone(),
+            auth: auth.clone(),
             core: Config {
                 overlay: self.overlay,
                 max_neighbours: usize::from(self.max_neighbours),
@@ -123,21 +123,21 @@ impl PeerArgs {
                 message_interval: self.message_interval,
                 ping_interval: self.node.ping_interval.unwrap_or_else(|| network.ping_interval()),
                 ping_misses: self.node.ping_misses.unwrap_or_else(|| network.ping_misses()),
-                patience: self.node.patience(),
+                patience: self.node.timeouts(),
                 join_timeout: self.join_timeout,
                 token,
                 ..Config::default()
             },
         };
         let (handle, running) = start(listener, options)?;
-        outlets.open(Role::Peer, local, guard, Arc::new(AskedPeer(handle.clone())))?;
+        integrations.start(Role::Peer, local, auth, Arc::new(PeerApi(handle.clone())))?;
         until_stopped(running, stop_signal(), async || handle.stop().await).await
     }
 
     /// Reads the join token. Rejects it in an insecure cluster, where it would be sent unencrypted.
     fn token(&self, list: &SeedList) -> Result<Option<Token>, Failure> {
         let Some(file) = self.token_file.as_deref() else { return Ok(None) };
-        if list.is_closed() {
+        if list.is_secure() {
             read_token(file).map(Some)
         } else {
             Err(Failure::usage("--token-file requires a secure cluster, but the seed list has no keys"))
@@ -156,7 +156,7 @@ impl PeerArgs {
 }
 
 /// Resolves the address that this peer advertises. `auto` uses the local address of the first connection to a seed.
-async fn find_address(place: &Place, seeds: &[SeedEntry]) -> Result<Address, Failure> {
+async fn find_address(place: &HostPort, seeds: &[SeedEntry]) -> Result<Address, Failure> {
     if place.host != "auto" {
         return resolve::resolve(&place.host, place.port).await.map_err(Failure::running);
     }
@@ -167,7 +167,7 @@ async fn find_address(place: &Place, seeds: &[SeedEntry]) -> Result<Address, Fai
             let Ok(stream) = dialled else { continue };
             return Ok(Address::new(stream.local_addr()?.ip(), place.port));
         }
-        tokio::time::sleep(backoff.pause()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

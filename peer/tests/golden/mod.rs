@@ -16,7 +16,7 @@
 //! The trace omits three kinds of automatic answer. A seed answers pings until `hush s0`. A neighbour answers pings
 //! after `auto c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`.
 
-mod heard;
+mod input;
 mod script;
 mod show;
 mod words;
@@ -29,14 +29,14 @@ use bytes::Bytes;
 use coterie_common::message::{
     CloseReason, ClusterId, Lease, LinkMessage, Registration, Roster, Rumor, RumorId, SeedId, SessionMessage,
 };
-use coterie_common::{Address, Epoch, Incarnation, Instant, Life, Member, Message, Patience, Wire};
+use coterie_common::{Address, Epoch, Incarnation, Instant, Member, Message, RunId, Timeouts, Wire};
 use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, OverlayKind, Peer, SeedSlot};
 
 use script::Player as _;
 use words::*;
 
 #[test]
-fn every_script_goes_as_written() {
+fn golden_scripts_match_expected_output() {
     let played =
         script::play_all(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), "coterie-peer", Player::new);
     assert!(played >= 24, "only {played} scripts were found");
@@ -48,16 +48,16 @@ struct Player {
     now: Instant,
     me: Address,
     /// The run IDs that the peer has used, in order.
-    lives: Vec<Life>,
+    run_ids: Vec<RunId>,
     rumors: BTreeMap<RumorId, String>,
-    hushed: BTreeSet<usize>,
+    silent_seeds: BTreeSet<usize>,
     answering: BTreeSet<ConnectionId>,
     /// The cluster ID that each seed reports, if it is not `abab`.
     clusters: BTreeMap<usize, Option<ClusterId>>,
     /// Seeds whose cluster was recovered from the peer's cluster.
-    heirs: BTreeSet<usize>,
+    recovered_seeds: BTreeSet<usize>,
     /// Seeds whose pongs report that they are not ready.
-    powerless: BTreeSet<usize>,
+    unready_seeds: BTreeSet<usize>,
     /// The seeds whose answers to reads are in the script. The others answer with the peer's own view.
     scripted_reads: BTreeSet<usize>,
 }
@@ -69,13 +69,13 @@ impl Player {
             core: Peer::new(me, Config::default(), [1; 32]),
             now: Instant::START,
             me,
-            lives: Vec::new(),
+            run_ids: Vec::new(),
             rumors: BTreeMap::new(),
-            hushed: BTreeSet::new(),
+            silent_seeds: BTreeSet::new(),
             answering: BTreeSet::new(),
             clusters: BTreeMap::new(),
-            heirs: BTreeSet::new(),
-            powerless: BTreeSet::new(),
+            recovered_seeds: BTreeSet::new(),
+            unready_seeds: BTreeSet::new(),
             scripted_reads: BTreeSet::new(),
         }
     }
@@ -98,7 +98,7 @@ impl Player {
             ping_misses: 3,
             token: None,
             signs: false,
-            patience: Patience::default(),
+            patience: Timeouts::default(),
             join_timeout: words.key("join-timeout").map(duration),
             started: STARTED,
         };
@@ -120,13 +120,16 @@ impl Player {
             for effect in effects {
                 let input = match effect {
                     Effect::OpenSession { seed, .. } => Input::SessionUp { seed },
-                    Effect::Tell { seed, message: Message::Session(SessionMessage::Cluster(_)) } => {
-                        let greeting = SessionMessage::Cluster(cluster("abab"));
-                        Input::Session { seed, message: Message::Session(greeting) }
+                    Effect::SendToSeed { seed, message: Message::Session(SessionMessage::Cluster(_)) } => {
+                        let handshake = SessionMessage::Cluster(cluster("abab"));
+                        Input::Session { seed, message: Message::Session(handshake) }
                     }
-                    Effect::Tell { seed, message: Message::Session(SessionMessage::Register(candidate)) } => {
+                    Effect::SendToSeed {
+                        seed,
+                        message: Message::Session(SessionMessage::Register(candidate)),
+                    } => {
                         let own = members.last_mut().unwrap_or_else(|| panic!("no members"));
-                        Arc::make_mut(own).life = candidate.life;
+                        Arc::make_mut(own).life = candidate.run_id;
                         let roster =
                             Roster { epoch, members: members.iter().map(|m| (m.clone(), 0)).collect() };
                         let registration = Registration::Admitted { incarnation, roster: roster.into() };
@@ -147,8 +150,8 @@ impl Player {
             }
         }
         self.link_with(&linked, words.key("handshake").map_or(Duration::ZERO, duration));
-        self.pass_until(Instant::START + Duration::from_millis(200));
-        self.lives = vec![self.core.life()];
+        self.advance_to(Instant::START + Duration::from_millis(200));
+        self.run_ids = vec![self.core.run_id()];
         let neighbours: Vec<String> = self.core.neighbours().map(|n| n.address.to_string()).collect();
         let view = self.core.view();
         let neighbours = neighbours.join(",");
@@ -174,9 +177,9 @@ impl Player {
             }
             let hello = LinkMessage::Hello {
                 address: *address,
-                life: member.life,
+                run_id: member.life,
                 incarnation: member.id.incarnation,
-                mending: false,
+                is_repair: false,
                 cluster: cluster("abab").filter(|_| member.wire == Wire::Native),
             };
             let wire = member.wire;
@@ -193,7 +196,7 @@ impl Player {
     }
 
     /// Advances the clock to `end`, and wakes the core at each of its deadlines.
-    fn pass_until(&mut self, end: Instant) -> Vec<String> {
+    fn advance_to(&mut self, end: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         let mut wakes = 0;
         while self.core.next_deadline() <= end {
@@ -215,32 +218,34 @@ impl Player {
         self.core.verify();
         for effect in effects {
             let answer = match &effect {
-                Effect::Tell { seed, message: Message::Session(SessionMessage::Cluster(own)) } => {
+                Effect::SendToSeed { seed, message: Message::Session(SessionMessage::Cluster(own)) } => {
                     let cluster = self.clusters.get(&seed.0).copied().unwrap_or(cluster("abab"));
                     let Some(theirs) = cluster else { continue };
-                    let is_another = own.is_some_and(|own| own != theirs);
-                    let message = if !is_another {
+                    let is_other_cluster = own.is_some_and(|own| own != theirs);
+                    let message = if !is_other_cluster {
                         Message::Session(SessionMessage::Cluster(cluster))
-                    } else if self.heirs.contains(&seed.0) {
-                        Message::Close(CloseReason::Succeeded(theirs))
+                    } else if self.recovered_seeds.contains(&seed.0) {
+                        Message::Close(CloseReason::Recovered(theirs))
                     } else {
                         Message::Close(CloseReason::OtherCluster(theirs))
                     };
                     Some(Input::Session { seed: *seed, message })
                 }
-                Effect::Tell { seed, message: Message::Session(request) }
+                Effect::SendToSeed { seed, message: Message::Session(request) }
                     if !self.scripted_reads.contains(&seed.0) =>
                 {
                     self.answer_read(request)
                         .map(|answer| Input::Session { seed: *seed, message: Message::Session(answer) })
                 }
-                Effect::Tell { seed, message: Message::Ping { nonce } } if !self.hushed.contains(&seed.0) => {
+                Effect::SendToSeed { seed, message: Message::Ping { nonce } }
+                    if !self.silent_seeds.contains(&seed.0) =>
+                {
                     let message = Message::Pong {
                         nonce: *nonce,
                         address: address(&(5000 + seed.0).to_string()),
-                        life: None,
+                        run_id: None,
                         incarnation: None,
-                        ready: !self.powerless.contains(&seed.0),
+                        ready: !self.unready_seeds.contains(&seed.0),
                     };
                     Some(Input::Session { seed: *seed, message })
                 }
@@ -248,7 +253,7 @@ impl Player {
                     let message = Message::Pong {
                         nonce: *nonce,
                         address: self.me,
-                        life: None,
+                        run_id: None,
                         incarnation: None,
                         ready: true,
                     };
@@ -261,8 +266,8 @@ impl Player {
                 None => lines.push(self.show(&effect)),
             }
         }
-        if self.lives.last() != Some(&self.core.life()) {
-            self.lives.push(self.core.life());
+        if self.run_ids.last() != Some(&self.core.run_id()) {
+            self.run_ids.push(self.core.run_id());
         }
         for answer in answers {
             lines.extend(self.step(answer));
@@ -286,12 +291,12 @@ impl Player {
     }
 
     /// Parses a command for a seed. Returns `None` if the command only configures the mock seed.
-    fn on_seed(&mut self, seed: SeedSlot, words: Words<'_>) -> Option<Input> {
+    fn parse_seed_command(&mut self, seed: SeedSlot, words: Words<'_>) -> Option<Input> {
         match words.at(0) {
             "of" => {
                 self.clusters.insert(seed.0, cluster(words.at(1)));
                 if words.has("goes-on") {
-                    self.heirs.insert(seed.0);
+                    self.recovered_seeds.insert(seed.0);
                 }
                 None
             }
@@ -300,12 +305,12 @@ impl Player {
                 None
             }
             "powerless" => {
-                self.powerless.insert(seed.0);
+                self.unready_seeds.insert(seed.0);
                 None
             }
             "up" => Some(Input::SessionUp { seed }),
-            "down" => Some(Input::SessionDown { seed, why: "is gone".to_owned() }),
-            _ => Some(Input::Session { seed, message: self.session(words) }),
+            "down" => Some(Input::SessionDown { seed, reason: "is gone".to_owned() }),
+            _ => Some(Input::Session { seed, message: self.parse_session_message(words) }),
         }
     }
 }
@@ -325,7 +330,7 @@ impl script::Player for Player {
         let first = words.at(0);
         let numbered = |letter: char| first.strip_prefix(letter).and_then(|n| n.parse::<u64>().ok());
         let input = match (first, numbered('s'), numbered('c')) {
-            (_, Some(seed), _) => match self.on_seed(SeedSlot(seed as usize), words.from(1)) {
+            (_, Some(seed), _) => match self.parse_seed_command(SeedSlot(seed as usize), words.from(1)) {
                 Some(input) => input,
                 None => return Vec::new(),
             },
@@ -335,10 +340,10 @@ impl script::Player for Player {
                 let (wire, words) =
                     if is_json { (Wire::Json, words.from(2)) } else { (Wire::Native, words.from(1)) };
                 match words.at(0) {
-                    "ended" => Input::Ended { connection },
-                    "cut-off" => Input::CutOff { connection },
-                    "caught-up" => Input::CaughtUp { connection },
-                    _ => Input::Frame { connection, wire, message: self.link(words) },
+                    "ended" => Input::ConnectionEnded { connection },
+                    "cut-off" => Input::SendQueueOverflowed { connection },
+                    "caught-up" => Input::SendQueueDrained { connection },
+                    _ => Input::Frame { connection, wire, message: self.parse_link_frame(words) },
                 }
             }
             ("given", ..) => return self.given(words),
@@ -346,14 +351,14 @@ impl script::Player for Player {
                 self.configure(words);
                 return Vec::new();
             }
-            ("at", ..) => return self.pass_until(Instant::START + duration(words.at(1))),
-            ("wait", ..) => return self.pass_until(self.core.next_deadline()),
+            ("at", ..) => return self.advance_to(Instant::START + duration(words.at(1))),
+            ("wait", ..) => return self.advance_to(self.core.next_deadline()),
             ("stopped", ..) => {
                 self.now = Instant::START + duration(words.at(2));
                 return Vec::new();
             }
             ("hush", ..) => {
-                self.hushed.insert(number(&words.at(1)[1..]) as usize);
+                self.silent_seeds.insert(number(&words.at(1)[1..]) as usize);
                 return Vec::new();
             }
             ("auto", ..) => {
@@ -365,8 +370,8 @@ impl script::Player for Player {
             ("stop", ..) => Input::Stop,
             ("type", ..) => Input::Console(words.from(1).text()),
             ("broadcast", ..) => Input::Broadcast(content(words.from(1))),
-            ("complain", ..) => Input::Complain { of: id(words.at(1)), why: words.from(2).text() },
-            ("carry", ..) => Input::Carry(tags(words.at(1))),
+            ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
+            ("carry", ..) => Input::SetTags(tags(words.at(1))),
             ("dialled", ..) => Input::Dialled {
                 address: address(words.at(1)),
                 connection: ConnectionId(number(&words.at(2)[1..])),
@@ -379,10 +384,10 @@ impl script::Player for Player {
                 Input::Probed { target: id(words.at(1)), finding: finding(words.at(2)), host: host(words) }
             }
             (juror, ..) if matches!(words.0.get(1), Some(&("votes" | "undecided"))) => {
-                let Message::Link(message) = self.link(words.from(1)) else {
+                let Message::Link(message) = self.parse_link_frame(words.from(1)) else {
                     unreachable!("a vote is a link message")
                 };
-                Input::Answered { juror: address(juror), message }
+                Input::JurorAnswered { juror: address(juror), message }
             }
             (other, ..) => panic!("unknown command {other:?}"),
         };
@@ -392,7 +397,7 @@ impl script::Player for Player {
 
 /// Checks the harness itself, because the scripts prove nothing if it drops effects.
 #[test]
-fn the_player_shows_what_the_core_does() {
+fn player_reports_core_effects() {
     let mut player = Player::new();
     player.play("peer seeds=1");
     assert_eq!(player.play("start"), ["open s0"]);

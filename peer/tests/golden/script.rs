@@ -26,16 +26,16 @@ pub(crate) fn play_all<P: Player>(scripts: &str, package: &str, new_player: impl
     let files = files(Path::new(scripts));
     let mut failures = String::new();
     for file in &files {
-        let written = std::fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        assert!(written.starts_with("# "), "{}: a script must start with a comment", file.display());
-        let played = play(&written, &mut new_player());
-        if written == played {
+        let expected = std::fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+        assert!(expected.starts_with("# "), "{}: a script must start with a comment", file.display());
+        let actual = play(&expected, &mut new_player());
+        if expected == actual {
             continue;
         }
         if update {
-            std::fs::write(file, played).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+            std::fs::write(file, actual).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         } else {
-            let _ = write!(failures, "\n{} differs:\n{}", file.display(), diff(&written, &played));
+            let _ = write!(failures, "\n{} differs:\n{}", file.display(), diff(&expected, &actual));
         }
     }
     assert!(
@@ -62,26 +62,26 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Runs a script and returns its text with the actual effects in place of the expected ones.
-fn play(written: &str, player: &mut impl Player) -> String {
-    let mut played = String::new();
-    for line in written.lines() {
+fn play(expected: &str, player: &mut impl Player) -> String {
+    let mut actual = String::new();
+    for line in expected.lines() {
         if let Some(command) = line.strip_prefix("> ") {
-            played.push_str(line);
-            played.push('\n');
+            actual.push_str(line);
+            actual.push('\n');
             let effects = player.play(command);
             let shown = if effects.is_empty() { vec![NOTHING.to_owned()] } else { effects };
-            shown.iter().for_each(|effect| played.extend([effect.as_str(), "\n"]));
+            shown.iter().for_each(|effect| actual.extend([effect.as_str(), "\n"]));
         } else if line.is_empty() || line.starts_with('#') {
-            played.extend([line, "\n"]);
+            actual.extend([line, "\n"]);
         }
     }
-    played
+    actual
 }
 
 /// Returns a line diff with `-` for expected and `+` for actual lines. Each difference follows its command.
-fn diff(written: &str, played: &str) -> String {
-    let old: Vec<&str> = written.lines().collect();
-    let new: Vec<&str> = played.lines().collect();
+fn diff(expected: &str, actual: &str) -> String {
+    let old: Vec<&str> = expected.lines().collect();
+    let new: Vec<&str> = actual.lines().collect();
     let mut longest = vec![vec![0_usize; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {

@@ -1,17 +1,17 @@
 //! Formats each effect of the peer as one line of a script.
 
 use coterie_common::message::{CloseReason, LinkMessage, RumorId, SessionMessage};
-use coterie_common::{Life, Message};
+use coterie_common::{Message, RunId};
 use coterie_peer::core::{ConnectionId, Effect, SeedSlot};
 
 use super::Player;
 use super::words::{show_change, show_own_request, show_report, show_time, show_wire, strip_host};
 
 impl Player {
-    fn life(&self, life: Life) -> String {
-        match self.lives.iter().position(|l| *l == life) {
+    fn show_run_id(&self, life: RunId) -> String {
+        match self.run_ids.iter().position(|l| *l == life) {
             Some(index) => format!("own-{}", index + 1),
-            None if life == self.core.life() => format!("own-{}", self.lives.len() + 1),
+            None if life == self.core.run_id() => format!("own-{}", self.run_ids.len() + 1),
             None => life.to_string(),
         }
     }
@@ -32,18 +32,20 @@ impl Player {
                 format!("open s{seed}")
             }
             Effect::OpenSession { seed: SeedSlot(seed), address } => format!("open s{seed} {address}"),
-            Effect::Tell { seed, message } => format!("tell s{} {}", seed.0, self.show_message(message)),
+            Effect::SendToSeed { seed, message } => {
+                format!("tell s{} {}", seed.0, self.show_message(message))
+            }
             Effect::CloseSession(SeedSlot(seed)) => format!("close s{seed}"),
             Effect::Probe { target, order } => {
                 let wire = show_wire(order.wire);
-                let life = order.life;
+                let life = order.run_id;
                 format!(
                     "probe {target} life={life} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
-                    order.patience, order.open_within, order.round_trip, order.effort
+                    order.timeout, order.connect_timeout, order.round_trip, order.effort
                 )
             }
             Effect::CancelProbe(target) => format!("cancel-probe {target}"),
-            Effect::Ask { juror, wire, message, patience } => {
+            Effect::RequestVote { juror, wire, message, timeout: patience } => {
                 let question = self.show_message(&Message::Link(message.clone()));
                 format!("ask {juror} {} patience={patience:?} {question}", show_wire(*wire))
             }
@@ -68,7 +70,7 @@ impl Player {
             Effect::Active(activity) => {
                 activity.map_or("inactive".to_owned(), |it| format!("active until {}", show_time(it.until)))
             }
-            Effect::TagsRefused { why, .. } => format!("tags refused: {why}"),
+            Effect::TagsRejected { reason: why, .. } => format!("tags refused: {why}"),
             Effect::Exit(Ok(())) => "exit in order".to_owned(),
             Effect::Exit(Err(reason)) => format!("exit failed: {reason}"),
         })
@@ -79,8 +81,8 @@ impl Player {
             // The nonce of a ping to a seed is the current time.
             Message::Ping { nonce } if *nonce == self.now.as_nanos() => "ping".to_owned(),
             Message::Ping { nonce } => format!("ping {nonce}"),
-            Message::Pong { nonce, life, incarnation, ready, .. } => {
-                let life = life.map_or("none".to_owned(), |l| self.life(l));
+            Message::Pong { nonce, run_id: life, incarnation, ready, .. } => {
+                let life = life.map_or("none".to_owned(), |l| self.show_run_id(l));
                 let incarnation = incarnation.map_or(0, |i| i.0);
                 format!("pong {nonce} life={life} incarnation={incarnation} ready={ready}")
             }
@@ -99,9 +101,9 @@ impl Player {
 
     fn show_link(&mut self, message: &LinkMessage) -> String {
         match message {
-            LinkMessage::Hello { address, life, incarnation, mending, .. } => {
+            LinkMessage::Hello { address, run_id: life, incarnation, is_repair: mending, .. } => {
                 let mending = if *mending { " mending" } else { "" };
-                format!("hello {address}#{incarnation} life={}{mending}", self.life(*life))
+                format!("hello {address}#{incarnation} life={}{mending}", self.show_run_id(*life))
             }
             LinkMessage::Gossip(rumor) => {
                 let name = format!("{}#{}.{}", rumor.origin, rumor.incarnation, rumor.sequence);
@@ -137,21 +139,21 @@ impl Player {
                 format!(
                     "register {} life={} {}{}",
                     candidate.address,
-                    self.life(candidate.life),
+                    self.show_run_id(candidate.run_id),
                     show_wire(candidate.wire),
                     tags.concat()
                 )
             }
-            SessionMessage::Unwell(score) => format!("unwell {score}"),
-            SessionMessage::Open { member, life, epoch } => {
-                format!("open {member} life={} epoch={epoch}", self.life(*life))
+            SessionMessage::HealthScore(score) => format!("unwell {score}"),
+            SessionMessage::Open { member, run_id: life, epoch } => {
+                format!("open {member} life={} epoch={epoch}", self.show_run_id(*life))
             }
             SessionMessage::Confirm(member) => format!("confirm {member}"),
             SessionMessage::ListRequest { .. } => "list-request".to_owned(),
             SessionMessage::ChangesSince(epoch) => format!("changes-since {epoch}"),
             SessionMessage::Hint { suspect, cause } => format!("hint {suspect} {cause}"),
             SessionMessage::Report(report) => show_report(report),
-            SessionMessage::Own(request) => show_own_request(&request.wish),
+            SessionMessage::Own(request) => show_own_request(&request.action),
             SessionMessage::Neighbours(links) => {
                 format!(
                     "neighbours [{}]",

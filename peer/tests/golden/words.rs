@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::{
-    Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnWish, Roster, TagUpdate,
+    Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnAction, Roster, TagUpdate,
 };
 use coterie_common::{
-    Address, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation, Life,
-    Member, MemberId, Refusal, SecretKey, Tags, Why, Wire,
+    Address, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation, Member,
+    MemberId, RejectReason, Rejection, RunId, SecretKey, Tags, Wire,
 };
 
 pub(crate) const HOST: &str = "127.0.0.1:";
@@ -91,7 +91,7 @@ pub(crate) fn id(text: &str) -> MemberId {
 /// Returns a member's secret key, which scripts derive from its incarnation.
 pub(crate) fn key(text: &str) -> SecretKey {
     let incarnation = u8::try_from(id(text).incarnation.0);
-    SecretKey::drawn([incarnation.unwrap_or_else(|_| panic!("the incarnation of {text:?} exceeds 255")); 16])
+    SecretKey::derive([incarnation.unwrap_or_else(|_| panic!("the incarnation of {text:?} exceeds 255")); 16])
 }
 
 pub(crate) fn member(text: &str) -> Arc<Member> {
@@ -104,32 +104,32 @@ pub(crate) fn member(text: &str) -> Arc<Member> {
         None => (text, Wire::Native),
     };
     let (text, named) = match text.split_once('/') {
-        Some((text, life)) => (text, Some(Life(number(life)))),
+        Some((text, run_id)) => (text, Some(RunId(number(run_id)))),
         None => match text.strip_suffix('s') {
-            Some(text) => (text, Some(key(text).public().life(id(text).address))),
+            Some(text) => (text, Some(key(text).public().run_id(id(text).address))),
             None => (text, None),
         },
     };
     let id = id(text);
-    let usual = if wire == Wire::Json { Life::NONE } else { Life(id.incarnation.0) };
-    let life = named.unwrap_or(usual);
-    Arc::new(Member { id, life, wire, tags: Tags::from_iter(tags), updated: Epoch(id.incarnation.0) })
+    let usual = if wire == Wire::Json { RunId::NONE } else { RunId(id.incarnation.0) };
+    let run_id = named.unwrap_or(usual);
+    Arc::new(Member { id, life: run_id, wire, tags: Tags::from_iter(tags), updated: Epoch(id.incarnation.0) })
 }
 
 pub(crate) fn show_member(member: &Member) -> String {
-    let life = match member.wire {
+    let run_id = match member.wire {
         Wire::Json => "j".to_owned(),
         Wire::Native if member.life.0 == member.id.incarnation.0 => String::new(),
         Wire::Native => format!("/{}", member.life),
     };
-    format!("{}{life}", member.id)
+    format!("{}{run_id}", member.id)
 }
 
 /// Parses a joiner: `6001 life=7 tag=k:v`, or `6001 json`.
 pub(crate) fn candidate(words: Words<'_>) -> Candidate {
     let wire = if words.has("json") { Wire::Json } else { Wire::Native };
     let tags = words.key("tag").and_then(|t| t.split_once(':')).map(|(k, v)| (k.to_owned(), v.to_owned()));
-    let plain = Candidate::new(address(words.at(0)), Life(words.number("life").unwrap_or(0)));
+    let plain = Candidate::new(address(words.at(0)), RunId(words.number("life").unwrap_or(0)));
     Candidate { wire, tags: Tags::from_iter(tags), ..plain }
 }
 
@@ -144,8 +144,8 @@ pub(crate) fn show_wire(wire: Wire) -> &'static str {
 pub(crate) fn change(text: &str) -> Change {
     let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is not a change"));
     let ended = |rest: &str| {
-        let (who, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
-        (id(who), Epoch(number(epoch)))
+        let (member_text, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
+        (id(member_text), Epoch(number(epoch)))
     };
     let (epoch, event) = match kind {
         "joined" => (Epoch(member(rest).id.incarnation.0), Event::Joined(member(rest))),
@@ -156,9 +156,10 @@ pub(crate) fn change(text: &str) -> Change {
         "left" => (ended(rest).1, Event::Left(ended(rest).0)),
         "died" => (ended(rest).1, Event::Died(ended(rest).0, Certainty::Silent)),
         "updated" => {
-            let (who, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
+            let (member_text, epoch) =
+                rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
             let epoch = Epoch(number(epoch));
-            let member = Member::clone(&member(who));
+            let member = Member::clone(&member(member_text));
             (epoch, Event::Updated(Arc::new(Member { updated: epoch, ..member })))
         }
         other => panic!("{other:?} is not a kind of change"),
@@ -188,10 +189,10 @@ pub(crate) fn update(words: Words<'_>) -> TagUpdate {
     TagUpdate { member: id(words.at(0)), after, tags: tags(words.at(2)) }
 }
 
-pub(crate) fn show_own_request(wish: &OwnWish) -> String {
-    match wish {
-        OwnWish::Leave(member) => format!("leave {member}"),
-        OwnWish::Update(update) => show_update(update),
+pub(crate) fn show_own_request(request: &OwnAction) -> String {
+    match request {
+        OwnAction::Leave(member) => format!("leave {member}"),
+        OwnAction::Update(update) => show_update(update),
     }
 }
 
@@ -203,14 +204,14 @@ pub(crate) fn show_update(update: &TagUpdate) -> String {
 /// Parses a tombstone. It is written like a change, but a replacement names no successor: `replaced=6002#3@8`.
 pub(crate) fn ended(text: &str) -> Ended {
     let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is not a tombstone"));
-    let (who, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
+    let (member_text, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
     let how = match kind {
         "left" => Ending::Left,
         "died" => Ending::Died(Certainty::Silent),
         "replaced" => Ending::Replaced,
         other => panic!("{other:?} is not a tombstone"),
     };
-    Ended { id: id(who), epoch: Epoch(number(epoch)), how }
+    Ended { id: id(member_text), epoch: Epoch(number(epoch)), how }
 }
 
 pub(crate) fn show_ended(ended: &Ended) -> String {
@@ -231,26 +232,29 @@ pub(crate) fn show_roster(roster: &Roster) -> String {
     format!("epoch={} members={}", roster.epoch, members.join(","))
 }
 
-pub(crate) fn parse_rejection(words: Words<'_>) -> Refusal {
+pub(crate) fn parse_rejection(words: Words<'_>) -> Rejection {
     let all = [
-        Why::BadRequest,
-        Why::AddressInUse,
-        Why::NotAnswering,
-        Why::TooOften,
-        Why::Limit,
-        Why::Ended,
-        Why::NoQuorum,
-        Why::NotMember,
-        Why::Stranger,
-        Why::Oneself,
-        Why::BadVotes,
-        Why::Alive,
-        Why::CannotProbe,
-        Why::Superseded,
-        Why::Promised,
+        RejectReason::BadRequest,
+        RejectReason::AddressInUse,
+        RejectReason::NotAnswering,
+        RejectReason::TooOften,
+        RejectReason::Limit,
+        RejectReason::Ended,
+        RejectReason::NoQuorum,
+        RejectReason::NotMember,
+        RejectReason::NonMember,
+        RejectReason::SelfReport,
+        RejectReason::BadVotes,
+        RejectReason::Alive,
+        RejectReason::CannotProbe,
+        RejectReason::Superseded,
+        RejectReason::LeaseGranted,
     ];
-    let why = all.into_iter().find(|why| why.as_str() == words.at(0));
-    Refusal::new(why.unwrap_or_else(|| panic!("{:?} is not a reason", words.at(0))), words.from(1).text())
+    let reason = all.into_iter().find(|reason| reason.as_str() == words.at(0));
+    Rejection::new(
+        reason.unwrap_or_else(|| panic!("{:?} is not a reason", words.at(0))),
+        words.from(1).text(),
+    )
 }
 
 pub(crate) fn finding(text: &str) -> Finding {
@@ -259,8 +263,8 @@ pub(crate) fn finding(text: &str) -> Finding {
         "refused" => Finding::Refused,
         "silent" => Finding::Silent,
         "cannot_probe" => Finding::CannotProbe,
-        "other_life" => Finding::OtherLife(Life(99)),
-        "no_life" => Finding::OtherLife(Life::NONE),
+        "other_life" => Finding::OtherLife(RunId(99)),
+        "no_life" => Finding::OtherLife(RunId::NONE),
         other => panic!("{other:?} is not a finding"),
     }
 }

@@ -10,17 +10,17 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-pub use self::Forgetful as Histogram;
+pub use self::NoopHistogram as Histogram;
 
 /// A histogram that discards every value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forgetful<T = ()>(PhantomData<T>);
+pub struct NoopHistogram<T = ()>(PhantomData<T>);
 
-impl<T> Forgetful<T> {
+impl<T> NoopHistogram<T> {
     /// Creates an empty histogram.
     #[allow(clippy::new_without_default, reason = "openraft does not use `Default`")]
     pub fn new() -> Self {
-        Forgetful(PhantomData)
+        NoopHistogram(PhantomData)
     }
 
     /// Discards a value.

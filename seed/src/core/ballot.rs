@@ -12,7 +12,7 @@ use std::time::Duration;
 use coterie_common::message::{
     BallotId, DeathProposal, MeshMessage, RegisterProposal, SeedId, Vote, VoteReply,
 };
-use coterie_common::{Instant, Refusal, Why, majority};
+use coterie_common::{Instant, RejectReason, Rejection, majority};
 
 /// A request to the seeds to vote. A voter queues it while its registry is behind the leader's.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,7 +62,7 @@ pub(crate) struct BallotNumbers {
 
 impl BallotNumbers {
     /// Creates the generator for a new term.
-    pub(crate) fn of(term: u64) -> Self {
+    pub(crate) fn for_term(term: u64) -> Self {
         BallotNumbers { term, opened: 0 }
     }
 
@@ -80,12 +80,12 @@ pub enum Verdict {
     /// More votes are needed.
     Pending,
     /// A majority of each voter set voted yes. Further votes cannot change that.
-    Carried,
+    Passed,
     /// Too many seeds voted no for the ballot to pass. Holds the most common reason.
-    Lost(Refusal),
+    Rejected(Rejection),
     /// Too many seeds abstained or did not answer in time, so the ballot says nothing about its subject. Holds the most
     /// common reason, or `NoQuorum`.
-    Undecided(Refusal),
+    Undecided(Rejection),
 }
 
 /// The votes of one ballot, counted against the voter sets that were in force when it opened.
@@ -97,9 +97,9 @@ pub struct Ballot {
     /// The yes votes, each with the time at which its probe ended. They go into the entry as evidence.
     yes: BTreeMap<SeedId, (Vote, Instant)>,
     /// The reasons of the no votes. A no vote is never logged.
-    no: BTreeMap<SeedId, Refusal>,
+    no: BTreeMap<SeedId, Rejection>,
     /// The reasons of the abstentions.
-    undecided: BTreeMap<SeedId, Refusal>,
+    abstained: BTreeMap<SeedId, Rejection>,
     /// When the ballot times out.
     ends: Instant,
 }
@@ -107,22 +107,24 @@ pub struct Ballot {
 impl Ballot {
     /// Creates a ballot among the voter `sets` that times out at `ends`.
     pub fn new(sets: Vec<BTreeSet<SeedId>>, ends: Instant) -> Self {
-        Ballot { sets, yes: BTreeMap::new(), no: BTreeMap::new(), undecided: BTreeMap::new(), ends }
+        Ballot { sets, yes: BTreeMap::new(), no: BTreeMap::new(), abstained: BTreeMap::new(), ends }
     }
 
     /// Records a vote and returns whether it counts. Only the first vote of each voter counts.
     pub fn vote(&mut self, now: Instant, reply: VoteReply) -> bool {
         let seed = reply.vote.seed;
-        if !self.is_owed_by(seed) {
+        if !self.awaits_vote_from(seed) {
             return false;
         }
-        match reply.refusal {
+        match reply.rejection {
             // An abstention is final in this ballot. The seed can vote again in the retry.
-            Some(refusal) if matches!(refusal.why, Why::CannotProbe | Why::Promised) => {
-                self.undecided.insert(seed, refusal);
+            Some(rejection)
+                if matches!(rejection.reason, RejectReason::CannotProbe | RejectReason::LeaseGranted) =>
+            {
+                self.abstained.insert(seed, rejection);
             }
-            Some(refusal) => {
-                self.no.insert(seed, refusal);
+            Some(rejection) => {
+                self.no.insert(seed, rejection);
             }
             None => {
                 // The voter sends the age of its probe, because clocks are never compared. The transit time makes the
@@ -137,13 +139,13 @@ impl Ballot {
     }
 
     /// Returns whether `seed` is a voter that has not voted yet.
-    pub(crate) fn is_owed_by(&self, seed: SeedId) -> bool {
-        let may = self.sets.iter().any(|set| set.contains(&seed));
-        may && !self.has_answered(&seed)
+    pub(crate) fn awaits_vote_from(&self, seed: SeedId) -> bool {
+        let is_voter = self.sets.iter().any(|set| set.contains(&seed));
+        is_voter && !self.has_answered(&seed)
     }
 
     fn has_answered(&self, seed: &SeedId) -> bool {
-        self.yes.contains_key(seed) || self.no.contains_key(seed) || self.undecided.contains_key(seed)
+        self.yes.contains_key(seed) || self.no.contains_key(seed) || self.abstained.contains_key(seed)
     }
 
     /// Returns the result at `now`.
@@ -155,16 +157,16 @@ impl Ballot {
         // `all` is true for an empty list, hence the first condition. The timeout is checked last, so a ballot with
         // enough votes passes even after it.
         if !self.sets.is_empty() && self.sets.iter().all(|set| yes_in(set) >= needed(set)) {
-            Verdict::Carried
+            Verdict::Passed
         } else if self.sets.iter().any(|set| no_in(set) > set.len() - needed(set)) {
-            Verdict::Lost(commonest(&self.no))
+            Verdict::Rejected(most_common_rejection(&self.no))
         } else if self.sets.iter().any(|set| withheld_in(set) > set.len() - needed(set)) {
             // Without this the ballot would wait for a seed that is down, though its vote cannot make a majority.
-            Verdict::Undecided(Why::Promised.into())
+            Verdict::Undecided(RejectReason::LeaseGranted.into())
         } else if self.sets.iter().flatten().all(|seed| self.has_answered(seed)) {
-            Verdict::Undecided(commonest(&self.undecided))
+            Verdict::Undecided(most_common_rejection(&self.abstained))
         } else if now >= self.ends {
-            Verdict::Undecided(Why::NoQuorum.into())
+            Verdict::Undecided(RejectReason::NoQuorum.into())
         } else {
             Verdict::Pending
         }
@@ -172,7 +174,10 @@ impl Ballot {
 
     /// Returns the seeds that withheld their vote because they have granted a lease.
     fn withheld(&self) -> impl Iterator<Item = SeedId> {
-        self.undecided.iter().filter(|(_, refusal)| refusal.why == Why::Promised).map(|(seed, _)| *seed)
+        self.abstained
+            .iter()
+            .filter(|(_, rejection)| rejection.reason == RejectReason::LeaseGranted)
+            .map(|(seed, _)| *seed)
     }
 
     /// Returns whether a seed withheld its vote because it has granted a lease.
@@ -186,7 +191,7 @@ impl Ballot {
     }
 
     /// Returns when the probe behind each yes vote ended, by this seed's clock.
-    pub(crate) fn found(&self) -> impl Iterator<Item = (SeedId, Instant)> {
+    pub(crate) fn finding_times(&self) -> impl Iterator<Item = (SeedId, Instant)> {
         self.yes.iter().map(|(seed, (_, ended))| (*seed, *ended))
     }
 
@@ -196,7 +201,7 @@ impl Ballot {
     }
 
     /// Panics unless a majority of every voter set has voted yes.
-    pub(crate) fn assert_carried(&self) {
+    pub(crate) fn assert_passed(&self) {
         for set in &self.sets {
             let yes = set.iter().filter(|seed| self.yes.contains_key(seed)).count();
             assert!(yes >= majority(set.len()), "proposed with only {yes} of {} votes", set.len());
@@ -205,8 +210,8 @@ impl Ballot {
 
     /// Returns when the oldest probe behind a yes vote ended, or `None` if there is no yes vote. If this is too long
     /// ago, the leader retries a death ballot instead of proposing it.
-    pub fn evidence_from(&self) -> Option<Instant> {
-        self.found().map(|(_, ended)| ended).min()
+    pub fn oldest_evidence(&self) -> Option<Instant> {
+        self.finding_times().map(|(_, ended)| ended).min()
     }
 
     /// Returns when the ballot times out.
@@ -217,9 +222,14 @@ impl Ballot {
 
 /// Returns the most common rejection. Compares reasons only, because the details may differ between seeds. A tie goes
 /// to the highest seed ID, to keep runs deterministic.
-fn commonest(refusals: &BTreeMap<SeedId, Refusal>) -> Refusal {
-    let count = |refusal: &Refusal| refusals.values().filter(|other| other.why == refusal.why).count();
-    refusals.values().max_by_key(|refusal| count(refusal)).cloned().unwrap_or_else(|| Why::NoQuorum.into())
+fn most_common_rejection(rejections: &BTreeMap<SeedId, Rejection>) -> Rejection {
+    let count =
+        |rejection: &Rejection| rejections.values().filter(|other| other.reason == rejection.reason).count();
+    rejections
+        .values()
+        .max_by_key(|rejection| count(rejection))
+        .cloned()
+        .unwrap_or_else(|| RejectReason::NoQuorum.into())
 }
 
 #[cfg(test)]
@@ -228,7 +238,7 @@ mod tests {
     use coterie_common::message::{BallotId, Subject};
     use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId};
 
-    fn reply(seed: u64, refusal: Option<Why>) -> VoteReply {
+    fn reply(seed: u64, rejection: Option<RejectReason>) -> VoteReply {
         let address = Address::new([127, 0, 0, 1].into(), 1);
         let vote = Vote {
             seed: SeedId(seed),
@@ -238,7 +248,7 @@ mod tests {
             host: HostEvidence::Unknown,
             signature: None,
         };
-        VoteReply { vote, refusal: refusal.map(Refusal::from), age_ms: 5 }
+        VoteReply { vote, rejection: rejection.map(Rejection::from), age_ms: 5 }
     }
 
     fn ballot(seeds: u64) -> Ballot {
@@ -247,34 +257,35 @@ mod tests {
 
     /// Tries every way in which up to five seeds can vote yes, vote no, abstain or not answer.
     #[test]
-    fn carried_with_a_majority_of_yes_lost_when_it_is_out_of_reach_and_else_undecided() {
+    fn verdict_matches_every_vote_combination() {
         for seeds in 1..=5_u64 {
             for code in 0..4_u64.pow(seeds as u32) {
                 let choice = |seed: u64| code / 4_u64.pow(seed as u32) % 4;
                 let mut ballot = ballot(seeds);
                 for seed in (0..seeds).filter(|&s| choice(s) != 3) {
-                    let why = [None, Some(Why::Alive), Some(Why::CannotProbe)][choice(seed) as usize];
-                    assert!(ballot.vote(Instant::START, reply(seed, why)));
+                    let reason = [None, Some(RejectReason::Alive), Some(RejectReason::CannotProbe)]
+                        [choice(seed) as usize];
+                    assert!(ballot.vote(Instant::START, reply(seed, reason)));
                 }
                 let count = |c| (0..seeds).filter(|&s| choice(s) == c).count();
                 let needed = majority(seeds as usize);
                 let expected = if count(0) >= needed {
-                    Verdict::Carried
+                    Verdict::Passed
                 } else if seeds as usize - count(1) < needed {
-                    Verdict::Lost(Why::Alive.into())
+                    Verdict::Rejected(RejectReason::Alive.into())
                 } else if count(3) == 0 {
-                    Verdict::Undecided(Why::CannotProbe.into())
+                    Verdict::Undecided(RejectReason::CannotProbe.into())
                 } else {
                     Verdict::Pending
                 };
                 assert_eq!(ballot.verdict(Instant::START), expected, "{seeds} seeds, votes {code}");
-                let over = match expected {
-                    Verdict::Pending => Verdict::Undecided(Why::NoQuorum.into()),
+                let at_timeout = match expected {
+                    Verdict::Pending => Verdict::Undecided(RejectReason::NoQuorum.into()),
                     decided => decided,
                 };
                 assert_eq!(
                     ballot.verdict(ballot.ends()),
-                    over,
+                    at_timeout,
                     "{seeds} seeds, votes {code}, at the timeout"
                 );
             }
@@ -282,21 +293,21 @@ mod tests {
     }
 
     #[test]
-    fn a_second_vote_and_a_strangers_vote_do_not_count() {
+    fn duplicate_and_non_voter_votes_are_ignored() {
         let mut ballot = ballot(3);
         assert!(ballot.vote(Instant::START, reply(0, None)));
         assert!(!ballot.vote(Instant::START, reply(0, None)));
         assert!(!ballot.vote(Instant::START, reply(9, None)));
         assert_eq!(ballot.verdict(Instant::START), Verdict::Pending);
-        assert_eq!(ballot.verdict(ballot.ends()), Verdict::Undecided(Why::NoQuorum.into()));
+        assert_eq!(ballot.verdict(ballot.ends()), Verdict::Undecided(RejectReason::NoQuorum.into()));
     }
 
     #[test]
-    fn the_age_of_the_evidence_is_that_of_its_oldest_probe() {
+    fn evidence_age_follows_oldest_probe() {
         let mut ballot = ballot(3);
         let now = Instant::from_nanos(1_000_000_000);
         ballot.vote(now, reply(0, None));
         ballot.vote(now + Duration::from_millis(100), reply(1, None));
-        assert_eq!(ballot.evidence_from(), Some(Instant::from_nanos(995_000_000)));
+        assert_eq!(ballot.oldest_evidence(), Some(Instant::from_nanos(995_000_000)));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::message::{ClusterId, SeedId};
-use coterie_common::{Address, Patience, PublicKey, SeedKey, Timestamp};
+use coterie_common::{Address, PublicKey, SeedKey, Timeouts, Timestamp};
 
 /// The parsed options of a seed.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct Config {
     /// mistaken for an answer to this one.
     pub requests_from: u64,
     /// The failure-detection timeouts. They scale only the waits for a silent node.
-    pub patience: Patience,
+    pub patience: Timeouts,
     /// The last index known to be committed at startup. Entries up to it are not written to the event log again.
     pub printed: u64,
     /// The wall-clock time at [`coterie_common::Instant::START`], for log lines and records.
@@ -38,6 +38,13 @@ pub struct Config {
     pub keys: Keys,
     /// The lease that this seed grants to members. Zero disables leases.
     pub lease: Duration,
+}
+
+impl Config {
+    /// Returns the failure-detection timeouts. Their field keeps its released name.
+    pub fn timeouts(&self) -> Timeouts {
+        self.patience
+    }
 }
 
 /// The keys that sign and verify votes, and the admission policy. Empty in an insecure cluster.
@@ -49,5 +56,5 @@ pub struct Keys {
     /// secure.
     pub listed: BTreeMap<SeedId, PublicKey>,
     /// Whether a peer needs a token to join.
-    pub wants_tokens: bool,
+    pub requires_tokens: bool,
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::message::{MeshMessage, SeedId};
-use coterie_common::{Chance, ConfirmedDeaths, Histogram, Instant, Line, Timestamp, Troubles};
+use coterie_common::{ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, Warnings};
 
 use crate::core::config::Config;
 use crate::core::effect::Effect;
@@ -22,13 +22,13 @@ pub(crate) struct Context {
     /// The configuration. It never changes.
     pub(crate) config: Config,
     /// The only source of randomness, so that one RNG seed determines a run.
-    pub(crate) rng: Chance,
+    pub(crate) rng: SeededRng,
     /// Counters, by name. No decision uses them.
     pub(crate) counters: BTreeMap<&'static str, u64>,
     /// Measured durations, by name. No decision uses them.
     pub(crate) measured: BTreeMap<&'static str, Histogram>,
     /// The current health warnings. No decision uses them.
-    pub(crate) troubles: Troubles,
+    pub(crate) warnings: Warnings,
     /// When this seed learned of each recent death. Informational only.
     pub(crate) confirmed: ConfirmedDeaths,
     /// The effects of the current step, in order.
@@ -41,10 +41,10 @@ impl Context {
         Context {
             now: Instant::START,
             config,
-            rng: Chance::new(seed),
+            rng: SeededRng::new(seed),
             counters: BTreeMap::new(),
             measured: BTreeMap::new(),
-            troubles: Troubles::default(),
+            warnings: Warnings::default(),
             confirmed: ConfirmedDeaths::default(),
             effects: Vec::new(),
         }
@@ -73,42 +73,42 @@ impl Context {
     }
 
     /// Queues an effect.
-    pub(crate) fn want(&mut self, effect: Effect) {
+    pub(crate) fn emit(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 
     /// Writes a line to the event log.
-    pub(crate) fn log(&mut self, line: Line) {
-        self.want(Effect::Log(line));
+    pub(crate) fn log(&mut self, line: EventLine) {
+        self.emit(Effect::Log(line));
     }
 
     /// Sends a message to another seed. The message is lost if that seed is not connected, so `forwarding` retries
     /// requests, and both ends of a ballot resend after a reconnect.
-    pub(crate) fn tell_seed(&mut self, to: SeedId, message: MeshMessage) {
-        self.want(Effect::ToSeed { to, message });
+    pub(crate) fn send_to_seed(&mut self, to: SeedId, message: MeshMessage) {
+        self.emit(Effect::ToSeed { to, message });
     }
 
     /// Proposes an entry to the Raft log. The outcome arrives later, as a commit or as a failed proposal.
     pub(crate) fn propose(&mut self, body: Body) {
-        let now = self.wall(self.now);
-        self.want(Effect::Propose(Entry::new(body).made_at(now)));
+        let now = self.wall_time(self.now);
+        self.emit(Effect::Propose(Entry::new(body).with_timestamp(now)));
     }
 
     /// Raises a health warning with the given reason, or clears it if the reason is `None`. The warning is printed once
     /// it has persisted, and again when it clears.
-    pub(crate) fn trouble(&mut self, what: &str, why: Option<String>) {
-        self.troubles.note(self.now, what, why);
+    pub(crate) fn set_warning(&mut self, name: &str, reason: Option<String>) {
+        self.warnings.set(self.now, name, reason);
     }
 
     /// Raises or clears a health warning that is printed without delay.
-    pub(crate) fn urgent_trouble(&mut self, what: &str, why: Option<String>) {
-        self.troubles.note_urgent(self.now, what, why);
+    pub(crate) fn set_urgent_warning(&mut self, name: &str, reason: Option<String>) {
+        self.warnings.set_urgent(self.now, name, reason);
     }
 
     /// Emits the health warnings that are due.
-    pub(crate) fn say_troubles(&mut self) {
-        for text in self.troubles.news(self.now) {
-            self.want(Effect::Warn(text));
+    pub(crate) fn emit_warnings(&mut self) {
+        for text in self.warnings.poll_messages(self.now) {
+            self.emit(Effect::Warn(text));
         }
     }
 
@@ -124,7 +124,7 @@ impl Context {
 
     /// Converts an instant to wall-clock time, for display only. It counts from the process start, so it does not jump
     /// when the system clock is set.
-    pub(crate) fn wall(&self, at: Instant) -> Timestamp {
+    pub(crate) fn wall_time(&self, at: Instant) -> Timestamp {
         self.config.started.after(at.since(Instant::START))
     }
 }

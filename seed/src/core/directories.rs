@@ -37,7 +37,7 @@ pub struct Acknowledged {
 
 /// The evidence that a data directory is a stale copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doubt {
+pub enum StaleReason {
     /// It lacks an entry that it had acknowledged.
     ForgotEntries {
         /// Its last entry now.
@@ -63,22 +63,22 @@ pub enum Doubt {
     Twin,
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for StaleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Doubt::ForgotEntries { has, had } => {
+            StaleReason::ForgotEntries { has, had } => {
                 write!(
                     f,
                     "its log ends at {has} but had reached {had}, so it may have lost acknowledged entries"
                 )
             }
-            Doubt::ForgotVotes { has, had } => {
+            StaleReason::ForgotVotes { has, had } => {
                 write!(f, "it is in term {has} but had voted in term {had}, so it has lost that vote")
             }
-            Doubt::EarlierRun { has, had } => {
+            StaleReason::EarlierRun { has, had } => {
                 write!(f, "it was started {has} times, but another copy was started {had} times")
             }
-            Doubt::Twin => f.write_str("another process has run on a different copy of it"),
+            StaleReason::Twin => f.write_str("another process has run on a different copy of it"),
         }
     }
 }
@@ -86,12 +86,12 @@ impl fmt::Display for Doubt {
 impl KnownDirectories {
     /// Checks that `state` comes from the original directory and not from a copy. A leader also passes the entries that
     /// the seed has acknowledged, which it knows before the seed reports them.
-    pub fn judge(
+    pub fn check(
         &self,
         directory_id: u64,
         state: &DirectoryState,
         acknowledged: Option<&Acknowledged>,
-    ) -> Result<(), Doubt> {
+    ) -> Result<(), StaleReason> {
         let Some(known) = self.directories.get(&directory_id) else { return Ok(()) };
         // A running process forgets nothing, but its messages on different connections can be reordered.
         if state.process == known.process {
@@ -104,14 +104,14 @@ impl KnownDirectories {
         let had = to_leader.map_or(committed, |last| last.max(committed));
         // Compare terms too, because a longer log of an older term does not contain the entry.
         if has.index < had.index || has.term < had.term {
-            return Err(Doubt::ForgotEntries { has, had });
+            return Err(StaleReason::ForgotEntries { has, had });
         }
         if state.term < known.term {
-            return Err(Doubt::ForgotVotes { has: state.term, had: known.term });
+            return Err(StaleReason::ForgotVotes { has: state.term, had: known.term });
         }
         match state.run.cmp(&known.run) {
-            Ordering::Less => Err(Doubt::EarlierRun { has: state.run, had: known.run }),
-            Ordering::Equal => Err(Doubt::Twin),
+            Ordering::Less => Err(StaleReason::EarlierRun { has: state.run, had: known.run }),
+            Ordering::Equal => Err(StaleReason::Twin),
             Ordering::Greater => Ok(()),
         }
     }
@@ -119,7 +119,7 @@ impl KnownDirectories {
     /// Records the state of a directory that has passed the check, and returns whether the record has changed. This
     /// seed may know of more commits than the other one. Two logs that end in the same term agree up to the end of the
     /// shorter one.
-    pub fn note(&mut self, directory_id: u64, state: DirectoryState, committed_here: LogPosition) -> bool {
+    pub fn record(&mut self, directory_id: u64, state: DirectoryState, committed_here: LogPosition) -> bool {
         let known = self.directories.entry(directory_id).or_default();
         let before = *known;
         let is_one_log = state.last.term == committed_here.term;
@@ -136,9 +136,9 @@ impl KnownDirectories {
     }
 
     /// Forgets every directory that is not in `recorded`. A directory that has lost its record never gets it back.
-    pub fn keep(&mut self, seated: &BTreeSet<u64>) {
-        assert!(!seated.contains(&0), "directory ID 0 is reserved");
-        self.directories.retain(|directory_id, _| seated.contains(directory_id));
+    pub fn retain(&mut self, recorded: &BTreeSet<u64>) {
+        assert!(!recorded.contains(&0), "directory ID 0 is reserved");
+        self.directories.retain(|directory_id, _| recorded.contains(directory_id));
     }
 }
 
@@ -151,72 +151,76 @@ mod tests {
         DirectoryState { run, process: run, term, committed: position(committed), last: position(last) }
     }
 
-    fn knowing(state: DirectoryState) -> KnownDirectories {
+    fn known_with(state: DirectoryState) -> KnownDirectories {
         let mut known = KnownDirectories::default();
-        assert!(known.note(1, state, LogPosition::default()));
+        assert!(known.record(1, state, LogPosition::default()));
         known
     }
 
     #[test]
-    fn who_has_what_it_had_is_no_copy() {
-        let known = knowing(state(3, 5, (5, 40), (5, 44)));
-        assert_eq!(known.judge(1, &state(3, 5, (5, 40), (5, 44)), None), Ok(()));
-        let judged = |directory_id, state| known.judge(directory_id, &state, None);
+    fn intact_directory_is_accepted() {
+        let known = known_with(state(3, 5, (5, 40), (5, 44)));
+        assert_eq!(known.check(1, &state(3, 5, (5, 40), (5, 44)), None), Ok(()));
+        let checked = |directory_id, state| known.check(directory_id, &state, None);
         assert_eq!(
-            judged(1, state(3, 5, (5, 38), (5, 38))),
+            checked(1, state(3, 5, (5, 38), (5, 38))),
             Ok(()),
             "a reordered message from the same process"
         );
-        assert_eq!(judged(1, state(4, 5, (5, 38), (5, 40))), Ok(()), "a restart may forget the commit index");
-        assert_eq!(judged(1, state(4, 9, (5, 40), (9, 41))), Ok(()), "uncommitted entries may be truncated");
-        assert_eq!(judged(2, state(1, 0, (0, 0), (0, 0))), Ok(()), "an unknown directory");
+        assert_eq!(
+            checked(1, state(4, 5, (5, 38), (5, 40))),
+            Ok(()),
+            "a restart may forget the commit index"
+        );
+        assert_eq!(checked(1, state(4, 9, (5, 40), (9, 41))), Ok(()), "uncommitted entries may be truncated");
+        assert_eq!(checked(2, state(1, 0, (0, 0), (0, 0))), Ok(()), "an unknown directory");
     }
 
     #[test]
-    fn who_has_less_than_it_had_is_a_copy() {
-        let known = knowing(state(3, 6, (5, 40), (5, 44)));
-        let doubt = |state| known.judge(1, &state, None).err();
+    fn regressed_directory_is_a_copy() {
+        let known = known_with(state(3, 6, (5, 40), (5, 44)));
+        let reason = |state| known.check(1, &state, None).err();
         let forgot = |has: (u64, u64)| {
             let has = LogPosition { term: has.0, index: has.1 };
-            Some(Doubt::ForgotEntries { has, had: LogPosition { term: 5, index: 40 } })
+            Some(StaleReason::ForgotEntries { has, had: LogPosition { term: 5, index: 40 } })
         };
-        assert_eq!(doubt(state(4, 6, (5, 39), (5, 39))), forgot((5, 39)));
-        assert_eq!(doubt(state(4, 6, (4, 30), (4, 44))), forgot((4, 44)), "a longer log of an older term");
-        assert_eq!(doubt(state(4, 5, (5, 40), (5, 44))), Some(Doubt::ForgotVotes { has: 5, had: 6 }));
-        assert_eq!(doubt(state(2, 6, (5, 40), (5, 44))), Some(Doubt::EarlierRun { has: 2, had: 3 }));
+        assert_eq!(reason(state(4, 6, (5, 39), (5, 39))), forgot((5, 39)));
+        assert_eq!(reason(state(4, 6, (4, 30), (4, 44))), forgot((4, 44)), "a longer log of an older term");
+        assert_eq!(reason(state(4, 5, (5, 40), (5, 44))), Some(StaleReason::ForgotVotes { has: 5, had: 6 }));
+        assert_eq!(reason(state(2, 6, (5, 40), (5, 44))), Some(StaleReason::EarlierRun { has: 2, had: 3 }));
         let twin = DirectoryState { process: 9, ..state(3, 6, (5, 40), (5, 44)) };
-        assert_eq!(doubt(twin), Some(Doubt::Twin));
+        assert_eq!(reason(twin), Some(StaleReason::Twin));
     }
 
     /// A follower may truncate acknowledged entries only after it has seen a newer term.
     #[test]
-    fn a_leader_holds_what_it_was_told_against_a_follower() {
-        let known = knowing(state(1, 5, (5, 40), (5, 40)));
+    fn leader_enforces_acknowledged_entries() {
+        let known = known_with(state(1, 5, (5, 40), (5, 40)));
         let position = |index| LogPosition { term: 5, index };
         let acknowledged = Acknowledged { term: 5, last: position(44), committed: position(42) };
-        let doubt = |state| known.judge(1, &state, Some(&acknowledged)).err();
-        let forgot = |has, had| Some(Doubt::ForgotEntries { has: position(has), had: position(had) });
-        assert_eq!(doubt(state(2, 5, (5, 40), (5, 43))), forgot(43, 44));
-        assert_eq!(doubt(state(2, 5, (5, 40), (5, 44))), None);
-        assert_eq!(doubt(state(2, 6, (5, 40), (5, 42))), None, "a newer leader truncated the log");
-        assert_eq!(doubt(state(2, 6, (5, 40), (5, 41))), forgot(41, 42), "committed entries must remain");
+        let reason = |state| known.check(1, &state, Some(&acknowledged)).err();
+        let forgot = |has, had| Some(StaleReason::ForgotEntries { has: position(has), had: position(had) });
+        assert_eq!(reason(state(2, 5, (5, 40), (5, 43))), forgot(43, 44));
+        assert_eq!(reason(state(2, 5, (5, 40), (5, 44))), None);
+        assert_eq!(reason(state(2, 6, (5, 40), (5, 42))), None, "a newer leader truncated the log");
+        assert_eq!(reason(state(2, 6, (5, 40), (5, 41))), forgot(41, 42), "committed entries must remain");
     }
 
     #[test]
-    fn only_what_is_to_be_remembered_is_news() {
-        let mut known = knowing(state(1, 1, (1, 4), (1, 4)));
+    fn record_reports_only_durable_changes() {
+        let mut known = known_with(state(1, 1, (1, 4), (1, 4)));
         let here = |index| LogPosition { term: 1, index };
-        assert!(!known.note(1, state(1, 1, (1, 4), (1, 7)), here(4)), "the new entries are uncommitted");
-        assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(6)), "some of them are committed here");
-        assert!(known.note(1, state(1, 1, (1, 4), (1, 7)), here(9)));
-        assert!(!known.note(1, state(1, 1, (1, 7), (1, 7)), here(9)), "the commit was already known");
+        assert!(!known.record(1, state(1, 1, (1, 4), (1, 7)), here(4)), "the new entries are uncommitted");
+        assert!(known.record(1, state(1, 1, (1, 4), (1, 7)), here(6)), "some of them are committed here");
+        assert!(known.record(1, state(1, 1, (1, 4), (1, 7)), here(9)));
+        assert!(!known.record(1, state(1, 1, (1, 7), (1, 7)), here(9)), "the commit was already known");
         assert!(
-            known.note(1, state(1, 2, (1, 7), (2, 8)), LogPosition { term: 3, index: 9 }),
+            known.record(1, state(1, 2, (1, 7), (2, 8)), LogPosition { term: 3, index: 9 }),
             "the term has advanced"
         );
         assert_eq!(known.directories[&1].committed, here(7), "logs that end in different terms may differ");
-        assert!(!known.note(1, state(1, 1, (1, 5), (1, 7)), here(5)), "a reordered older state");
-        known.keep(&BTreeSet::from([2]));
+        assert!(!known.record(1, state(1, 1, (1, 5), (1, 7)), here(5)), "a reordered older state");
+        known.retain(&BTreeSet::from([2]));
         assert_eq!(known, KnownDirectories::default());
     }
 }

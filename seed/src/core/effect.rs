@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_common::message::{
     Answer, Candidate, CloseReason, ClusterId, Lease, LogPosition, MeshMessage, SeedId,
 };
-use coterie_common::{Finding, HostEvidence, KeyChange, Line, Message, ProbeOrder, Wire};
+use coterie_common::{EventLine, Finding, HostEvidence, KeyChange, Message, ProbeOrder, Wire};
 
+use super::bootstrap::Bootstrap;
 use super::entry::{Body, Entry};
-use super::formation::Founding;
 use super::registry::Registry;
 use coterie_common::ProbeTarget;
 
@@ -88,7 +88,7 @@ pub enum Input {
     },
     /// Entries up to this index were committed earlier, according to another seed or to this seed's disk at startup.
     /// Sent before any entry of that log.
-    DecidedBefore {
+    CommittedBefore {
         /// The cluster of that log. A seed without a cluster may meet seeds of several.
         cluster: ClusterId,
         /// The highest index known to be committed.
@@ -135,7 +135,7 @@ pub enum Input {
     VotersUnchanged,
     /// This seed will bootstrap a cluster with other empty seeds, or join their bootstrap. Sent before its log starts.
     /// The bootstrap entry may still be lost with the only seed that has it, and is then proposed again.
-    Forms(Founding),
+    Bootstrap(Bootstrap),
     /// This seed, whose log is empty, takes the ID that an existing cluster has recorded for it. Sent before its log
     /// starts, and therefore before it can lead or vote.
     IdAssigned {
@@ -184,7 +184,7 @@ pub enum Effect {
     },
     /// Send a lease message on a session. If the log has a voter change that is not applied yet, the shell omits the
     /// grant, because the member would count it against the old voters.
-    Promise {
+    Grant {
         /// The session.
         to: SessionId,
         /// The lease.
@@ -236,11 +236,11 @@ pub enum Effect {
     /// Change Raft's voters to this set by joint consensus. A new voter first catches up on all but the latest entries.
     ChangeVoters(BTreeSet<SeedId>),
     /// Accept vote requests although the leader of this term was heard recently, because that leader is gone.
-    PassOver(u64),
+    IgnoreLeader(u64),
     /// Start an election now, if this term is still the latest.
-    Stand(u64),
+    StartElection(u64),
     /// Write a line to the event log.
-    Log(Line),
+    Log(EventLine),
     /// Warn the operator, on stderr.
     Warn(String),
 }

@@ -8,10 +8,10 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnRequest, OwnWish, Revocation, Seat, SeedId, Stages,
-    Vote,
+    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnAction, OwnRequest, Revocation, SeedId, SeedRecord,
+    Stages, Vote,
 };
-use coterie_common::{Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Refusal, Timestamp};
+use coterie_common::{Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The version of the rules for applying entries. A later release must apply old entries by the old rules, so that
@@ -33,11 +33,11 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Body {
     /// Bootstraps the cluster. This is the first leader's first entry, and no request is answered before it.
-    Found {
+    Bootstrap {
         /// The cluster ID.
         cluster: ClusterId,
         /// The initial seeds, with the directory IDs that the first leader knew when it started its log.
-        seeds: BTreeMap<SeedId, Seat>,
+        seeds: BTreeMap<SeedId, SeedRecord>,
     },
     /// Records the directory ID of a seed that has none yet. The leader proposes it when that seed connects. The first
     /// recorded ID is final.
@@ -85,7 +85,7 @@ pub enum Body {
     },
     /// Makes an insecure cluster secure by recording the keys of all seeds. A leader proposes it if its seed list has
     /// the keys.
-    Close(BTreeMap<SeedId, PublicKey>),
+    Secure(BTreeMap<SeedId, PublicKey>),
     /// Records that an operator asked one seed to revoke a member or token. The revocation takes effect once a majority
     /// of the seeds has recorded it.
     Revoke(Revocation),
@@ -104,7 +104,7 @@ pub struct DeathRecord {
     /// The seeds' yes votes. They are the only evidence that the registry validates.
     pub votes: Vec<Vote>,
     /// When the probe behind each of these votes ended, by the leader's clock.
-    pub found: BTreeMap<SeedId, Timestamp>,
+    pub found_at: BTreeMap<SeedId, Timestamp>,
     /// The cause of the suspicion. A later report changes it only if a connection broke.
     pub cause: Cause,
     /// The first reporter, or `None` if the leader opened the ballot itself.
@@ -129,7 +129,7 @@ pub struct Outcome {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Applied {
     /// The cluster was bootstrapped.
-    Founded,
+    Bootstrapped,
     /// A seed's directory ID is recorded, now or by an earlier entry.
     DirectoryRecorded,
     /// One seed's key, or the keys of all seeds, were recorded.
@@ -139,13 +139,13 @@ pub enum Applied {
     /// A seed was removed.
     SeedRemoved,
     /// One seed's revocation was recorded, and took effect if it completed a majority.
-    RevocationHeard,
+    RevocationRecorded,
     /// The longest lease is recorded, now or by an earlier entry.
     LeaseRecorded,
     /// The joiner was admitted with this incarnation.
     Joined(Incarnation),
     /// The joiner was already a member with this incarnation. This makes a duplicate join idempotent.
-    Known(Incarnation),
+    AlreadyMember(Incarnation),
     /// The member left.
     Left,
     /// The member has the tags that it requested, now or from an earlier entry.
@@ -153,10 +153,10 @@ pub enum Applied {
     /// The valid deaths were recorded. The outcome's changes list them.
     Died {
         /// The invalid deaths, each with its reason.
-        left_out: Vec<(MemberId, Refusal)>,
+        rejected: Vec<(MemberId, Rejection)>,
     },
     /// The entry was rejected and changed nothing.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 impl Entry {
@@ -167,7 +167,7 @@ impl Entry {
 
     /// Sets the time at which the entry was proposed.
     #[must_use]
-    pub fn made_at(self, at: Timestamp) -> Self {
+    pub fn with_timestamp(self, at: Timestamp) -> Self {
         Entry { at, ..self }
     }
 }
@@ -175,19 +175,19 @@ impl Entry {
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.body {
-            Body::Found { cluster, seeds } => write!(f, "Found {cluster} with {} seeds", seeds.len()),
+            Body::Bootstrap { cluster, seeds } => write!(f, "Found {cluster} with {} seeds", seeds.len()),
             Body::SeedDirectory { seed, directory_id } => write!(f, "SeedDirectory {seed} {directory_id:x}"),
             Body::SeedAdd { address, replaces: Some(old), .. } => write!(f, "SeedAdd {address} for {old}"),
             Body::SeedAdd { address, replaces: None, .. } => write!(f, "SeedAdd {address}"),
             Body::SeedRemove(seed) => write!(f, "SeedRemove {seed}"),
             Body::Join { candidate, replaces, .. } => write!(f, "Join {} for #{replaces}", candidate.address),
-            Body::Own(OwnRequest { wish: OwnWish::Leave(id), .. }) => write!(f, "Leave {id}"),
-            Body::Own(OwnRequest { wish: OwnWish::Update(update), .. }) => {
+            Body::Own(OwnRequest { action: OwnAction::Leave(id), .. }) => write!(f, "Leave {id}"),
+            Body::Own(OwnRequest { action: OwnAction::Update(update), .. }) => {
                 write!(f, "Update {} after {}", update.member, update.after)
             }
             Body::Deaths(records) => write!(f, "Deaths of {}", records.len()),
             Body::SeedKey { seed, .. } => write!(f, "SeedKey of {seed}"),
-            Body::Close(keys) => write!(f, "Close with {} keys", keys.len()),
+            Body::Secure(keys) => write!(f, "Close with {} keys", keys.len()),
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
         }

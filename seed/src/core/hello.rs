@@ -13,15 +13,19 @@ use super::registry::Registry;
 
 /// Validates another seed's hello. Returns it with the ID that this seed knows the sender by, or the reason for
 /// rejecting it.
-pub fn welcome(own: &SeedHello, registry: &Registry, other: SeedHello) -> Result<SeedHello, CloseReason> {
+pub fn validate_hello(
+    own: &SeedHello,
+    registry: &Registry,
+    other: SeedHello,
+) -> Result<SeedHello, CloseReason> {
     assert!(own.directory_id != 0, "{} has no directory ID", own.address);
-    let other = seated(own.history.as_ref(), registry, other)?;
-    check(own, &other).map_err(CloseReason::Refused)?;
+    let other = resolve_seed_id(own.history.as_ref(), registry, other)?;
+    check(own, &other).map_err(CloseReason::Rejected)?;
     Ok(other)
 }
 
 /// Returns the close reason for a former seed: `Replaced` if another seed has its address, otherwise `Removed`.
-pub fn parting(registry: &Registry, seed: SeedId, address: &str) -> CloseReason {
+pub fn removal_reason(registry: &Registry, seed: SeedId, address: &str) -> CloseReason {
     match registry.seed_at(address) {
         Some(_) => CloseReason::Replaced(seed),
         None => CloseReason::Removed(seed),
@@ -30,7 +34,7 @@ pub fn parting(registry: &Registry, seed: SeedId, address: &str) -> CloseReason 
 
 /// Checks a hello against the recorded seeds. A sender with an empty log does not know its ID yet, so it gets the one
 /// recorded for its address.
-fn seated(
+fn resolve_seed_id(
     history: Option<&History>,
     registry: &Registry,
     mut other: SeedHello,
@@ -41,35 +45,35 @@ fn seated(
         return Ok(other);
     }
     if other.history.is_none() {
-        match history.seat_at(&other.address) {
+        match history.seed_at(&other.address) {
             Some((id, _)) => other.id = id,
             // The seed was removed before it received any entries, and will never receive any.
-            None if had_seat(registry, &other) => {
-                return Err(parting(registry, other.id, &other.address));
+            None if was_removed(registry, &other) => {
+                return Err(removal_reason(registry, other.id, &other.address));
             }
             None => {
                 let cluster = history.cluster;
                 let address = &other.address;
                 let reason =
                     format!("{address} is not a seed of cluster {cluster}; run coterie seed-add {address}");
-                return Err(CloseReason::Refused(reason));
+                return Err(CloseReason::Rejected(reason));
             }
         }
     } else if registry.is_gone(other.id) {
         // Use the registry and not the history, because an uncommitted removal may be truncated.
-        return Err(parting(registry, other.id, &other.address));
-    } else if let Some(seat) = registry.seeds().get(&other.id)
-        && seat.address != other.address
+        return Err(removal_reason(registry, other.id, &other.address));
+    } else if let Some(record) = registry.seeds().get(&other.id)
+        && record.address != other.address
     {
         // Use the registry here too, because an uncommitted entry may give this ID to another address.
-        let text = format!("seed {} has the address {}, not {}", other.id, seat.address, other.address);
-        return Err(CloseReason::Refused(text));
+        let text = format!("seed {} has the address {}, not {}", other.id, record.address, other.address);
+        return Err(CloseReason::Rejected(text));
     }
     Ok(other)
 }
 
 /// Whether the sender's ID and directory belong to a seed whose removal is complete.
-fn had_seat(registry: &Registry, other: &SeedHello) -> bool {
+fn was_removed(registry: &Registry, other: &SeedHello) -> bool {
     let had = registry.removed_seeds().get(&other.id).copied().flatten();
     had == Some(other.directory_id) && registry.is_gone(other.id)
 }
@@ -148,7 +152,7 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{ClusterId, DirectoryState, Seat};
+    use coterie_common::message::{ClusterId, DirectoryState, SeedRecord};
 
     use super::*;
     use crate::core::entry::{Body, Entry};
@@ -163,10 +167,11 @@ mod tests {
 
     /// Builds the hello of seed `id`. If `of` names a cluster, its history records seeds 0 to 2.
     fn hello(id: u64, of: Option<u8>) -> SeedHello {
-        let seat = |id: u64| (SeedId(id), Seat { address: name(id), directory_id: Some(10 + id), key: None });
+        let record =
+            |id: u64| (SeedId(id), SeedRecord { address: name(id), directory_id: Some(10 + id), key: None });
         let history = of.map(|number| History {
             cluster: cluster(number),
-            seats: (0..3).map(seat).collect(),
+            seeds: (0..3).map(record).collect(),
             removed: BTreeMap::new(),
             predecessors: Vec::new(),
         });
@@ -186,39 +191,39 @@ mod tests {
     fn registry_of(own: &SeedHello) -> Registry {
         let mut registry = Registry::default();
         if let Some(history) = &own.history {
-            let seeds = history.seats.clone();
-            registry.apply(1, &Entry::new(Body::Found { cluster: history.cluster, seeds }));
+            let seeds = history.seeds.clone();
+            registry.apply(1, &Entry::new(Body::Bootstrap { cluster: history.cluster, seeds }));
         }
         registry
     }
 
     /// Returns the ID under which `own` accepts `other`, or the text of the rejection.
-    fn said(own: &SeedHello, other: SeedHello) -> Result<u64, String> {
-        let welcomed = welcome(own, &registry_of(own), other);
-        welcomed.map(|hello| hello.id.0).map_err(|reason| reason.to_string())
+    fn outcome(own: &SeedHello, other: SeedHello) -> Result<u64, String> {
+        let validated = validate_hello(own, &registry_of(own), other);
+        validated.map(|hello| hello.id.0).map_err(|reason| reason.to_string())
     }
 
-    fn refused(text: &str) -> Result<u64, String> {
+    fn rejected(text: &str) -> Result<u64, String> {
         Err(format!("refused: {text}"))
     }
 
     #[test]
-    fn seeds_of_one_cluster_and_seeds_of_one_list_let_each_other_in() {
-        assert_eq!(said(&hello(0, Some(1)), hello(1, Some(1))), Ok(1));
-        assert_eq!(said(&hello(0, None), hello(1, None)), Ok(1));
-        assert_eq!(said(&hello(0, None), hello(1, Some(1))), Ok(1), "an empty seed may query a cluster");
+    fn same_cluster_or_list_is_accepted() {
+        assert_eq!(outcome(&hello(0, Some(1)), hello(1, Some(1))), Ok(1));
+        assert_eq!(outcome(&hello(0, None), hello(1, None)), Ok(1));
+        assert_eq!(outcome(&hello(0, None), hello(1, Some(1))), Ok(1), "an empty seed may query a cluster");
         let by_its_list = SeedHello { id: SeedId(7), ..hello(1, None) };
-        assert_eq!(said(&hello(0, Some(1)), by_its_list), Ok(1), "the recorded ID overrides the rank");
+        assert_eq!(outcome(&hello(0, Some(1)), by_its_list), Ok(1), "the recorded ID overrides the rank");
     }
 
     #[test]
-    fn seeds_of_two_clusters_refuse_each_other_by_both_names() {
+    fn cluster_mismatch_names_both_clusters() {
         let text = format!(
             "cluster {} does not match cluster {}; check the seed lists and data directories",
             cluster(2),
             cluster(1)
         );
-        assert_eq!(said(&hello(0, Some(1)), hello(1, Some(2))), refused(&text));
+        assert_eq!(outcome(&hello(0, Some(1)), hello(1, Some(2))), rejected(&text));
         let mut successor = hello(1, Some(2));
         successor.history.iter_mut().for_each(|history| history.predecessors.push(cluster(1)));
         let old = cluster(1);
@@ -226,80 +231,82 @@ mod tests {
         let empty = "empty its data directory and run coterie seed-add";
         let text =
             format!("cluster {new} has replaced cluster {old} and does not include s0:1; {empty} s0:1");
-        assert_eq!(said(&hello(0, Some(1)), successor.clone()), refused(&text));
-        assert_eq!(said(&successor, hello(0, Some(1))), refused(&text));
+        assert_eq!(outcome(&hello(0, Some(1)), successor.clone()), rejected(&text));
+        assert_eq!(outcome(&successor, hello(0, Some(1))), rejected(&text));
     }
 
     #[test]
-    fn who_has_no_seat_or_that_of_another_is_refused() {
+    fn unknown_or_conflicting_seed_is_rejected() {
         let own = hello(0, Some(1));
         let text = format!("s9:1 is not a seed of cluster {}; run coterie seed-add s9:1", cluster(1));
-        assert_eq!(said(&own, hello(9, None)), refused(&text));
+        assert_eq!(outcome(&own, hello(9, None)), rejected(&text));
         let moved = SeedHello { address: name(8), ..hello(1, Some(1)) };
-        assert_eq!(said(&own, moved), refused("seed 1 has the address s1:1, not s8:1"));
-        assert_eq!(said(&hello(0, None), hello(9, None)), refused("s9:1 is not in the seed list"));
+        assert_eq!(outcome(&own, moved), rejected("seed 1 has the address s1:1, not s8:1"));
+        assert_eq!(outcome(&hello(0, None), hello(9, None)), rejected("s9:1 is not in the seed list"));
         let twin = SeedHello { id: SeedId(0), ..hello(9, Some(1)) };
-        assert_eq!(said(&own, twin), refused("seed 0 has the address s0:1, not s9:1"));
+        assert_eq!(outcome(&own, twin), rejected("seed 0 has the address s0:1, not s9:1"));
         let itself = SeedHello { id: SeedId(0), ..hello(1, None) };
         assert_eq!(
-            said(&hello(0, None), itself),
-            refused("s1:1 claims the same seed ID as s0:1; check the seed lists")
+            outcome(&hello(0, None), itself),
+            rejected("s1:1 claims the same seed ID as s0:1; check the seed lists")
         );
     }
 
     /// A seed that stalls from before the bootstrap until after its removal must not wait for ever to be added.
     #[test]
-    fn who_was_removed_with_an_empty_log_is_told_so() {
+    fn removed_empty_seed_learns_of_removal() {
         let own = hello(0, Some(1));
         let mut registry = registry_of(&own);
         registry.apply(2, &Entry::new(Body::SeedRemove(SeedId(2))));
         let mut history = own.history.clone();
         if let Some(history) = &mut history {
-            history.seats.remove(&SeedId(2));
+            history.seeds.remove(&SeedId(2));
         }
         let own = SeedHello { history, ..own };
-        let told = |other: SeedHello| welcome(&own, &registry, other).map(|hello| hello.id);
-        assert_eq!(told(hello(2, None)), Err(CloseReason::Removed(SeedId(2))));
+        let validate = |other: SeedHello| validate_hello(&own, &registry, other).map(|hello| hello.id);
+        assert_eq!(validate(hello(2, None)), Err(CloseReason::Removed(SeedId(2))));
         let another = SeedHello { directory_id: 77, ..hello(2, None) };
-        assert!(matches!(told(another), Err(CloseReason::Refused(_))), "another directory may be added");
+        assert!(matches!(validate(another), Err(CloseReason::Rejected(_))), "another directory may be added");
     }
 
     /// A leader crashes before two additions are committed, and the next leader appends them in the other order. The
     /// old leader must not reject the new one, whose entries would correct its log.
     #[test]
-    fn a_seat_that_is_not_committed_is_held_against_nobody() {
+    fn uncommitted_record_rejects_no_seed() {
         let mut own = hello(0, Some(1));
         let registry = registry_of(&own);
         if let Some(history) = &mut own.history {
-            history.seats.insert(SeedId(1_009), Seat { address: name(8), directory_id: None, key: None });
+            history
+                .seeds
+                .insert(SeedId(1_009), SeedRecord { address: name(8), directory_id: None, key: None });
         }
         let added = SeedHello { id: SeedId(1_009), address: name(9), ..hello(1, Some(1)) };
-        assert_eq!(welcome(&own, &registry, added.clone()), Ok(added));
+        assert_eq!(validate_hello(&own, &registry, added.clone()), Ok(added));
     }
 
     #[test]
-    fn lists_that_differ_are_told_by_what_only_one_has() {
+    fn list_mismatch_names_the_difference() {
         let mut other = hello(1, None);
         other.list = [0, 1, 4].map(|id| (name(id), None)).into();
         let text = "seed lists differ: only here [s2:1], only at s1:1 [s4:1]; give every seed the same list";
-        assert_eq!(said(&hello(0, None), other.clone()), refused(text));
+        assert_eq!(outcome(&hello(0, None), other.clone()), rejected(text));
         let key = Some(coterie_common::SecretKey::from_bytes([1; 32]).public());
         other.list = (0..3).map(|id| (name(id), key)).collect();
         assert_eq!(
-            said(&hello(0, None), other),
-            refused("the seed list of s1:1 has different keys; give every seed the same list")
+            outcome(&hello(0, None), other),
+            rejected("the seed list of s1:1 has different keys; give every seed the same list")
         );
     }
 
     #[test]
-    fn another_protocol_and_the_number_of_no_directory_are_refused() {
+    fn bad_version_or_directory_is_rejected() {
         let newer = SeedHello { version: VERSION + 1, ..hello(1, None) };
         let text = format!(
             "protocol version {} is not supported (expected {VERSION}); run compatible releases on all seeds",
             VERSION + 1
         );
-        assert_eq!(said(&hello(0, None), newer), refused(&text));
+        assert_eq!(outcome(&hello(0, None), newer), rejected(&text));
         let none = SeedHello { directory_id: 0, ..hello(1, None) };
-        assert_eq!(said(&hello(0, None), none), refused("data directory ID 0 is invalid"));
+        assert_eq!(outcome(&hello(0, None), none), rejected("data directory ID 0 is invalid"));
     }
 }

@@ -7,24 +7,24 @@
 //! It reads only the context and the registry, and knows nothing of the leader's ballots. There is no leader lease for
 //! local reads, because that would depend on clock rates.
 
+mod failover;
 mod quorum;
 mod recording;
-mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::limits::SEED_SILENCE_MAX;
-use coterie_common::message::{ClusterId, Seat, SeedId};
-use coterie_common::{Instant, KeyChange, Line, majority};
+use coterie_common::message::{ClusterId, SeedId, SeedRecord};
+use coterie_common::{EventLine, Instant, KeyChange, majority};
 
+use crate::core::bootstrap::Bootstrap;
 use crate::core::config::Config;
 use crate::core::context::Context;
 use crate::core::entry::Body;
-use crate::core::formation::Founding;
 use crate::core::progress::LogProgress;
 use crate::core::registry::Registry;
-use succession::Succession;
+use failover::Failover;
 
 /// The leader, the term and the state of the other seeds, as this seed knows them.
 #[derive(Clone, Debug)]
@@ -36,11 +36,11 @@ pub(crate) struct Leadership {
     /// The cluster that this seed's log belongs to, or `None` while the log is empty.
     cluster: Option<ClusterId>,
     /// The cluster that this seed is bootstrapping or resuming.
-    forms: Option<Founding>,
+    bootstrap: Option<Bootstrap>,
     /// The current leader, if one is known.
     leader: Option<SeedId>,
     /// Whether this process has ever known a leader. Until then, the state on its disk may be stale.
-    was_led: bool,
+    has_known_leader: bool,
     term: u64,
     /// The seeds with an outbound connection. A seed with only an inbound one cannot be sent to, and is not listed.
     others: BTreeMap<SeedId, OtherSeed>,
@@ -55,8 +55,8 @@ pub(crate) struct Leadership {
     /// Why the log cannot commit, if the shell has found that it cannot.
     commit_stall: Option<String>,
     /// The term in which the bootstrap entry was proposed. A failed proposal resets it, so that it is retried.
-    founded_in: Option<u64>,
-    succession: Succession,
+    bootstrap_proposed_in: Option<u64>,
+    failover: Failover,
 }
 
 /// The state of a connected seed.
@@ -65,7 +65,7 @@ struct OtherSeed {
     /// The ID of its data directory.
     directory_id: u64,
     /// The time of its last message.
-    heard: Instant,
+    last_message_at: Instant,
     /// The last index that it has reported as stored and committed.
     committed: u64,
     /// The rotations that led to its current key.
@@ -86,9 +86,9 @@ impl Leadership {
             me: config.id,
             list: config.seeds.clone(),
             cluster: config.cluster.or(registry.cluster()),
-            forms: None,
+            bootstrap: None,
             leader: None,
-            was_led: false,
+            has_known_leader: false,
             term: 0,
             others: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -96,8 +96,8 @@ impl Leadership {
             had_quorum: None,
             is_unacknowledged: false,
             commit_stall: None,
-            founded_in: None,
-            succession: Succession::default(),
+            bootstrap_proposed_in: None,
+            failover: Failover::default(),
         }
     }
 
@@ -129,35 +129,35 @@ impl Leadership {
 
     /// Whether this process has ever known a leader. Until then it serves no observers, because the view on its disk
     /// may be older than one that an observer already has.
-    pub(crate) fn was_led(&self) -> bool {
-        self.was_led
+    pub(crate) fn has_known_leader(&self) -> bool {
+        self.has_known_leader
     }
 
     /// Whether `seed` can vote now: it is connected, is not silent, and has the directory that the log records. A seed
     /// that lost its directory may be connected, but does not count.
     pub(crate) fn is_available(&self, now: Instant, registry: &Registry, seed: SeedId) -> bool {
-        let takes_part = |other: &OtherSeed| {
+        let can_vote = |other: &OtherSeed| {
             let is_the_recorded = registry.directory_id_of(seed) == Some(other.directory_id);
-            is_the_recorded && now.since(other.heard) < SEED_SILENCE_MAX.get()
+            is_the_recorded && now.since(other.last_message_at) < SEED_SILENCE_MAX.get()
         };
-        seed == self.me || self.others.get(&seed).is_some_and(takes_part)
+        seed == self.me || self.others.get(&seed).is_some_and(can_vote)
     }
 
     /// Whether this seed accepts requests, which needs a bootstrapped cluster and a leader.
-    pub(crate) fn is_ready(&self, registry: &Registry) -> bool {
+    pub(crate) fn accepts_requests(&self, registry: &Registry) -> bool {
         registry.cluster().is_some() && self.leader.is_some()
     }
 
     /// Whether this seed passes its health check, as pongs and its status report. The leader and a quorum of each voter
     /// set must be available, the log must be able to commit, and this seed must not lag.
-    pub(crate) fn takes_part(&self, now: Instant, registry: &Registry) -> bool {
+    pub(crate) fn is_ready(&self, now: Instant, registry: &Registry) -> bool {
         let of_set = |set: &BTreeSet<SeedId>| self.available(now, registry, set) >= majority(set.len());
-        self.is_ready(registry)
+        self.accepts_requests(registry)
             && self.leader.is_some_and(|leader| self.is_available(now, registry, leader))
-            && registry.seed_sets().iter().all(of_set)
+            && registry.voter_sets().iter().all(of_set)
             && !self.is_unacknowledged
             && self.commit_stall.is_none()
-            && self.progress.lacks(now).is_none()
+            && self.progress.overdue_index(now).is_none()
     }
 
     /// Returns how many of `seeds` are available.
@@ -173,26 +173,26 @@ impl Leadership {
     }
 
     /// Remembers the current seeds' addresses, so that messages can still name them after their removal.
-    pub(crate) fn learn_names(&mut self, registry: &Registry) {
+    pub(crate) fn remember_names(&mut self, registry: &Registry) {
         self.names.extend(registry.seeds().iter().map(|(id, record)| (*id, record.address.clone())));
     }
 
     /// Whether the entry at `index` was committed after this seed joined, and so belongs in its event log.
-    pub(crate) fn is_news(&self, index: u64) -> bool {
-        self.progress.is_news(self.cluster, index)
+    pub(crate) fn is_new_entry(&self, index: u64) -> bool {
+        self.progress.is_new_entry(self.cluster, index)
     }
 
     // ---- inputs ----
 
     /// Marks the entries of `cluster` up to `index` as old, unless this process has already known a leader.
-    pub(crate) fn learn_decided(&mut self, cluster: ClusterId, index: u64) {
-        if !self.was_led {
-            self.progress.learn_decided(cluster, index);
+    pub(crate) fn mark_committed_before(&mut self, cluster: ClusterId, index: u64) {
+        if !self.has_known_leader {
+            self.progress.mark_committed_before(cluster, index);
         }
     }
 
     /// Adopts the ID that a cluster has reserved for this seed, whose log is empty.
-    pub(crate) fn take_id(&mut self, id: SeedId, list: BTreeMap<SeedId, String>) {
+    pub(crate) fn adopt_id(&mut self, id: SeedId, list: BTreeMap<SeedId, String>) {
         assert!(!self.leads(), "a leader cannot adopt the ID {id}");
         assert!(list.contains_key(&id), "the adopted ID {id} is not among the seeds: {list:?}");
         self.me = id;
@@ -202,8 +202,8 @@ impl Leadership {
     }
 
     /// Records the cluster that this seed is bootstrapping or resuming.
-    pub(crate) fn forms(&mut self, founding: Founding) {
-        self.forms = Some(founding);
+    pub(crate) fn bootstrap(&mut self, bootstrap: Bootstrap) {
+        self.bootstrap = Some(bootstrap);
     }
 
     /// Records the committed cluster ID, and returns whether it has changed. It can differ from the ID on disk if that
@@ -216,7 +216,7 @@ impl Leadership {
     /// Records the leader and the term that Raft reports. Returns `None` if both are unchanged, because treating a
     /// repeat as an election would discard the work in progress.
     #[must_use]
-    pub(crate) fn follow(&mut self, leader: Option<SeedId>, term: u64) -> Option<Election> {
+    pub(crate) fn handle_leader(&mut self, leader: Option<SeedId>, term: u64) -> Option<Election> {
         assert!(term >= self.term, "the term went back from {} to {term}", self.term);
         if (self.leader, self.term) == (leader, term) {
             return None;
@@ -224,14 +224,14 @@ impl Leadership {
         let is_new_term = self.term != term;
         self.leader = leader;
         self.term = term;
-        self.succession = Succession::default();
-        self.was_led |= leader.is_some();
+        self.failover = Failover::default();
+        self.has_known_leader |= leader.is_some();
         Some(Election { is_new_term })
     }
 
     /// Records that another seed is connected. A repeated call logs nothing but updates the directory ID, because
     /// another process may now answer at that address.
-    pub(crate) fn seed_up(
+    pub(crate) fn handle_seed_up(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -244,67 +244,69 @@ impl Leadership {
             return cx.count("seeds_of_the_same_id");
         }
         self.names.insert(seed, address);
-        self.is_there(seed);
-        let other = OtherSeed { directory_id, heard: cx.now, committed: 0, key_changes };
+        self.cancel_failover_if_leader(seed);
+        let other = OtherSeed { directory_id, last_message_at: cx.now, committed: 0, key_changes };
         if self.others.insert(seed, other).is_none() {
-            cx.log(Line::new("SEED_CONNECTED").with("seed", self.name(registry, seed)));
+            cx.log(EventLine::new("SEED_CONNECTED").with("seed", self.name(registry, seed)));
         }
     }
 
     /// Records a message from another seed.
-    pub(crate) fn heard(&mut self, now: Instant, seed: SeedId) {
-        self.is_there(seed);
+    pub(crate) fn record_message(&mut self, now: Instant, seed: SeedId) {
+        self.cancel_failover_if_leader(seed);
         if let Some(other) = self.others.get_mut(&seed) {
-            other.heard = now;
+            other.last_message_at = now;
         }
     }
 
     /// Discounts a stall of this seed from the others' silence. Their messages are still in the socket buffers.
-    pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
-        self.others.values_mut().for_each(|other| other.heard = (other.heard + time).min(now));
+    pub(crate) fn discount_stall(&mut self, now: Instant, time: Duration) {
+        self.others
+            .values_mut()
+            .for_each(|other| other.last_message_at = (other.last_message_at + time).min(now));
     }
 
     /// Records that `seed` has stored the log up to `index` and knows it to be committed.
-    pub(crate) fn has_committed(&mut self, seed: SeedId, index: u64) {
+    pub(crate) fn record_committed(&mut self, seed: SeedId, index: u64) {
         if let Some(other) = self.others.get_mut(&seed) {
             other.committed = index.max(other.committed);
         }
     }
 
     /// Records whether this leader has gone too long without a quorum acknowledgement.
-    pub(crate) fn note_unacknowledged(&mut self, is_so: bool) {
-        self.is_unacknowledged = is_so;
+    pub(crate) fn set_unacknowledged(&mut self, is_unacknowledged: bool) {
+        self.is_unacknowledged = is_unacknowledged;
     }
 
     /// Records why the log cannot commit, or that it can.
-    pub(crate) fn set_commit_stall(&mut self, why: Option<String>) {
-        self.commit_stall = why;
+    pub(crate) fn set_commit_stall(&mut self, reason: Option<String>) {
+        self.commit_stall = reason;
     }
 
     /// Records the current time if this seed is ready. Called in each upkeep pass.
-    pub(crate) fn note_taking_part(&mut self, now: Instant, registry: &Registry) {
-        if self.takes_part(now, registry) {
-            self.progress.takes_part(now);
+    pub(crate) fn poll_readiness(&mut self, now: Instant, registry: &Registry) {
+        if self.is_ready(now, registry) {
+            self.progress.record_ready(now);
         }
     }
 
     /// Returns the time since this seed was last ready, or `None` if it is ready now.
-    pub(crate) fn as_of(&self, now: Instant, registry: &Registry) -> Option<Duration> {
-        (!self.takes_part(now, registry)).then(|| self.progress.idle_for(now))
+    pub(crate) fn unready_for(&self, now: Instant, registry: &Registry) -> Option<Duration> {
+        (!self.is_ready(now, registry)).then(|| self.progress.unready_for(now))
     }
 
     /// Compares the applied index with the leader's commit index. Called in each upkeep pass.
-    pub(crate) fn note_progress(&mut self, now: Instant, registry: &Registry) {
+    pub(crate) fn poll_progress(&mut self, now: Instant, registry: &Registry) {
         let committed = self.leader.and_then(|leader| self.others.get(&leader)).map_or(0, |o| o.committed);
-        self.progress.note(now, registry.applied(), committed);
+        self.progress.update(now, registry.applied(), committed);
     }
 
     /// Records that another seed has disconnected.
-    pub(crate) fn seed_down(&mut self, cx: &mut Context, registry: &Registry, seed: SeedId) {
+    pub(crate) fn handle_seed_down(&mut self, cx: &mut Context, registry: &Registry, seed: SeedId) {
         // Check first, so that the loss of a quorum is logged even if it existed only between two upkeep passes.
-        self.note_quorum(cx, registry);
+        self.poll_quorum(cx, registry);
         if self.others.remove(&seed).is_some() {
-            cx.log(Line::new("SEED_LOST").with("seed", self.name(registry, seed)));
+            cx.log(EventLine::new("SEED_LOST").with("seed", self.name(registry, seed)));
         }
     }
 
@@ -313,14 +315,14 @@ impl Leadership {
     /// If this seed leads a cluster without a bootstrap entry, proposes one, at most once per term. The entry holds the
     /// cluster ID, the listed seeds and the directory IDs known when Raft started. Called after each election, each
     /// batch of commits and each upkeep pass.
-    pub(crate) fn found_if_first(&mut self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn poll_bootstrap(&mut self, cx: &mut Context, registry: &Registry) {
         if !self.leads() || registry.cluster().is_some() {
             return;
         }
         // The shell reports the bootstrap decision before it starts Raft, so a leader always has one.
-        let Some(Founding { cluster, directories }) = &self.forms else { return };
+        let Some(Bootstrap { cluster, directories }) = &self.bootstrap else { return };
         // An entry proposed in this term is either applied or comes back as failed.
-        if self.founded_in.replace(self.term) == Some(self.term) {
+        if self.bootstrap_proposed_in.replace(self.term) == Some(self.term) {
             return;
         }
         let own = directories.get(&self.me);
@@ -332,20 +334,20 @@ impl Leadership {
         let record = |(id, address): (&SeedId, &String)| {
             (
                 *id,
-                Seat {
+                SeedRecord {
                     address: address.clone(),
                     directory_id: directories.get(id).copied(),
                     key: keys.get(id).copied(),
                 },
             )
         };
-        let seeds: BTreeMap<SeedId, Seat> = self.list.iter().map(record).collect();
-        cx.propose(Body::Found { cluster: *cluster, seeds });
+        let seeds: BTreeMap<SeedId, SeedRecord> = self.list.iter().map(record).collect();
+        cx.propose(Body::Bootstrap { cluster: *cluster, seeds });
     }
 
     /// Allows the bootstrap entry to be proposed again after it has failed.
-    pub(crate) fn founding_failed(&mut self) {
-        self.founded_in = None;
+    pub(crate) fn handle_bootstrap_failed(&mut self) {
+        self.bootstrap_proposed_in = None;
     }
 
     /// Checks the invariants that hold between steps.
@@ -354,8 +356,15 @@ impl Leadership {
     /// If an invariant is violated.
     pub(crate) fn verify(&self) {
         assert!(self.leader.is_none() || self.term > 0, "{:?} leads in term 0", self.leader);
-        assert!(self.leader.is_none() || self.was_led, "{:?} leads, but no leader was recorded", self.leader);
-        assert!(!self.leads() || self.stands_at() == Instant::NEVER, "the leader has scheduled an election");
+        assert!(
+            self.leader.is_none() || self.has_known_leader,
+            "{:?} leads, but no leader was recorded",
+            self.leader
+        );
+        assert!(
+            !self.leads() || self.election_at() == Instant::NEVER,
+            "the leader has scheduled an election"
+        );
         assert!(!self.others.contains_key(&self.me), "seed {} is connected to itself", self.me);
     }
 }

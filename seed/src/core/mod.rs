@@ -28,25 +28,25 @@
 //! seeded RNG, and the core tracks its own deadlines.
 
 pub mod ballot;
+mod ballot_limit;
+pub mod bootstrap;
+mod coalesce;
 pub mod config;
 mod context;
 pub mod counters;
 pub mod directories;
 mod effect;
 pub mod entry;
-pub mod formation;
 mod forwarding;
 pub mod hello;
 mod leader;
 mod leadership;
-mod pace;
 mod presence;
 mod progress;
 pub mod registry;
 mod request;
 mod routes;
 mod sessions;
-mod spreading;
 mod voter;
 
 use std::collections::BTreeMap;
@@ -90,13 +90,13 @@ pub struct Seed {
     /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
     /// Whether a disk write is stalled. The other seeds then commit without this one.
-    disk_hangs: bool,
+    is_disk_stalled: bool,
     /// Counts of the changes that this seed has applied while catching up. Logged as one line once it has caught up.
     missed: Tally,
     /// When the periodic upkeep runs next.
     upkeep_next: Instant,
     /// When upkeep next scans all sessions and members.
-    everybody_next: Instant,
+    scan_next: Instant,
     /// The next deadline, computed at the end of the last step.
     deadline: Instant,
 }
@@ -116,10 +116,10 @@ impl Seed {
             sessions: Sessions::new(&registry),
             presence: Presence::default(),
             log_end: LogPosition::default(),
-            disk_hangs: false,
+            is_disk_stalled: false,
             missed: Tally::default(),
             upkeep_next: Instant::START,
-            everybody_next: Instant::START,
+            scan_next: Instant::START,
             deadline: Instant::START,
             registry,
             cx,
@@ -132,28 +132,28 @@ impl Seed {
     /// If time goes backwards or an invariant is violated. Remote input cannot cause either.
     pub fn step(&mut self, now: Instant, input: Input) -> Vec<Effect> {
         // A deadline that had already passed when the last step set it counts from that step.
-        let wished = self.deadline.max(self.cx.now);
+        let expected_at = self.deadline.max(self.cx.now);
         self.cx.begin(now);
-        if let Some(late) = self.voter.woke(&mut self.cx, wished) {
-            self.sessions.silence().stood_still(now, late);
-            self.leadership.stood_still(now, late);
-            self.leader.stood_still(now, late);
+        if let Some(late) = self.voter.handle_wake(&mut self.cx, expected_at) {
+            self.sessions.silence().discount_stall(now, late);
+            self.leadership.discount_stall(now, late);
+            self.leader.handle_stall(now, late);
         }
         // Upkeep runs before the ballots are polled, because it may open some. The deadline is computed last.
         let is_ping = matches!(&input, Input::Session { message: Message::Ping { .. }, .. });
-        self.take(input);
+        self.handle_input(input);
         if is_ping && now < self.deadline {
             // A ping decides nothing. Skip the polling, because there may be thousands of sessions and open ballots.
             return self.cx.take_effects(self.leadership.leads());
         }
-        self.leadership.stand_if_due(&mut self.cx);
-        self.upkeep();
-        self.settle_registrations();
-        self.settle_deaths();
-        self.sessions.push_what_waited(&mut self.cx, &self.registry, &self.presence);
-        let asked = self.leader.deadline().min(self.forwarding.deadline());
-        let own = self.upkeep_next.min(self.leadership.stands_at());
-        self.deadline = asked.min(self.sessions.push_deadline()).min(own);
+        self.leadership.poll_election(&mut self.cx);
+        self.poll_upkeep();
+        self.poll_registrations();
+        self.poll_deaths();
+        self.sessions.poll_push(&mut self.cx, &self.registry, &self.presence);
+        let requests_deadline = self.leader.deadline().min(self.forwarding.deadline());
+        let own_deadline = self.upkeep_next.min(self.leadership.election_at());
+        self.deadline = requests_deadline.min(self.sessions.push_deadline()).min(own_deadline);
         self.cx.take_effects(self.leadership.leads())
     }
 
@@ -227,10 +227,10 @@ impl Seed {
 
     /// Returns whether this seed is ready: it knows of a working quorum, can probe (and so vote), and can write to disk
     /// (and so acknowledge entries).
-    pub fn takes_part(&self) -> bool {
-        self.leadership.takes_part(self.cx.now, &self.registry)
+    pub fn is_ready(&self) -> bool {
+        self.leadership.is_ready(self.cx.now, &self.registry)
             && !self.voter.cannot_probe(self.cx.now)
-            && !self.disk_hangs
+            && !self.is_disk_stalled
     }
 
     /// Returns the listen address.
@@ -249,28 +249,28 @@ impl Seed {
     }
 
     /// Records how long a disk write has been stalled, or `None` if none is stalled.
-    pub fn note_disk(&mut self, hangs: Option<Duration>) {
-        self.disk_hangs = hangs.is_some();
-        self.cx.urgent_trouble(
+    pub fn note_disk(&mut self, stalled_for: Option<Duration>) {
+        self.is_disk_stalled = stalled_for.is_some();
+        self.cx.set_urgent_warning(
             "disk",
-            hangs.map(|time| format!("a write has been stalled for {:.1} s", time.as_secs_f64())),
+            stalled_for.map(|time| format!("a write has been stalled for {:.1} s", time.as_secs_f64())),
         );
     }
 
     /// Records how long no majority has acknowledged this seed's leadership, or `None` if it needs no acknowledgement.
     pub fn note_unacknowledged(&mut self, time: Option<Duration>) {
-        let most = self.cx.config.patience.scale(SEED_SILENCE_MAX.get()).max(SEED_SILENCE_MAX.get());
-        self.leadership.note_unacknowledged(time.is_some_and(|time| time >= most));
+        let limit = self.cx.config.timeouts().scale(SEED_SILENCE_MAX.get()).max(SEED_SILENCE_MAX.get());
+        self.leadership.set_unacknowledged(time.is_some_and(|time| time >= limit));
     }
 
     /// Records why the log cannot commit, or that it can. A seed whose log cannot commit is not ready.
-    pub fn set_commit_stall(&mut self, why: Option<String>) {
-        self.leadership.set_commit_stall(why);
+    pub fn set_commit_stall(&mut self, reason: Option<String>) {
+        self.leadership.set_commit_stall(reason);
     }
 
     /// Raises a health warning on behalf of the shell with the given reason, or clears it if the reason is `None`.
-    pub fn trouble(&mut self, what: &str, why: Option<String>) {
-        self.cx.trouble(what, why);
+    pub fn set_warning(&mut self, name: &str, reason: Option<String>) {
+        self.cx.set_warning(name, reason);
     }
 
     /// Increments a counter on behalf of the shell. The status lists it with the core's counters.

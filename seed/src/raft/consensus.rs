@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::machine::{Machine, StateRequest};
-use super::network::{Carrier, RaftNetwork, Server, ask_read_index};
+use super::network::{RaftNetwork, Server, Transport, request_read_index};
 use super::options::Options;
 use super::runtime::scope;
 use super::store::Store;
@@ -28,19 +28,19 @@ use crate::core::directories::Acknowledged;
 
 /// The pause before a proposal is retried. A leader rejects entries just after its election, and while its heartbeats
 /// are answered late.
-const NEW_LEADER_WAIT: Duration = Duration::from_millis(5);
+const PROPOSE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The number of retries before a proposal counts as failed.
-const NEW_LEADER_TRIES: u32 = 60;
+const PROPOSE_RETRIES_MAX: u32 = 60;
 
 /// The timeout for obtaining the index of a linearizable read.
-const READ_INDEX_TIME_MAX: Duration = Duration::from_secs(2);
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout for a learner to catch up before it becomes a voter.
-const LEARN_TIME_MAX: Duration = Duration::from_secs(4);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The timeout for a leadership transfer. An ordinary failover takes about as long.
-const HAND_OVER_TIME_MAX: Duration = Duration::from_millis(500);
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The number of entries by which a seed may lag and still become a voter or the target of a leadership transfer. The
 /// target starts its election only after it has caught up, which must fit well within [`TRANSFER_TIMEOUT`]. The value
@@ -48,7 +48,7 @@ const HAND_OVER_TIME_MAX: Duration = Duration::from_millis(500);
 const LAG_MAX: u64 = 64;
 
 /// The results of a batch of proposals, in order.
-type Written = Result<BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, Fatal<Types>>;
+type BatchResults = Result<BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, Fatal<Types>>;
 
 /// A notification from Raft to the shell.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub enum Notice {
     /// The outcome of the proposal is unknown. The next leader may still commit the entry.
     Lost(Entry),
     /// The leader watchdog's check that the core's task is responsive. The task replies on the channel.
-    Pulse(oneshot::Sender<()>),
+    Watchdog(oneshot::Sender<()>),
     /// Raft has stopped permanently, usually because of a disk error.
     Fatal(String),
 }
@@ -71,7 +71,7 @@ pub struct Consensus {
     me: SeedId,
     raft: Raft,
     server: Server,
-    carrier: Arc<dyn Carrier>,
+    transport: Arc<dyn Transport>,
     proposals: mpsc::UnboundedSender<Vec<Entry>>,
     /// The last term in which this seed began to transfer its leadership, or 0.
     transferred_in: Arc<AtomicU64>,
@@ -90,15 +90,15 @@ impl Consensus {
         (me, options): (SeedId, &Options),
         store: Store,
         owner: mpsc::Sender<StateRequest>,
-        carrier: Arc<dyn Carrier>,
-        form: Option<Vec<SeedId>>,
+        transport: Arc<dyn Transport>,
+        initial_voters: Option<Vec<SeedId>>,
         notices: mpsc::Sender<Notice>,
     ) -> io::Result<Self> {
         let machine = Machine::new(owner, store.clone())?;
-        let network = RaftNetwork { me, carrier: Arc::clone(&carrier) };
+        let network = RaftNetwork { me, transport: Arc::clone(&transport) };
         let raft = Raft::new(me.0, options.config()?, network, store.clone(), machine);
         let raft = scope(raft).await.map_err(io::Error::other)?;
-        if let Some(seeds) = form {
+        if let Some(seeds) = initial_voters {
             let seeds: BTreeMap<u64, ()> = seeds.into_iter().map(|seed| (seed.0, ())).collect();
             match raft.initialize(seeds).await {
                 Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
@@ -108,10 +108,10 @@ impl Consensus {
         // The number of open ballots in the core bounds this queue.
         let (proposals, proposed) = mpsc::unbounded_channel();
         let server = Server::new(raft.clone());
-        tokio::spawn(tell_of_leaders(me, raft.clone(), server.led_in(), notices.clone()));
+        tokio::spawn(notify_leader_changes(me, raft.clone(), server.latest_leader(), notices.clone()));
         tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
-        tokio::spawn(ticks::keep(raft.clone(), options.clone(), server.followed()));
-        let consensus = Consensus { me, server, raft, carrier, proposals, transferred_in: Arc::default() };
+        tokio::spawn(ticks::drive(raft.clone(), options.clone(), server.leader_contact()));
+        let consensus = Consensus { me, server, raft, transport, proposals, transferred_in: Arc::default() };
         tokio::spawn(pulse::watch(consensus.clone(), store, options.heartbeat, notices));
         Ok(consensus)
     }
@@ -123,31 +123,31 @@ impl Consensus {
     }
 
     /// Records that the leader of `term` has crashed, so that this seed may vote for another at once.
-    pub fn pass_over(&self, term: u64) {
-        self.server.pass_over(term);
+    pub fn ignore_leader(&self, term: u64) {
+        self.server.ignore_leader(term);
     }
 
     /// Starts an election if `term` is still current. The check avoids deposing the leader of a newer term.
-    pub async fn stand(&self, term: u64) {
+    pub async fn start_election(&self, term: u64) {
         if self.metrics().current_term == term {
             let _ = self.raft.trigger().elect(false).await;
         }
     }
 
     /// Handles an encoded Raft request from another seed and returns the encoded reply.
-    pub async fn answer(&self, request: Bytes) -> Bytes {
-        self.server.answer(request).await
+    pub async fn handle_request(&self, request: Bytes) -> Bytes {
+        self.server.handle_request(request).await
     }
 
     /// Obtains from `leader` the index that a linearizable read must wait for.
     pub async fn read_index(&self, leader: Option<SeedId>) -> Option<u64> {
         match leader {
             Some(leader) if leader != self.me => {
-                ask_read_index(self.carrier.as_ref(), leader, READ_INDEX_TIME_MAX).await
+                request_read_index(self.transport.as_ref(), leader, READ_INDEX_TIMEOUT).await
             }
             _ => {
                 let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-                let linearizer = timeout(READ_INDEX_TIME_MAX, linearizer).await.ok()?.ok()?;
+                let linearizer = timeout(READ_INDEX_TIMEOUT, linearizer).await.ok()?.ok()?;
                 Some(linearizer.read_log_id().index())
             }
         }
@@ -159,12 +159,12 @@ impl Consensus {
         let text = |error: RaftError<Types, ClientWriteError<Types>>| error.to_string();
         let membership = self.metrics().membership_config.membership().clone();
         let voters: BTreeSet<u64> = voters.iter().map(|id| id.0).collect();
-        let have_votes: BTreeSet<u64> = membership.voter_ids().collect();
-        for new in voters.difference(&have_votes) {
+        let current_voters: BTreeSet<u64> = membership.voter_ids().collect();
+        for new in voters.difference(&current_voters) {
             if membership.get_node(new).is_none() {
                 self.raft.add_learner(*new, (), false).await.map_err(text)?;
             }
-            self.catches_up(*new).await?;
+            self.wait_for_catch_up(*new).await?;
         }
         self.raft.change_membership(voters, false).await.map(drop).map_err(text)
     }
@@ -192,12 +192,13 @@ impl Consensus {
 
     /// Waits until a learner lags by at most `LAG_MAX` entries. While the log is short, openraft would promote a
     /// learner that has nothing. If that seed then failed, the cluster could lose its quorum.
-    async fn catches_up(&self, seed: u64) -> Result<(), String> {
+    async fn wait_for_catch_up(&self, seed: u64) -> Result<(), String> {
         let is_near = |metrics: &RaftMetrics<Types>| {
             let matched = metrics.replication.as_ref().and_then(|all| *all.get(&seed)?);
             matched.is_some_and(|id| id.index + LAG_MAX >= metrics.last_log_index.unwrap_or(0))
         };
-        let caught_up = self.raft.wait(Some(LEARN_TIME_MAX)).metrics(is_near, "a new seed catches up").await;
+        let caught_up =
+            self.raft.wait(Some(CATCH_UP_TIMEOUT)).metrics(is_near, "a new seed catches up").await;
         caught_up.map(drop).map_err(|_| format!("seed {seed} did not catch up"))
     }
 
@@ -248,13 +249,14 @@ impl Consensus {
     /// Whether this seed leads and has received nothing from a later leader.
     pub(super) fn leads(&self) -> bool {
         let metrics = self.raft.metrics();
-        let heard = *self.server.led_in().borrow();
+        let latest_leader = *self.server.latest_leader().borrow();
         let metrics = metrics.borrow_watched();
-        metrics.current_leader == Some(self.me.0) && heard.is_none_or(|(term, _)| term < metrics.current_term)
+        metrics.current_leader == Some(self.me.0)
+            && latest_leader.is_none_or(|(term, _)| term < metrics.current_term)
     }
 
     /// Waits until this seed is the leader, or is not if `leads` is false. Returns false if Raft has stopped.
-    pub(super) async fn until(&self, leads: bool) -> bool {
+    pub(super) async fn wait_for_role(&self, leads: bool) -> bool {
         let mut metrics = self.raft.server_metrics();
         while (metrics.borrow_watched().current_leader == Some(self.me.0)) != leads {
             if metrics.changed().await.is_err() {
@@ -266,19 +268,19 @@ impl Consensus {
 
     /// If this seed leads, transfers leadership to the voter with the longest log, provided that it lags by at most
     /// `lag_max` entries. Returns when this seed has stepped down, or after `TRANSFER_TIMEOUT`.
-    pub(super) async fn hand_over(&self, lag_max: u64) {
+    pub(super) async fn transfer_leadership(&self, lag_max: u64) {
         let Some(transfer_target) = self.transfer_target(lag_max) else { return };
         self.transferred_in.store(self.metrics().current_term, Ordering::Relaxed);
-        let moved = async {
+        let transferred = async {
             let _ = self.raft.trigger().transfer_leader(transfer_target).await;
-            self.until(false).await
+            self.wait_for_role(false).await
         };
-        let _ = timeout(HAND_OVER_TIME_MAX, moved).await;
+        let _ = timeout(TRANSFER_TIMEOUT, transferred).await;
     }
 
     /// Transfers leadership and shuts Raft down.
     pub async fn stop(&self) {
-        self.hand_over(LAG_MAX).await;
+        self.transfer_leadership(LAG_MAX).await;
         let _ = self.raft.shutdown().await;
     }
 
@@ -304,21 +306,21 @@ impl Consensus {
 /// Another seed counts as leader only after it has sent a message, because a leader read from disk may be stale. This
 /// seed counts as leader only after it has applied an entry of its own term. Only then does its registry contain every
 /// committed entry.
-async fn tell_of_leaders(
+async fn notify_leader_changes(
     me: SeedId,
     raft: Raft,
-    mut led_in: watch::Receiver<Option<(u64, SeedId)>>,
+    mut latest_leader: watch::Receiver<Option<(u64, SeedId)>>,
     notices: mpsc::Sender<Notice>,
 ) {
     let mut metrics = raft.metrics();
-    let mut told = None;
+    let mut notified = None;
     loop {
         let (leader, term, fatal) = {
             let now = metrics.borrow_watched();
             let fatal = now.running_state.as_ref().err().map(ToString::to_string);
             let is_caught_up = now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term);
             let leads = now.current_leader == Some(me.0) && is_caught_up;
-            match *led_in.borrow_and_update() {
+            match *latest_leader.borrow_and_update() {
                 // The metrics show a new term only after it is persisted. If the disk hangs, they still name this seed
                 // as leader.
                 Some((term, leader)) if term >= now.current_term => (Some(leader), term, fatal),
@@ -329,15 +331,15 @@ async fn tell_of_leaders(
             let _ = notices.send(Notice::Fatal(fatal)).await;
             return;
         }
-        if told != Some((leader, term)) {
-            told = Some((leader, term));
+        if notified != Some((leader, term)) {
+            notified = Some((leader, term));
             if notices.send(Notice::Leader(leader, term)).await.is_err() {
                 return;
             }
         }
         let changed = tokio::select! {
             changed = metrics.changed() => changed.is_ok(),
-            Ok(()) = led_in.changed() => true,
+            Ok(()) = latest_leader.changed() => true,
         };
         if !changed {
             // The shell ignores this notice during a graceful shutdown.
@@ -359,50 +361,55 @@ async fn propose_loop(
             entries.extend(more);
         }
         let written = raft.client_write_many(entries.clone()).await;
-        tokio::spawn(follow(raft.clone(), entries, written, notices.clone()));
+        tokio::spawn(track_batch(raft.clone(), entries, written, notices.clone()));
     }
 }
 
 /// Waits for the results of a batch. Retries together the entries that were rejected only because the leader lacks a
 /// recent quorum acknowledgement. Notifies the shell of all other failures.
-async fn follow(raft: Raft, mut entries: Vec<Entry>, mut written: Written, notices: mpsc::Sender<Notice>) {
+async fn track_batch(
+    raft: Raft,
+    mut entries: Vec<Entry>,
+    mut written: BatchResults,
+    notices: mpsc::Sender<Notice>,
+) {
     let mut tries = 0;
     while let Ok(results) = written {
         // The stream ends after the first entry that gets no result, even if more entries follow.
         let mut results = results.fuse();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let mut lost = Vec::new();
         for entry in entries {
             match results.next().await {
                 Some(Ok(Ok(_))) => {}
-                Some(Ok(Err(error))) if is_too_new(&error) => refused.push(entry),
+                Some(Ok(Err(error))) if is_retryable(&error) => rejected.push(entry),
                 Some(_) | None => lost.push(entry),
             }
         }
-        tell(Notice::Lost, lost, &notices).await;
-        entries = refused;
-        if entries.is_empty() || tries == NEW_LEADER_TRIES {
+        notify_failed(Notice::Lost, lost, &notices).await;
+        entries = rejected;
+        if entries.is_empty() || tries == PROPOSE_RETRIES_MAX {
             break;
         }
         tries += 1;
-        sleep(NEW_LEADER_WAIT).await;
+        sleep(PROPOSE_RETRY_DELAY).await;
         written = raft.client_write_many(entries.clone()).await;
     }
-    tell(Notice::Failed, entries, &notices).await;
+    notify_failed(Notice::Failed, entries, &notices).await;
 }
 
 /// Sends a notice for each entry after a short pause. The core proposes the entries again at once, so without the pause
 /// it would spin before it could learn of the new leader.
-async fn tell(how: fn(Entry) -> Notice, entries: Vec<Entry>, notices: &mpsc::Sender<Notice>) {
+async fn notify_failed(to_notice: fn(Entry) -> Notice, entries: Vec<Entry>, notices: &mpsc::Sender<Notice>) {
     if !entries.is_empty() {
-        sleep(NEW_LEADER_WAIT).await;
+        sleep(PROPOSE_RETRY_DELAY).await;
     }
     for entry in entries {
-        let _ = notices.send(how(entry)).await;
+        let _ = notices.send(to_notice(entry)).await;
     }
 }
 
-fn is_too_new(error: &ClientWriteError<Types>) -> bool {
+fn is_retryable(error: &ClientWriteError<Types>) -> bool {
     matches!(error, ClientWriteError::ForwardToLeader(to) if to.reason == ForwardReason::LeaseExpired)
 }
 

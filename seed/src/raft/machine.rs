@@ -13,14 +13,14 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{mpsc, oneshot};
 
-use super::runtime::aside;
+use super::runtime::run_blocking;
 use super::store::{Store, invalid, read_registry};
 use super::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, Types};
 use crate::core::registry::Registry;
 use crate::core::{Commit, Payload};
 
 /// The maximum number of entries in one `StateRequest::Apply`.
-const HAND_OVER_MAX: usize = 1_024;
+const APPLY_BATCH_MAX: usize = 1_024;
 
 /// A request from Raft to the task that owns the registry.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub struct Builder {
     store: Store,
 }
 
-fn gone<E>(_: E) -> io::Error {
+fn stopped_error<E>(_: E) -> io::Error {
     io::Error::other("the seed has stopped")
 }
 
@@ -62,14 +62,14 @@ impl Machine {
         Ok(Machine { owner, store, applied, membership })
     }
 
-    async fn hand_over(
+    async fn apply_batch(
         &mut self,
         commits: &mut Vec<Commit>,
         responders: &mut Vec<Option<ApplyResponder<Types>>>,
     ) -> io::Result<()> {
         let (done, applied) = oneshot::channel();
-        self.owner.send(StateRequest::Apply(std::mem::take(commits), done)).await.map_err(gone)?;
-        applied.await.map_err(gone)?;
+        self.owner.send(StateRequest::Apply(std::mem::take(commits), done)).await.map_err(stopped_error)?;
+        applied.await.map_err(stopped_error)?;
         responders.drain(..).flatten().for_each(|responder| responder.send(()));
         Ok(())
     }
@@ -115,11 +115,11 @@ impl RaftStateMachine<Types> for Machine {
         while let Some((entry, responder)) = entries.try_next().await? {
             commits.push(self.commit(entry));
             responders.push(responder);
-            if commits.len() >= HAND_OVER_MAX {
-                self.hand_over(&mut commits, &mut responders).await?;
+            if commits.len() >= APPLY_BATCH_MAX {
+                self.apply_batch(&mut commits, &mut responders).await?;
             }
         }
-        if commits.is_empty() { Ok(()) } else { self.hand_over(&mut commits, &mut responders).await }
+        if commits.is_empty() { Ok(()) } else { self.apply_batch(&mut commits, &mut responders).await }
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
@@ -129,8 +129,8 @@ impl RaftStateMachine<Types> for Machine {
     /// openraft applies nothing while this runs, so the copy matches the metadata.
     async fn get_snapshot_builder(&mut self) -> Builder {
         let (reply, copy) = oneshot::channel();
-        let asked = self.owner.send(StateRequest::Copy(reply)).await;
-        let registry = if asked.is_ok() { copy.await.ok() } else { None };
+        let sent = self.owner.send(StateRequest::Copy(reply)).await;
+        let registry = if sent.is_ok() { copy.await.ok() } else { None };
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         Builder { registry, meta, store: self.store.clone() }
     }
@@ -145,12 +145,12 @@ impl RaftStateMachine<Types> for Machine {
             )));
         }
         self.store.save_snapshot(meta, snapshot).await?;
-        self.store.note_snapshot(&registry);
+        self.store.record_snapshot(&registry);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let (done, replaced) = oneshot::channel();
-        self.owner.send(StateRequest::Replace(Box::new(registry), done)).await.map_err(gone)?;
-        replaced.await.map_err(gone)
+        self.owner.send(StateRequest::Replace(Box::new(registry), done)).await.map_err(stopped_error)?;
+        replaced.await.map_err(stopped_error)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -163,7 +163,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let registry = self.registry.take().ok_or_else(|| io::Error::other("the seed has stopped"))?;
-        let snapshot = aside(move || to_bytes(&registry)).await?;
+        let snapshot = run_blocking(move || to_bytes(&registry)).await?;
         self.store.save_snapshot(&self.meta, snapshot.clone()).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot })
     }

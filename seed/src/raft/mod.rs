@@ -11,19 +11,19 @@ mod hung_disk;
 pub mod machine;
 pub mod network;
 mod options;
-mod patient;
 mod pulse;
 mod runtime;
 mod starvation;
 pub mod store;
 mod ticks;
+mod vote_timeout;
 
 use crate::core::Entry;
 
 pub use consensus::{Consensus, Notice};
 pub use machine::StateRequest;
 pub use options::{HEARTBEAT, Options};
-pub use runtime::LogThread;
+pub use runtime::RaftThread;
 pub use store::Store;
 
 openraft::declare_raft_types!(
@@ -35,7 +35,7 @@ openraft::declare_raft_types!(
         Node = (),
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = patient::Patient<runtime::Runtime>,
+        AsyncRuntime = vote_timeout::VoteTimeoutRuntime<runtime::Runtime>,
 );
 
 type Raft = openraft::Raft<Types, machine::Machine>;

@@ -22,21 +22,21 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use super::patient::VOTE_TIME_MAX;
+use super::vote_timeout::VOTE_TIMEOUT;
 use super::{Raft, Snapshot, SnapshotMeta, Types, Vote};
 
 /// The timeout for appending entries. openraft's own timeout is one heartbeat interval, which is shorter than an fsync
 /// on a busy disk. Heartbeats keep openraft's timeout.
-const APPEND_TIME_MAX: Duration = Duration::from_secs(2);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout for one snapshot fragment. For the last fragment it includes installing the snapshot.
-const SNAPSHOT_PIECE_TIME_MAX: Duration = Duration::from_secs(30);
+const SNAPSHOT_FRAGMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause before an unreachable seed is tried again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request-reply transport to the other seeds.
-pub trait Carrier: Send + Sync + 'static {
+pub trait Transport: Send + Sync + 'static {
     /// Sends a request and returns a receiver for the reply. The receiver fails if the seed is unreachable.
     fn call(&self, to: SeedId, request: Bytes) -> oneshot::Receiver<Bytes>;
 }
@@ -49,7 +49,7 @@ enum Request {
     Vote(VoteRequest<Types>),
     PreVote(VoteRequest<Types>),
     Transfer(TransferLeaderRequest<Types>),
-    Snapshot { vote: Vote, meta: SnapshotMeta, offset: u64, piece: Bytes, last: bool },
+    Snapshot { vote: Vote, meta: SnapshotMeta, offset: u64, fragment: Bytes, last: bool },
     ReadIndex,
 }
 
@@ -71,45 +71,51 @@ enum Reply {
 pub(super) struct Server {
     raft: Raft,
     /// Partly received snapshots, keyed by the sender's encoded vote.
-    arriving: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
+    partial_snapshots: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
     /// The latest term and leader from which this process has received entries, a heartbeat or a snapshot.
-    led_in: watch::Sender<Option<(u64, SeedId)>>,
+    latest_leader: watch::Sender<Option<(u64, SeedId)>>,
     /// Signals each time Raft accepts an append or a heartbeat from a leader.
-    followed: watch::Sender<()>,
+    leader_contact: watch::Sender<()>,
     /// The term whose leader is known to have crashed, or 0.
-    gone_in: Arc<AtomicU64>,
+    crashed_term: Arc<AtomicU64>,
 }
 
 impl Server {
     pub(super) fn new(raft: Raft) -> Self {
-        let led_in = watch::Sender::new(None);
-        let followed = watch::Sender::new(());
-        Server { raft, arriving: Arc::default(), led_in, followed, gone_in: Arc::default() }
+        let latest_leader = watch::Sender::new(None);
+        let leader_contact = watch::Sender::new(());
+        Server {
+            raft,
+            partial_snapshots: Arc::default(),
+            latest_leader,
+            leader_contact,
+            crashed_term: Arc::default(),
+        }
     }
 
     /// Records that the leader of `term` has crashed, so that a candidate can get this seed's vote at once.
-    pub(super) fn pass_over(&self, term: u64) {
-        self.gone_in.store(term, Ordering::Relaxed);
+    pub(super) fn ignore_leader(&self, term: u64) {
+        self.crashed_term.store(term, Ordering::Relaxed);
     }
 
     /// Subscribes to the latest term and leader from which this process has received a message.
-    pub(super) fn led_in(&self) -> watch::Receiver<Option<(u64, SeedId)>> {
-        self.led_in.subscribe()
+    pub(super) fn latest_leader(&self) -> watch::Receiver<Option<(u64, SeedId)>> {
+        self.latest_leader.subscribe()
     }
 
     /// Subscribes to a signal that fires each time Raft accepts an append or a heartbeat.
-    pub(super) fn followed(&self) -> watch::Receiver<()> {
-        self.followed.subscribe()
+    pub(super) fn leader_contact(&self) -> watch::Receiver<()> {
+        self.leader_contact.subscribe()
     }
 
     /// Records a message from the leader that `vote` names.
-    fn note_leader(&self, vote: &Vote) {
+    fn record_leader(&self, vote: &Vote) {
         let term = vote.leader_id.term;
         // A crashed leader's last messages may be read after the crash is known. Only a later leader clears the flag.
-        if term > self.gone_in.load(Ordering::Relaxed) {
-            self.gone_in.store(0, Ordering::Relaxed);
+        if term > self.crashed_term.load(Ordering::Relaxed) {
+            self.crashed_term.store(0, Ordering::Relaxed);
         }
-        self.led_in.send_if_modified(|latest| {
+        self.latest_leader.send_if_modified(|latest| {
             let newer = latest.is_none_or(|(latest, _)| term > latest);
             if newer {
                 *latest = Some((term, SeedId(vote.leader_id.voted_for)));
@@ -118,22 +124,22 @@ impl Server {
         });
     }
 
-    pub(super) async fn answer(&self, request: Bytes) -> Bytes {
+    pub(super) async fn handle_request(&self, request: Bytes) -> Bytes {
         let reply = match from_bytes::<Request>(&request) {
-            Ok(request) => self.handle(request).await.unwrap_or_else(Reply::Failed),
+            Ok(request) => self.dispatch(request).await.unwrap_or_else(Reply::Failed),
             Err(error) => Reply::Failed(error.to_string()),
         };
         Bytes::from(to_bytes(&reply))
     }
 
-    async fn handle(&self, request: Request) -> Result<Reply, String> {
+    async fn dispatch(&self, request: Request) -> Result<Reply, String> {
         let raft = &self.raft;
         match request {
             Request::Append(request) => {
-                self.note_leader(&request.vote);
+                self.record_leader(&request.vote);
                 let response = raft.append_entries(request).await.map_err(text)?;
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    self.followed.send_replace(());
+                    self.leader_contact.send_replace(());
                 }
                 Ok(Reply::Append(response))
             }
@@ -142,16 +148,16 @@ impl Server {
                 // transfer. Skip that wait if the leader has crashed. This is safe because no read relies on a leader
                 // lease.
                 let term = raft.metrics().borrow_watched().current_term;
-                request.leadership_transfer |= term != 0 && self.gone_in.load(Ordering::Relaxed) == term;
+                request.leadership_transfer |= term != 0 && self.crashed_term.load(Ordering::Relaxed) == term;
                 raft.vote(request).await.map(Reply::Vote).map_err(text)
             }
             Request::PreVote(request) => raft.pre_vote(request).await.map(Reply::Vote).map_err(text),
             Request::Transfer(request) => {
                 raft.handle_transfer_leader(request).await.map(Reply::Transfer).map_err(text)
             }
-            Request::Snapshot { vote, meta, offset, piece, last } => {
-                self.note_leader(&vote);
-                let Some(snapshot) = self.assemble(&vote, offset, &piece, last)? else {
+            Request::Snapshot { vote, meta, offset, fragment, last } => {
+                self.record_leader(&vote);
+                let Some(snapshot) = self.assemble(&vote, offset, &fragment, last)? else {
                     return Ok(Reply::MoreOfSnapshot);
                 };
                 let snapshot = Snapshot { meta, snapshot };
@@ -169,24 +175,24 @@ impl Server {
         &self,
         vote: &Vote,
         offset: u64,
-        piece: &[u8],
+        fragment: &[u8],
         last: bool,
     ) -> Result<Option<Vec<u8>>, String> {
-        let mut arriving = self.arriving.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut partial_snapshots = self.partial_snapshots.lock().unwrap_or_else(PoisonError::into_inner);
         let key = to_bytes(vote);
         if offset == 0 {
             // A new transfer has begun, so no earlier one will complete.
-            arriving.clear();
+            partial_snapshots.clear();
         }
-        let so_far = arriving.entry(key.clone()).or_default();
-        if so_far.len() as u64 != offset {
+        let received = partial_snapshots.entry(key.clone()).or_default();
+        if received.len() as u64 != offset {
             return Err(format!(
                 "snapshot fragment starts at offset {offset}, but {} bytes have been received",
-                so_far.len()
+                received.len()
             ));
         }
-        so_far.extend_from_slice(piece);
-        Ok(if last { arriving.remove(&key) } else { None })
+        received.extend_from_slice(fragment);
+        Ok(if last { partial_snapshots.remove(&key) } else { None })
     }
 }
 
@@ -197,7 +203,7 @@ fn text(error: impl std::fmt::Display) -> String {
 /// openraft's factory for a `Client` per seed.
 pub(super) struct RaftNetwork {
     pub(super) me: SeedId,
-    pub(super) carrier: Arc<dyn Carrier>,
+    pub(super) transport: Arc<dyn Transport>,
 }
 
 /// An RPC client for one other seed.
@@ -205,8 +211,8 @@ pub struct Client {
     me: SeedId,
     to: SeedId,
     /// The minimum timeout for an append. openraft's own timeout applies if it is longer.
-    append_time: Duration,
-    carrier: Arc<dyn Carrier>,
+    append_timeout: Duration,
+    transport: Arc<dyn Transport>,
 }
 
 impl RaftNetworkFactory<Types> for RaftNetwork {
@@ -214,36 +220,40 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
 
     async fn new_client(&mut self, target: u64, _node: &()) -> Client {
         let to = SeedId(target);
-        let carrier = Arc::clone(&self.carrier);
-        Client { me: self.me, to, append_time: APPEND_TIME_MAX, carrier }
+        let transport = Arc::clone(&self.transport);
+        Client { me: self.me, to, append_timeout: APPEND_TIMEOUT, transport }
     }
 
     /// A heartbeat times out when the next one is due. A follower that is busy writing answers late, and must keep
     /// receiving heartbeats meanwhile.
     async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Client {
-        Client { append_time: Duration::ZERO, ..self.new_client(target, node).await }
+        Client { append_timeout: Duration::ZERO, ..self.new_client(target, node).await }
     }
 }
 
 /// Requests from the leader the index that a linearizable read must wait for.
-pub(super) async fn ask_read_index(carrier: &dyn Carrier, leader: SeedId, patience: Duration) -> Option<u64> {
-    let reply = carrier.call(leader, Bytes::from(to_bytes(&Request::ReadIndex)));
-    match from_bytes(&timeout(patience, reply).await.ok()?.ok()?) {
+pub(super) async fn request_read_index(
+    transport: &dyn Transport,
+    leader: SeedId,
+    time_limit: Duration,
+) -> Option<u64> {
+    let reply = transport.call(leader, Bytes::from(to_bytes(&Request::ReadIndex)));
+    match from_bytes(&timeout(time_limit, reply).await.ok()?.ok()?) {
         Ok(Reply::ReadIndex(index)) => index,
         Ok(_) | Err(_) => None,
     }
 }
 
 impl Client {
-    async fn ask(
+    async fn send_request(
         &self,
         kind: RPCTypes,
         request: &Request,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Reply, RPCError<Types>> {
-        let reply = self.carrier.call(self.to, Bytes::from(to_bytes(request)));
-        let reply = timeout(patience, reply).await.map_err(|_| {
-            RPCError::Timeout(Timeout { action: kind, id: self.me.0, target: self.to.0, timeout: patience })
+        let reply = self.transport.call(self.to, Bytes::from(to_bytes(request)));
+        let reply = timeout(time_limit, reply).await.map_err(|_| {
+            RPCError::Timeout(Timeout { action: kind, id: self.me.0, target: self.to.0, timeout: time_limit })
         })?;
         let reply = reply.map_err(|_| unreachable(format!("seed {} is not connected", self.to)))?;
         match from_bytes(&reply) {
@@ -270,8 +280,8 @@ impl RaftNetworkV2<Types> for Client {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let patience = option.hard_ttl().max(self.append_time);
-        match self.ask(RPCTypes::AppendEntries, &Request::Append(request), patience).await? {
+        let time_limit = option.hard_ttl().max(self.append_timeout);
+        match self.send_request(RPCTypes::AppendEntries, &Request::Append(request), time_limit).await? {
             Reply::Append(reply) => Ok(reply),
             _ => Err(unexpected()),
         }
@@ -282,7 +292,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.ask(RPCTypes::Vote, &Request::Vote(request), VOTE_TIME_MAX).await? {
+        match self.send_request(RPCTypes::Vote, &Request::Vote(request), VOTE_TIMEOUT).await? {
             Reply::Vote(reply) => Ok(reply),
             _ => Err(unexpected()),
         }
@@ -293,7 +303,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.ask(RPCTypes::Vote, &Request::PreVote(request), option.hard_ttl()).await? {
+        match self.send_request(RPCTypes::Vote, &Request::PreVote(request), option.hard_ttl()).await? {
             Reply::Vote(reply) => Ok(reply),
             _ => Err(unexpected()),
         }
@@ -313,11 +323,12 @@ impl RaftNetworkV2<Types> for Client {
         loop {
             let end = (offset + SNAPSHOT_CHUNK_BYTES).min(data.len());
             let last = end == data.len();
-            let piece = data.slice(offset..end);
-            let request = Request::Snapshot { vote, meta: meta.clone(), offset: offset as u64, piece, last };
+            let fragment = data.slice(offset..end);
+            let request =
+                Request::Snapshot { vote, meta: meta.clone(), offset: offset as u64, fragment, last };
             let reply = tokio::select! {
                 closed = &mut cancel => return Err(StreamingError::Closed(closed)),
-                reply = self.ask(RPCTypes::InstallSnapshot, &request, SNAPSHOT_PIECE_TIME_MAX) => reply?,
+                reply = self.send_request(RPCTypes::InstallSnapshot, &request, SNAPSHOT_FRAGMENT_TIMEOUT) => reply?,
             };
             match reply {
                 Reply::Snapshot(reply) => return Ok(reply),
@@ -332,7 +343,10 @@ impl RaftNetworkV2<Types> for Client {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        match self.ask(RPCTypes::TransferLeader, &Request::Transfer(request), option.hard_ttl() * 2).await? {
+        match self
+            .send_request(RPCTypes::TransferLeader, &Request::Transfer(request), option.hard_ttl() * 2)
+            .await?
+        {
             Reply::Transfer(reply) => Ok(reply),
             _ => Err(unexpected()),
         }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Patience;
+use coterie_common::Timeouts;
 use openraft::{Config, SnapshotPolicy};
 
 /// The Raft settings of a seed.
@@ -31,8 +31,8 @@ impl Options {
     }
 
     /// Scales the heartbeat interval with the failure timeout, but never below the default.
-    pub fn of(patience: Patience) -> Self {
-        Options::new(patience.scale(HEARTBEAT).max(HEARTBEAT))
+    pub fn from_timeouts(timeouts: Timeouts) -> Self {
+        Options::new(timeouts.scale(HEARTBEAT).max(HEARTBEAT))
     }
 
     /// Converts the settings to openraft's configuration.
@@ -63,16 +63,16 @@ impl Default for Options {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::patience::RANGE;
+    use coterie_common::timeouts::RANGE;
 
     use super::*;
 
     /// openraft rejects inconsistent timeouts, and the seed would then fail to start.
     #[test]
-    fn a_log_begins_with_whatever_patience_may_be_said() {
-        for patience in [*RANGE.start(), Duration::from_secs(3), *RANGE.end()] {
-            let config = Options::of(Patience::new(patience)).config();
-            assert!(config.is_ok(), "{patience:?}: {config:?}");
+    fn every_failure_timeout_gives_valid_config() {
+        for timeouts in [*RANGE.start(), Duration::from_secs(3), *RANGE.end()] {
+            let config = Options::from_timeouts(Timeouts::new(timeouts)).config();
+            assert!(config.is_ok(), "{timeouts:?}: {config:?}");
         }
         assert!((20..=100).all(|ms| Options::new(Duration::from_millis(ms)).config().is_ok()));
     }

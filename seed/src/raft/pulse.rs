@@ -16,16 +16,16 @@ use super::starvation::Starvation;
 use super::store::Store;
 
 /// The interval between checks, unless two heartbeats take longer. The value is not measured.
-const EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The core's time to answer, as a number of consecutive waits and the length of each. The total should exceed the
 /// core's longest step, but is not measured. A pause of the whole process uses up only one wait.
-const TIMES: (usize, Duration) = (10, Duration::from_millis(50));
+const CORE_WAITS: (usize, Duration) = (10, Duration::from_millis(50));
 
 /// If the core is late twice within this time, its allowance doubles, up to `WAIT_MULTIPLIER_MAX` times. Otherwise a
 /// load that keeps every seed busy would pass leadership around.
-const CALM_AFTER: Duration = Duration::from_secs(60);
-const LENIENT_MOST: usize = 8;
+const MULTIPLIER_RESET_AFTER: Duration = Duration::from_secs(60);
+const WAIT_MULTIPLIER_MAX: usize = 8;
 
 /// Transfers leadership whenever the core or the disk stalls, or the process is starved of CPU. Runs until Raft stops.
 pub(super) async fn watch(
@@ -35,43 +35,44 @@ pub(super) async fn watch(
     notices: mpsc::Sender<Notice>,
 ) {
     let clock = Clock::start();
-    let mut lenient = 1;
+    let mut multiplier = 1;
     let mut late_at = None::<Instant>;
-    let mut looks = interval(EVERY.max(2 * heartbeat));
+    let mut checks = interval(CHECK_INTERVAL.max(2 * heartbeat));
     let mut disk = HungDisk::default();
     let mut starvation = Starvation::default();
     // Checks then count from the election, as heartbeats do, so that one wake-up serves both.
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !notices.is_closed() && consensus.until(true).await {
-        looks.tick().await;
-        if disk.look(clock.now(), store.first_unwritten_commit()) && consensus.leads() {
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !notices.is_closed() && consensus.wait_for_role(true).await {
+        checks.tick().await;
+        if disk.check(clock.now(), store.first_unwritten_commit()) && consensus.leads() {
             tracing::warn!("the leader's disk is stalled; transferring leadership");
-            consensus.hand_over(u64::MAX).await;
+            consensus.transfer_leadership(u64::MAX).await;
         }
         let answered = async {
-            let (pulse, felt) = oneshot::channel();
+            let (pulse, response) = oneshot::channel();
             // The send is inside the timeout, because a stalled core leaves the queue full.
-            notices.send(Notice::Pulse(pulse)).await.ok()?;
-            felt.await.ok()
+            notices.send(Notice::Watchdog(pulse)).await.ok()?;
+            response.await.ok()
         };
-        if !answers(answered, TIMES.0 * lenient).await && consensus.leads() {
-            let is_again = late_at.replace(clock.now()).is_some_and(|at| clock.now().since(at) < CALM_AFTER);
-            lenient = if is_again { (lenient * 2).min(LENIENT_MOST) } else { 1 };
+        if !responds_in_time(answered, CORE_WAITS.0 * multiplier).await && consensus.leads() {
+            let is_repeat =
+                late_at.replace(clock.now()).is_some_and(|at| clock.now().since(at) < MULTIPLIER_RESET_AFTER);
+            multiplier = if is_repeat { (multiplier * 2).min(WAIT_MULTIPLIER_MAX) } else { 1 };
             tracing::warn!("the leader is too busy to process requests; transferring leadership");
             // Accept a target with any lag, because this seed makes no progress.
-            consensus.hand_over(u64::MAX).await;
+            consensus.transfer_leadership(u64::MAX).await;
         }
-        if starvation.look(&clock, store.last_index(), heartbeat).await && consensus.leads() {
+        if starvation.check(&clock, store.last_index(), heartbeat).await && consensus.leads() {
             tracing::warn!("the leader is starved of CPU; transferring leadership");
-            consensus.hand_over(u64::MAX).await;
+            consensus.transfer_leadership(u64::MAX).await;
         }
     }
 }
 
-async fn answers(answered: impl Future, times: usize) -> bool {
+async fn responds_in_time(answered: impl Future, waits: usize) -> bool {
     let mut answered = pin!(answered);
-    for _ in 0..times {
-        if timeout(TIMES.1, &mut answered).await.is_ok() {
+    for _ in 0..waits {
+        if timeout(CORE_WAITS.1, &mut answered).await.is_ok() {
             return true;
         }
     }

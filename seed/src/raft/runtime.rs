@@ -4,13 +4,13 @@
 //! single thread.
 
 #[cfg(not(coterie_simulated))]
-pub use real::LogThread;
+pub use real::RaftThread;
 #[cfg(not(coterie_simulated))]
-pub(super) use real::{Runtime, Writer, aside, scope};
+pub(super) use real::{Runtime, Writer, run_blocking, scope};
 #[cfg(coterie_simulated)]
-pub use simulated::LogThread;
+pub use simulated::RaftThread;
 #[cfg(coterie_simulated)]
-pub(super) use simulated::{Runtime, Writer, aside, scope};
+pub(super) use simulated::{Runtime, Writer, run_blocking, scope};
 
 #[cfg(not(coterie_simulated))]
 mod real {
@@ -28,13 +28,13 @@ mod real {
 
     /// The thread that runs Raft and its connections, so that they never queue behind a seed's other work.
     #[derive(Debug)]
-    pub struct LogThread {
+    pub struct RaftThread {
         tasks: Handle,
         end: Option<oneshot::Sender<()>>,
         thread: Option<JoinHandle<()>>,
     }
 
-    impl LogThread {
+    impl RaftThread {
         /// Spawns the thread with its own tokio runtime.
         pub fn start() -> io::Result<Self> {
             let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -45,7 +45,7 @@ mod real {
                 // Dropping the runtime would wait for DNS lookups.
                 runtime.shutdown_background();
             })?;
-            Ok(LogThread { tasks, end: Some(end), thread: Some(thread) })
+            Ok(RaftThread { tasks, end: Some(end), thread: Some(thread) })
         }
 
         /// Returns the handle for spawning tasks on this thread.
@@ -54,7 +54,7 @@ mod real {
         }
     }
 
-    impl Drop for LogThread {
+    impl Drop for RaftThread {
         fn drop(&mut self) {
             self.end.take();
             if let Some(thread) = self.thread.take() {
@@ -73,22 +73,22 @@ mod real {
     impl<T: Send + 'static> Writer<T> {
         /// Spawns a thread that calls `work` with batches of at most `batch_max` queued items.
         pub(in crate::raft) fn start(
-            most: usize,
+            batch_max: usize,
             mut work: impl FnMut(Vec<T>) + Send + 'static,
         ) -> io::Result<Self> {
             let (queue, waiting) = mpsc::channel();
             let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(move || {
                 while let Ok(first) = waiting.recv() {
                     let more = std::iter::from_fn(|| waiting.try_recv().ok());
-                    work([first].into_iter().chain(more).take(most).collect());
+                    work([first].into_iter().chain(more).take(batch_max).collect());
                 }
             })?;
             Ok(Writer { queue: Some(queue), thread: Some(thread) })
         }
 
         /// Queues an item. Returns false if the worker has stopped.
-        pub(in crate::raft) fn send(&self, it: T) -> bool {
-            self.queue.as_ref().is_some_and(|queue| queue.send(it).is_ok())
+        pub(in crate::raft) fn send(&self, item: T) -> bool {
+            self.queue.as_ref().is_some_and(|queue| queue.send(item).is_ok())
         }
     }
 
@@ -103,19 +103,19 @@ mod real {
     }
 
     /// Runs slow `work` on a thread of its own.
-    pub(in crate::raft) async fn aside<T: Send + 'static>(
+    pub(in crate::raft) async fn run_blocking<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let (reply, done) = oneshot::channel();
         let work = Arc::new(Mutex::new(Some(work)));
         let taken = Arc::clone(&work);
-        let begun = std::thread::Builder::new().name("aside".to_owned()).spawn(move || {
+        let spawned = std::thread::Builder::new().name("run_blocking".to_owned()).spawn(move || {
             if let Some(work) = taken.lock().unwrap_or_else(PoisonError::into_inner).take() {
                 // The caller may have been cancelled.
                 let _ = reply.send(work());
             }
         });
-        match begun {
+        match spawned {
             Ok(_) => done.await.map_err(io::Error::other),
             // If no thread can be spawned, run the work here. That blocks Raft briefly, but does not fail.
             Err(error) => {
@@ -143,12 +143,12 @@ mod simulated {
 
     /// A stand-in for the Raft thread that uses the simulation's runtime.
     #[derive(Debug)]
-    pub struct LogThread(Handle);
+    pub struct RaftThread(Handle);
 
-    impl LogThread {
+    impl RaftThread {
         /// Captures the current runtime. No thread is spawned.
         pub fn start() -> io::Result<Self> {
-            Ok(LogThread(Handle::current()))
+            Ok(RaftThread(Handle::current()))
         }
 
         /// Returns the handle for spawning tasks.
@@ -162,10 +162,10 @@ mod simulated {
         openraft::rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
 
     /// The simulated write latencies, from which each write samples one.
-    const PACES_MS: [u64; 8] = [1, 1, 1, 2, 2, 3, 5, 16];
+    const LATENCIES_MS: [u64; 8] = [1, 1, 1, 2, 2, 3, 5, 16];
 
     /// The latency of a hung write. One write in 4,096 hangs.
-    const HANGS_MS: u64 = 5_000;
+    const HANG_MS: u64 = 5_000;
 
     /// A queue with a worker task that simulates disk latency.
     pub(in crate::raft) struct Writer<T> {
@@ -183,7 +183,7 @@ mod simulated {
                 while let Some(first) = waiting.recv().await {
                     let [pace, chance, more, ..] = entropy();
                     let hangs = chance == 0 && more < 16;
-                    let pace = if hangs { HANGS_MS } else { PACES_MS[usize::from(pace % 8)] };
+                    let pace = if hangs { HANG_MS } else { LATENCIES_MS[usize::from(pace % 8)] };
                     sleep(Duration::from_millis(pace)).await;
                     let more = std::iter::from_fn(|| waiting.try_recv().ok());
                     work([first].into_iter().chain(more).take(most).collect());
@@ -199,7 +199,7 @@ mod simulated {
     }
 
     /// Runs `work` inline, in no simulated time.
-    pub(in crate::raft) async fn aside<T: Send + 'static>(
+    pub(in crate::raft) async fn run_blocking<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         Ok(work())

@@ -14,38 +14,39 @@ use tokio::time::sleep;
 
 /// The length of one test sleep. It exceeds the time slice of a process with a tenth of a core, because Linux refills
 /// quotas every 100 ms.
-const NAP: Duration = Duration::from_millis(15);
+const TEST_SLEEP: Duration = Duration::from_millis(15);
 
 /// The number of consecutive sleeps that must overrun. One or two indicate only a pause that has ended.
-const NAPS: u32 = 4;
+const TEST_SLEEPS: u32 = 4;
 
 /// The minimum time between two leadership transfers. If all seeds have the same quota, leadership goes round once and
 /// then stays. The value is not measured.
-const AGAIN_AFTER: Duration = Duration::from_secs(3_600);
+const TRANSFER_COOLDOWN: Duration = Duration::from_secs(3_600);
 
 /// A detector for CPU starvation on the leader.
 #[derive(Debug, Default)]
 pub(super) struct Starvation {
     last_index: u64,
-    rests_until: Instant,
+    cooldown_until: Instant,
 }
 
 impl Starvation {
     /// Returns whether to transfer leadership: the log has grown since the last check, and every test sleep overruns by
     /// half a `heartbeat`. An idle leader skips the test, because it delays no decision.
-    pub(super) async fn look(&mut self, clock: &Clock, last_index: u64, heartbeat: Duration) -> bool {
-        if std::mem::replace(&mut self.last_index, last_index) == last_index || clock.now() < self.rests_until
+    pub(super) async fn check(&mut self, clock: &Clock, last_index: u64, heartbeat: Duration) -> bool {
+        if std::mem::replace(&mut self.last_index, last_index) == last_index
+            || clock.now() < self.cooldown_until
         {
             return false;
         }
-        for _ in 0..NAPS {
-            let overslept = clock.now() + NAP + heartbeat / 2;
-            sleep(NAP).await;
+        for _ in 0..TEST_SLEEPS {
+            let overslept = clock.now() + TEST_SLEEP + heartbeat / 2;
+            sleep(TEST_SLEEP).await;
             if clock.now() < overslept {
                 return false;
             }
         }
-        self.rests_until = clock.now() + AGAIN_AFTER;
+        self.cooldown_until = clock.now() + TRANSFER_COOLDOWN;
         true
     }
 }
@@ -59,25 +60,28 @@ mod tests {
     use crate::raft::options::HEARTBEAT;
 
     /// Runs one check, during which the process stalls `stalls` times.
-    async fn look(starvation: &mut Starvation, clock: &Clock, last_index: u64, standstills: u32) -> bool {
-        let stand_still = async {
-            for _ in 0..standstills {
+    async fn check(starvation: &mut Starvation, clock: &Clock, last_index: u64, stalls: u32) -> bool {
+        let stall = async {
+            for _ in 0..stalls {
                 advance(HEARTBEAT).await;
                 yield_now().await;
             }
         };
-        tokio::join!(starvation.look(clock, last_index, HEARTBEAT), stand_still).0
+        tokio::join!(starvation.check(clock, last_index, HEARTBEAT), stall).0
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_with_work_that_oversleeps_each_time_hands_over_once_an_hour() {
+    async fn starved_leader_transfers_once_an_hour() {
         let starvation = &mut Starvation::default();
         let clock = &Clock::start();
-        assert!(!look(starvation, clock, 1, NAPS - 1).await, "the stalls ended before the last sleep");
-        assert!(!look(starvation, clock, 1, NAPS).await, "the log has not grown");
-        assert!(look(starvation, clock, 2, NAPS).await);
-        assert!(!look(starvation, clock, 3, NAPS).await, "the last transfer was too recent");
-        advance(AGAIN_AFTER).await;
-        assert!(look(starvation, clock, 4, NAPS).await);
+        assert!(
+            !check(starvation, clock, 1, TEST_SLEEPS - 1).await,
+            "the stalls ended before the last sleep"
+        );
+        assert!(!check(starvation, clock, 1, TEST_SLEEPS).await, "the log has not grown");
+        assert!(check(starvation, clock, 2, TEST_SLEEPS).await);
+        assert!(!check(starvation, clock, 3, TEST_SLEEPS).await, "the last transfer was too recent");
+        advance(TRANSFER_COOLDOWN).await;
+        assert!(check(starvation, clock, 4, TEST_SLEEPS).await);
     }
 }

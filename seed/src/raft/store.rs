@@ -23,8 +23,8 @@ use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coterie_common::codec::{from_own_bytes, to_bytes};
-use coterie_common::message::{Candidate, History, LogPosition, OwnRequest, OwnWish, SeedId, TagUpdate};
+use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::message::{Candidate, History, LogPosition, OwnAction, OwnRequest, SeedId, TagUpdate};
 use coterie_common::{Histogram, tag_bytes};
 pub use file::is_damaged;
 use openraft::EntryPayload;
@@ -35,8 +35,8 @@ use tokio::sync::oneshot;
 
 use super::runtime::Writer;
 use super::{LogEntry, LogId, SnapshotMeta, Vote};
+use crate::core::bootstrap::{history_of, update_history_with};
 use crate::core::entry::Body;
-use crate::core::formation::{history_of, note_entry};
 use crate::core::registry::Registry;
 use writer::{BatchWriter, COMMIT_MAX, Done, Write};
 
@@ -53,7 +53,7 @@ pub struct Identity {
 }
 
 /// A receiver for the result of a queued write.
-pub type Written = oneshot::Receiver<io::Result<()>>;
+pub type WriteReceipt = oneshot::Receiver<io::Result<()>>;
 
 /// A shared handle to the store. Dropping the last clone closes the file.
 #[derive(Clone)]
@@ -108,23 +108,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn disk(error: impl std::fmt::Display) -> io::Error {
+fn disk_error(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
 }
 
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    from_own_bytes(bytes).map_err(|e| invalid(e.to_string()))
+    from_trusted_bytes(bytes).map_err(|e| invalid(e.to_string()))
 }
 
 /// Decodes a snapshot and checks that its registry is consistent.
 pub(super) fn read_registry(snapshot: &[u8]) -> io::Result<Registry> {
     let registry: Registry = read(snapshot)?;
-    registry.check().map_err(|why| invalid(format!("inconsistent snapshot: {why}")))?;
+    registry.check().map_err(|reason| invalid(format!("inconsistent snapshot: {reason}")))?;
     Ok(registry)
 }
 
-pub(super) fn invalid(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+pub(super) fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 impl Store {
@@ -151,9 +151,9 @@ impl Store {
 
     /// Writes a metadata row synchronously. Use it only before Raft starts, or just before the seed exits.
     fn write_meta(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
-        let write = self.shared.database.begin_write().map_err(disk)?;
-        write.open_table(META).map_err(disk)?.insert(key, bytes).map_err(disk)?;
-        write.commit().map_err(disk)
+        let write = self.shared.database.begin_write().map_err(disk_error)?;
+        write.open_table(META).map_err(disk_error)?.insert(key, bytes).map_err(disk_error)?;
+        write.commit().map_err(disk_error)
     }
 
     /// Returns the cluster ID and the seed records according to the whole log, including uncommitted entries.
@@ -162,8 +162,8 @@ impl Store {
     }
 
     /// Whether the log's history differs from `known`.
-    pub fn has_other_history(&self, told: Option<&History>) -> bool {
-        lock(&self.shared.memory).history.as_ref() != told
+    pub fn has_other_history(&self, known: Option<&History>) -> bool {
+        lock(&self.shared.memory).history.as_ref() != known
     }
 
     /// Returns the index of the last membership entry, applied or not, or 0 if there is none.
@@ -172,7 +172,7 @@ impl Store {
     }
 
     /// Updates the history from a snapshot that was just installed.
-    pub(super) fn note_snapshot(&self, registry: &Registry) {
+    pub(super) fn record_snapshot(&self, registry: &Registry) {
         if let Some(history) = history_of(registry) {
             lock(&self.shared.memory).history = Some(history);
         }
@@ -207,9 +207,9 @@ impl Store {
 
     pub(super) fn snapshot_bytes(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         // Read both rows in one transaction, because the writer may replace them concurrently.
-        let transaction = self.shared.database.begin_read().map_err(disk)?;
-        let table = transaction.open_table(META).map_err(disk)?;
-        let get = |key| table.get(key).map_err(disk);
+        let transaction = self.shared.database.begin_read().map_err(disk_error)?;
+        let table = transaction.open_table(META).map_err(disk_error)?;
+        let get = |key| table.get(key).map_err(disk_error);
         let (Some(meta), Some(data)) = (get("snapshot_meta")?, get("snapshot")?) else { return Ok(None) };
         Ok(Some((read(meta.value())?, data.value().to_vec())))
     }
@@ -217,16 +217,16 @@ impl Store {
     pub(super) async fn save_snapshot(&self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
         let last = meta.last_log_id;
         let meta = to_bytes(meta);
-        self.ask(|done| Write::Snapshot { last, meta, data, done }).await
+        self.write_and_wait(|done| Write::Snapshot { last, meta, data, done }).await
     }
 
     fn meta(&self, key: &str) -> io::Result<Option<Vec<u8>>> {
-        let read = self.shared.database.begin_read().map_err(disk)?;
-        let meta = read.open_table(META).map_err(disk)?;
-        Ok(meta.get(key).map_err(disk)?.map(|value| value.value().to_vec()))
+        let read = self.shared.database.begin_read().map_err(disk_error)?;
+        let meta = read.open_table(META).map_err(disk_error)?;
+        Ok(meta.get(key).map_err(disk_error)?.map(|value| value.value().to_vec()))
     }
 
-    async fn ask(&self, request: impl FnOnce(Done) -> Write) -> io::Result<()> {
+    async fn write_and_wait(&self, request: impl FnOnce(Done) -> Write) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.send(request(done))?;
         answer.await.map_err(|_| io::Error::other("the log writer has stopped"))?
@@ -246,7 +246,7 @@ impl Store {
         let snapshot = self.snapshot()?;
         let entries = self.entries(.., usize::MAX)?;
         let mut history = snapshot.as_ref().and_then(history_of);
-        entries.iter().for_each(|entry| note_history(&mut history, entry));
+        entries.iter().for_each(|entry| update_history(&mut history, entry));
         let names_voters = |entry: &&LogEntry| matches!(entry.payload, EntryPayload::Membership(_));
         let voters_at = entries.iter().rev().find(names_voters).map_or(0, |entry| entry.log_id.index);
         // Publish only the finished result. Another thread that read a partial one would take this seed for empty.
@@ -274,10 +274,10 @@ impl Store {
         let mut entries = Vec::new();
         let mut bytes = 0;
         if start < tail_start {
-            let transaction = self.shared.database.begin_read().map_err(disk)?;
-            let log = transaction.open_table(LOG).map_err(disk)?;
-            for row in log.range(start..end.min(tail_start)).map_err(disk)? {
-                let (_, value) = row.map_err(disk)?;
+            let transaction = self.shared.database.begin_read().map_err(disk_error)?;
+            let log = transaction.open_table(LOG).map_err(disk_error)?;
+            for row in log.range(start..end.min(tail_start)).map_err(disk_error)? {
+                let (_, value) = row.map_err(disk_error)?;
                 bytes += value.value().len();
                 if bytes > bytes_max && !entries.is_empty() {
                     return Ok(entries);
@@ -315,10 +315,10 @@ fn size(entry: &LogEntry) -> usize {
         EntryPayload::Normal(e) => match &e.body {
             Body::Deaths(_) => to_bytes(e).len(),
             Body::Join { candidate: Candidate { tags, .. }, .. }
-            | Body::Own(OwnRequest { wish: OwnWish::Update(TagUpdate { tags, .. }), .. }) => {
+            | Body::Own(OwnRequest { action: OwnAction::Update(TagUpdate { tags, .. }), .. }) => {
                 256 + tag_bytes(tags)
             }
-            Body::Found { .. }
+            Body::Bootstrap { .. }
             | Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)
@@ -326,7 +326,7 @@ fn size(entry: &LogEntry) -> usize {
             | Body::Revoke(_)
             | Body::Lease(_)
             | Body::Own(_) => 256,
-            Body::Close(keys) => 64 * keys.len(),
+            Body::Secure(keys) => 64 * keys.len(),
         },
         EntryPayload::Blank | EntryPayload::Membership(_) => 256,
     }
@@ -336,27 +336,27 @@ fn position(id: Option<LogId>) -> LogPosition {
     id.map_or_else(LogPosition::default, |id| LogPosition { term: id.leader_id.term, index: id.index })
 }
 
-fn note_history(history: &mut Option<History>, entry: &LogEntry) {
+fn update_history(history: &mut Option<History>, entry: &LogEntry) {
     if let EntryPayload::Normal(normal) = &entry.payload {
-        note_entry(history, entry.log_id.index, normal);
+        update_history_with(history, entry.log_id.index, normal);
     }
 }
 
 fn load(database: &Database) -> io::Result<Memory> {
-    let transaction = database.begin_read().map_err(disk)?;
-    let meta = transaction.open_table(META).map_err(disk)?;
+    let transaction = database.begin_read().map_err(disk_error)?;
+    let meta = transaction.open_table(META).map_err(disk_error)?;
     let get = |key: &str| -> io::Result<Option<Vec<u8>>> {
-        Ok(meta.get(key).map_err(disk)?.map(|value| value.value().to_vec()))
+        Ok(meta.get(key).map_err(disk_error)?.map(|value| value.value().to_vec()))
     };
     let vote = get("vote")?.map(|bytes| read(&bytes)).transpose()?;
     let committed = get("committed")?.map(|bytes| read(&bytes)).transpose()?;
     let purged: Option<LogId> = get("purged")?.map(|bytes| read(&bytes)).transpose()?;
-    let log = transaction.open_table(LOG).map_err(disk)?;
-    let last = match log.last().map_err(disk)? {
+    let log = transaction.open_table(LOG).map_err(disk_error)?;
+    let last = match log.last().map_err(disk_error)? {
         Some((_, value)) => Some(read::<LogEntry>(value.value())?.log_id),
         None => purged,
     };
-    let about = get("snapshot_meta")?.map(|bytes| read::<SnapshotMeta>(&bytes)).transpose()?;
-    let snapshot = about.and_then(|about| about.last_log_id);
+    let snapshot_meta = get("snapshot_meta")?.map(|bytes| read::<SnapshotMeta>(&bytes)).transpose()?;
+    let snapshot = snapshot_meta.and_then(|snapshot_meta| snapshot_meta.last_log_id);
     Ok(Memory { vote, committed, purged, last, written: last, snapshot, ..Memory::default() })
 }

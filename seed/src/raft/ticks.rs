@@ -13,25 +13,25 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::{Options, Raft};
 
 /// Drives heartbeats and the ticker until Raft stops. `leader_contact` signals each accepted append or heartbeat.
-pub(super) async fn keep(raft: Raft, options: Options, mut followed: watch::Receiver<()>) {
+pub(super) async fn drive(raft: Raft, options: Options, mut leader_contact: watch::Receiver<()>) {
     let mut metrics = raft.server_metrics();
     loop {
         let leads = metrics.borrow_watched().state == ServerState::Leader;
         raft.runtime_config().tick(!leads);
-        let goes_on = tokio::select! {
+        let is_running = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_ok(),
-            () = beat(&raft, options.heartbeat), if leads => false,
-            () = listen(&raft, options.election.1, &mut followed), if !leads => false,
+            () = send_heartbeats(&raft, options.heartbeat), if leads => false,
+            () = tick_while_leader_silent(&raft, options.election.1, &mut leader_contact), if !leads => false,
         };
-        if !goes_on {
+        if !is_running {
             return;
         }
     }
 }
 
 /// Sends heartbeats until Raft stops.
-async fn beat(raft: &Raft, every: Duration) {
+async fn send_heartbeats(raft: &Raft, every: Duration) {
     let mut beats = interval(every);
     beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -43,9 +43,13 @@ async fn beat(raft: &Raft, every: Duration) {
 }
 
 /// Disables the ticker until the leader has been silent for `silence_max`. No seed would grant a vote before then.
-async fn listen(raft: &Raft, lately: Duration, followed: &mut watch::Receiver<()>) {
+async fn tick_while_leader_silent(
+    raft: &Raft,
+    silence_max: Duration,
+    leader_contact: &mut watch::Receiver<()>,
+) {
     loop {
-        match timeout(lately, followed.changed()).await {
+        match timeout(silence_max, leader_contact.changed()).await {
             Ok(Ok(())) => raft.runtime_config().tick(false),
             Ok(Err(_ended)) => return,
             Err(_silent) => raft.runtime_config().tick(true),

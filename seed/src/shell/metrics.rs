@@ -2,7 +2,7 @@
 
 use coterie_common::Histogram;
 use coterie_common::message::SeedStatus;
-use coterie_integrations::Number;
+use coterie_integrations::Metric;
 
 use crate::core::counters::{COUNTERS, explain};
 
@@ -17,11 +17,11 @@ const GAUGES: [Gauge; 9] = [
     ("led", "1 if this seed knows a leader, otherwise 0", |status| u64::from(status.leader.is_some())),
     ("sessions", "Number of open sessions with members and observers", |status| status.sessions),
     ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
-        u64::from(status.numbers.health)
+        u64::from(status.metrics.health_score)
     }),
-    ("doubts_probes", "Number of running probes of suspected members", |status| status.numbers.probes),
+    ("doubts_probes", "Number of running probes of suspected members", |status| status.metrics.probes),
     ("troubles", "Number of active health warnings; `coterie status` lists them", |status| {
-        status.troubles.len() as u64
+        status.warnings.len() as u64
     }),
 ];
 
@@ -29,18 +29,19 @@ const HISTOGRAMS: [&str; 6] =
     ["wake_delay", "log_write", "death_jury", "death_ballot", "death_waits_for_others", "death_commit"];
 
 /// Converts a seed's status to metrics.
-pub(super) fn metrics(status: &SeedStatus) -> Vec<Number> {
-    let counters = status.numbers.counters.iter();
-    let counters = counters.map(|(name, count)| Number::counter(name, explain(name).unwrap_or(name), *count));
-    let gauges = GAUGES.map(|(name, help, read)| Number::gauge(name, help, read(status)));
-    let histograms = status.numbers.measured.iter().map(|(name, times)| Number::times(name, times.clone()));
+pub(super) fn metrics(status: &SeedStatus) -> Vec<Metric> {
+    let counters = status.metrics.counters.iter();
+    let counters = counters.map(|(name, count)| Metric::counter(name, explain(name).unwrap_or(name), *count));
+    let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status)));
+    let histograms =
+        status.metrics.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
     counters.chain(gauges).chain(histograms).collect()
 }
 
 /// Returns the metrics that a seed can export beside the common ones, with zero values.
-pub fn metric_catalog() -> Vec<Number> {
-    let counters = COUNTERS.map(|(name, help)| Number::counter(name, help, 0));
-    let gauges = GAUGES.map(|(name, help, _)| Number::gauge(name, help, 0));
-    let histograms = HISTOGRAMS.map(|name| Number::times(name, Histogram::default()));
+pub fn metric_catalog() -> Vec<Metric> {
+    let counters = COUNTERS.map(|(name, help)| Metric::counter(name, help, 0));
+    let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
+    let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
     counters.into_iter().chain(gauges).chain(histograms).collect()
 }

@@ -11,7 +11,7 @@
 //! - `successor` implements `--force-new-cluster`.
 
 #[cfg(feature = "cli")]
-mod asked;
+mod api;
 mod mesh;
 #[cfg(feature = "cli")]
 mod metrics;

@@ -9,14 +9,14 @@ mod connections;
 mod directories;
 mod disk;
 mod effects;
-mod ending;
-mod greetings;
 mod handle;
+mod handshakes;
+mod inbound;
 mod log;
 mod recovery;
-mod seats;
-mod shortages;
-mod traffic;
+mod resources;
+mod seed_set;
+mod shutdown;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,29 +32,29 @@ use coterie_common::net::Failure;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::tcp::{self, Bound};
-use coterie_common::net::{Guard, Journal, JournalOptions, Prober, Stream, Timer, listener};
+use coterie_common::net::{Authenticator, EventLog, EventLogOptions, Prober, Stream, Timer, listener};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{
-    Address, Finding, HostEvidence, Instant, Line, Patience, ProbeOrder, Role, SeedKey, majority,
+    Address, EventLine, Finding, HostEvidence, Instant, ProbeOrder, Role, SeedKey, Timeouts, majority,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use callers::Callers;
 use commits::CommitWatch;
-use config::config_of;
+use config::core_config;
 use connections::Connections;
 use directories::Directories;
 use disk::DiskWatch;
-use ending::{Reason, Shutdown};
-use greetings::Greetings;
-use seats::{check_own_seat, keys_of, seeds_in_force};
+use handshakes::Handshakes;
+use seed_set::{check_own_record, current_seeds, keys_of};
+use shutdown::{Reason, Shutdown};
 
 use super::mesh::Mesh;
 use super::successor;
 use crate::core::{Entry, Input, Registry, Seed};
 use crate::raft::store::Identity;
-use crate::raft::{self, Consensus, LogThread, Notice, StateRequest, Store};
+use crate::raft::{self, Consensus, Notice, RaftThread, StateRequest, Store};
 
 pub use changes::ChangesFrom;
 pub use handle::Handle;
@@ -62,10 +62,10 @@ pub use handle::Handle;
 pub(super) use recovery::clear_copy_mark;
 
 /// The minimum interval between two warnings on the same subject, such as a rejected connection.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of subjects that get a warning within `WARN_INTERVAL`.
-const SAID_MAX: usize = 32;
+const WARN_SUBJECTS_MAX: usize = 32;
 
 /// The maximum number of queued items that are handled in one batch, before the core's deadline is checked again.
 const BATCH_MAX: usize = 256;
@@ -95,9 +95,9 @@ pub struct Options {
     /// The data directory.
     pub data: PathBuf,
     /// The settings of the event log.
-    pub journal: JournalOptions,
+    pub journal: EventLogOptions,
     /// The failure-detection timeouts.
-    pub patience: Patience,
+    pub patience: Timeouts,
     /// The duration of the leases that this seed grants. Zero disables leases.
     pub lease: Duration,
     /// The Raft settings.
@@ -105,7 +105,7 @@ pub struct Options {
     /// The way in which this seed probes members.
     pub probe_mode: ProbeMode,
     /// The listed seeds that the bootstrap does not wait for (`--bootstrap-without`).
-    pub form_without: Vec<SeedEntry>,
+    pub bootstrap_without: Vec<SeedEntry>,
     /// The IDs of the directories that may bootstrap without those seeds (`--directories`).
     pub directories: Vec<u64>,
     /// The cluster to recover from this seed alone (`--force-new-cluster`).
@@ -113,28 +113,28 @@ pub struct Options {
     /// The hosts from which this seed accepts seed changes and revocations.
     pub changes_from: ChangesFrom,
     /// Whether a peer needs a token to join a secure cluster.
-    pub wants_tokens: bool,
+    pub requires_tokens: bool,
     /// This seed's key, in a secure cluster.
     pub key: Option<SeedKey>,
     /// The authenticator for all connections.
-    pub guard: Guard,
+    pub auth: Authenticator,
 }
 
-type Look = (Registry, Option<SeedId>, BTreeMap<&'static str, u64>);
+type Inspection = (Registry, Option<SeedId>, BTreeMap<&'static str, u64>);
 
 #[derive(Debug)]
-enum Arrival {
+enum TaskEvent {
     Accepted(Stream),
     Dialled(SeedId, Result<Stream, String>),
-    Refuses(SeedId),
+    PortRefused(SeedId),
     Probed(ProbeOrder, Finding, HostEvidence),
     ReadReady(u64, Option<u64>),
     VotersUnchanged(String),
-    Started(Box<std::io::Result<Consensus>>),
+    RaftStarted(Box<std::io::Result<Consensus>>),
     Register(Candidate, oneshot::Sender<Answer>),
-    Look(oneshot::Sender<Look>),
+    Inspect(oneshot::Sender<Inspection>),
     TakeSnapshot,
-    NotWritten(std::io::Error),
+    WriteFailed(std::io::Error),
     Warning(String, Option<String>),
     Stop,
     Stopped,
@@ -170,14 +170,14 @@ pub fn start(
 fn open(options: &Options) -> Result<Store, Failure> {
     let store = Store::open(&options.data).map_err(|error| {
         if raft::store::is_damaged(&error) {
-            recovery::is_damaged(options, &error)
+            recovery::damaged_store_failure(options, &error)
         } else {
-            unusable(&options.data, &error)
+            data_directory_failure(&options.data, &error)
         }
     })?;
     // Seeds may have been added since the list was written.
     if let Some(history) = store.history() {
-        options.guard.learn(keys_of(history.seats.values()));
+        options.auth.update_seeds(keys_of(history.seeds.values()));
     }
     Ok(store)
 }
@@ -192,7 +192,7 @@ pub fn start_on(
     Ok((handle, tokio::spawn(node.run())))
 }
 
-fn unusable(data: &Path, error: &std::io::Error) -> Failure {
+fn data_directory_failure(data: &Path, error: &std::io::Error) -> Failure {
     Failure::running(format!("data directory {}: {error}", data.display()))
 }
 
@@ -202,8 +202,8 @@ fn log_stopped(data: &Path, error: &impl std::fmt::Display) -> Failure {
 }
 
 /// Reads three numbers from random bytes.
-fn three_numbers(chance: &[u8; 32]) -> [u64; 3] {
-    let [first, second, third, ..] = chance.as_chunks::<8>().0 else {
+fn three_numbers(random: &[u8; 32]) -> [u64; 3] {
+    let [first, second, third, ..] = random.as_chunks::<8>().0 else {
         unreachable!("32 bytes hold four u64 values")
     };
     [first, second, third].map(|bytes| u64::from_le_bytes(*bytes))
@@ -218,18 +218,18 @@ struct Node {
     identity: Identity,
     clock: Clock,
     core: Seed,
-    journal: Arc<Journal>,
+    event_log: Arc<EventLog>,
     mesh: Arc<Mesh>,
     prober: Prober,
-    greetings: Greetings,
+    handshakes: Handshakes,
     directories: Directories,
     log: NodeLog,
     connections: Connections,
     callers: Callers,
-    ending: Shutdown,
-    arrivals: Queue<Arrival>,
+    shutdown: Shutdown,
+    task_events: Queue<TaskEvent>,
     /// The time of the last rate-limited warning on each subject.
-    said: BTreeMap<String, Instant>,
+    warned_at: BTreeMap<String, Instant>,
 }
 
 /// The node's Raft instance, its store, and the channels between them and the node's task.
@@ -238,8 +238,8 @@ struct NodeLog {
     disk: DiskWatch,
     commits: CommitWatch,
     /// The time of the next check of the disk, Raft and the process's resources.
-    next_look: Instant,
-    thread: LogThread,
+    next_check: Instant,
+    thread: RaftThread,
     /// The Raft handle, or `None` until Raft has started.
     consensus: watch::Sender<Option<Consensus>>,
     /// Whether Raft is starting.
@@ -258,89 +258,89 @@ impl Node {
             names.into_iter().enumerate().map(|(rank, seed)| (SeedId(rank as u64), seed.clone())).collect();
         let rank = ids.iter().find(|(_, seed)| **seed == options.own).map(|(id, _)| *id);
         let rank = rank.ok_or_else(|| Failure::usage(format!("{} is not in the seed list", options.own)))?;
-        let chance = entropy();
-        let [directory_id, requests_from, process] = three_numbers(&chance);
+        let random = entropy();
+        let [directory_id, requests_from, process] = three_numbers(&random);
         // The directory ID 0 is reserved for "no directory".
         let directory_id = directory_id | 1;
-        let of_data = |error| unusable(&options.data, &error);
-        let identity = store.identity(Identity { id: rank, directory_id }).map_err(of_data)?;
-        check_own_seat(&store, identity, &options)?;
-        if let Some(doubt) = store.copy_mark().map_err(of_data)? {
-            return Err(recovery::is_a_copy(&options, &store, &doubt));
+        let data_error = |error| data_directory_failure(&options.data, &error);
+        let identity = store.identity(Identity { id: rank, directory_id }).map_err(data_error)?;
+        check_own_record(&store, identity, &options)?;
+        if let Some(copy_reason) = store.copy_mark().map_err(data_error)? {
+            return Err(recovery::copied_directory_failure(&options, &store, &copy_reason));
         }
-        let directories = Directories::begin(&store, process).map_err(of_data)?;
-        let ids = seeds_in_force(ids, store.history().as_ref());
-        let registry = store.snapshot().map_err(of_data)?;
+        let directories = Directories::begin(&store, process).map_err(data_error)?;
+        let ids = current_seeds(ids, store.history().as_ref());
+        let registry = store.snapshot().map_err(data_error)?;
         let clock = Clock::start();
-        let config = config_of(&options, identity, &ids, (&store, requests_from >> 1));
+        let config = core_config(&options, identity, &ids, (&store, requests_from >> 1));
         let core = Seed::new(config, registry.unwrap_or_default(), entropy());
-        let journal = Journal::open(Role::Seed, options.address, &options.journal)?;
-        let (pinger, trouble) = Pinger::new();
-        if let Some(trouble) = trouble {
-            tracing::warn!("{trouble}");
+        let event_log = EventLog::open(Role::Seed, options.address, &options.journal)?;
+        let (pinger, warning) = Pinger::new();
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
         }
-        let arrivals = mpsc::channel(INBOX_FRAMES_MAX);
+        let task_events = mpsc::channel(INBOX_FRAMES_MAX);
         let mut accepting = JoinSet::new();
-        accepting.spawn(listener::feed(
+        accepting.spawn(listener::accept_loop(
             tcp::adopt(listener)?,
-            options.guard.clone(),
-            arrivals.0.clone(),
-            Arrival::Accepted,
+            options.auth.clone(),
+            task_events.0.clone(),
+            TaskEvent::Accepted,
         ));
-        let handle = Handle::new(arrivals.0.clone());
+        let handle = Handle::new(task_events.0.clone());
         let node = Node {
-            greetings: Greetings::new(ids),
+            handshakes: Handshakes::new(ids),
             directories,
             identity,
             clock,
             core,
-            journal: Arc::new(journal),
+            event_log: Arc::new(event_log),
             mesh: Arc::new(Mesh::new(options.address)),
-            prober: Prober::new(options.address, Arc::new(pinger), options.guard.clone()),
+            prober: Prober::new(options.address, Arc::new(pinger), options.auth.clone()),
             log: NodeLog::new(store)?,
-            connections: Connections::new(accepting, options.guard.clone()),
+            connections: Connections::new(accepting, options.auth.clone()),
             callers: Callers::default(),
-            ending: Shutdown::Not,
-            arrivals,
-            said: BTreeMap::new(),
+            shutdown: Shutdown::Running,
+            task_events,
+            warned_at: BTreeMap::new(),
             options,
         };
         Ok((node, handle))
     }
 
     async fn run(mut self) -> Result<(), Failure> {
-        self.journal.log(
-            &Line::new("LISTENING")
+        self.event_log.log(
+            &EventLine::new("LISTENING")
                 .with("address", self.options.address)
                 .with("config", self.options.config.as_str())
-                .with("quorum", majority(self.greetings.listed.len()))
+                .with("quorum", majority(self.handshakes.listed.len()))
                 .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string()))
                 .show("data", self.options.data.display()),
         );
-        if let Some(line) = successor::line(&self.log.store, &self.options) {
-            self.journal.log(&line);
+        if let Some(line) = successor::cluster_changed_event(&self.log.store, &self.options) {
+            self.event_log.log(&line);
         }
         if let Some(history) = self.log.store.history() {
             // The previous run may or may not have logged the entries on disk. The core summarises them in one event.
             let cluster = history.cluster;
             let index = self.log.store.last_index();
-            self.step(Input::DecidedBefore { cluster, index });
+            self.step(Input::CommittedBefore { cluster, index });
         }
         self.dial_others();
-        let result = match self.begin_if_decided() {
+        let result = match self.poll_raft_start() {
             Ok(()) => self.serve().await,
             Err(failure) => Err(failure),
         };
-        self.keep_last_news();
-        let line = Line::new("SHUTTING_DOWN").with("message", "Shutting down.");
-        self.journal.log(&match &result {
+        self.flush_known_directories();
+        let line = EventLine::new("SHUTTING_DOWN").with("message", "Shutting down.");
+        self.event_log.log(&match &result {
             Ok(reason) => match reason.text() {
                 Some(text) => line.with("reason", text),
                 None => line,
             },
             Err(failure) => line.show("reason", failure),
         });
-        self.journal.close();
+        self.event_log.close();
         if let Some(text) = result?.text() {
             tracing::warn!("{text}");
         }
@@ -357,47 +357,47 @@ impl Node {
             // - Inputs come before the deadline, so that a slow loop does not make a timely answer look late.
             tokio::select! {
                 biased;
-                Some(request) = self.log.states.1.recv() => self.on_state_request(request)?,
-                Some(notice) = self.log.notices.1.recv() => self.on_notice(notice)?,
-                Some((id, event)) = self.connections.of_seeds.1.recv() => self.on_event(id, event)?,
-                Some(handover) = self.connections.for_logs.1.recv() => self.answer_log(handover),
-                Some((id, event)) = self.connections.inbox.1.recv() => self.on_event(id, event)?,
-                Some(arrival) = self.arrivals.1.recv() => self.on_arrival(arrival)?,
+                Some(request) = self.log.states.1.recv() => self.handle_state_request(request)?,
+                Some(notice) = self.log.notices.1.recv() => self.handle_notice(notice)?,
+                Some((id, event)) = self.connections.from_seeds.1.recv() => self.handle_connection_event(id, event)?,
+                Some(handover) = self.connections.raft_handovers.1.recv() => self.handle_raft_connection(handover),
+                Some((id, event)) = self.connections.inbox.1.recv() => self.handle_connection_event(id, event)?,
+                Some(task_event) = self.task_events.1.recv() => self.handle_task_event(task_event)?,
                 () = timer.until(self.core.next_deadline()) => self.step(Input::Wake),
             }
-            self.take_what_waits()?;
-            self.propose();
-            self.tell_directory();
-            self.look_around();
-            match self.ending {
+            self.drain_queues()?;
+            self.submit_proposals();
+            self.poll_directories();
+            self.poll_health();
+            match self.shutdown {
                 Shutdown::Stopped(reason) => return Ok(reason),
-                Shutdown::Not | Shutdown::Stopping(_) => {}
+                Shutdown::Running | Shutdown::Stopping(_) => {}
             }
         }
     }
 
     /// Handles a bounded batch from the queues. Its proposals are then submitted together, and a flood of frames cannot
     /// starve probe results or new connections.
-    fn take_what_waits(&mut self) -> Result<(), Failure> {
+    fn drain_queues(&mut self) -> Result<(), Failure> {
         for _ in 0..BATCH_MAX {
             if let Ok(request) = self.log.states.1.try_recv() {
-                self.on_state_request(request)?;
-            } else if let Ok((id, event)) = self.connections.of_seeds.1.try_recv() {
-                self.on_event(id, event)?;
+                self.handle_state_request(request)?;
+            } else if let Ok((id, event)) = self.connections.from_seeds.1.try_recv() {
+                self.handle_connection_event(id, event)?;
             } else if let Ok((id, event)) = self.connections.inbox.1.try_recv() {
-                self.on_event(id, event)?;
+                self.handle_connection_event(id, event)?;
             } else {
                 break;
             }
         }
         for _ in 0..BATCH_MAX {
-            match self.arrivals.1.try_recv() {
-                Ok(arrival) => self.on_arrival(arrival)?,
+            match self.task_events.1.try_recv() {
+                Ok(task_event) => self.handle_task_event(task_event)?,
                 Err(_) => break,
             }
         }
         while let Ok(notice) = self.log.notices.1.try_recv() {
-            self.on_notice(notice)?;
+            self.handle_notice(notice)?;
         }
         Ok(())
     }

@@ -10,14 +10,14 @@ use clap::{Args, Parser};
 use coterie_common::address::file_name_part;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
-use coterie_common::net::options::{NodeArgs, Place, env_name, parse, parse_lease};
+use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
 use coterie_common::net::process::{self, exit, stop_signal};
-use coterie_common::net::{Guard, Whom, check, resolve, tcp};
+use coterie_common::net::{Authenticator, Identity, check, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::{Address, Role, Wire, majority};
-use coterie_integrations::OutletArgs;
+use coterie_integrations::IntegrationArgs;
 
-use super::asked::AskedSeed;
+use super::api::SeedApi;
 use super::node::{ChangesFrom, Options, ProbeMode, clear_copy_mark, run};
 use crate::raft;
 
@@ -28,7 +28,7 @@ pub struct SeedArgs {
     node: NodeArgs,
 
     #[command(flatten)]
-    outlets: OutletArgs,
+    integrations: IntegrationArgs,
 
     /// Directory for the Raft log and snapshots; created if missing
     ///
@@ -126,12 +126,12 @@ pub struct SeedArgs {
     #[arg(
         long,
         value_enum,
-        default_value_t = Admits::Token,
+        default_value_t = AdmitPolicy::Token,
         value_name = "POLICY",
         env = "COTERIE_ADMIT",
         help_heading = "Security"
     )]
-    admit: Admits,
+    admit: AdmitPolicy,
 
     /// Grant members leases of this duration, from 200ms to 60s (default: no leases)
     ///
@@ -148,7 +148,7 @@ pub struct SeedArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Admits {
+enum AdmitPolicy {
     /// Only peers with a valid token
     Token,
     /// Any peer that can reach the seeds
@@ -182,16 +182,16 @@ impl SeedArgs {
 
     async fn run(self) -> Result<(), Failure> {
         if let Some(address) = &self.node.check {
-            let guard = self.node.guard()?;
-            return check::check(&guard, Role::Seed, (address, Whom::Anybody(Wire::Native))).await;
+            let auth = self.node.auth()?;
+            return check::check(&auth, Role::Seed, (address, Identity::Any(Wire::Native))).await;
         }
         process::survive_file_size_limit()?;
         let (place, list) = self.node.place(Role::Seed)?;
         let (own, address) = find_own(&place, &list).await?;
         warn_of_loopback(&own, address, &list);
-        let form_without = listed(&self.bootstrap_without, &list)?;
+        let bootstrap_without = find_listed(&self.bootstrap_without, &list)?;
         let all = list.seeds.len();
-        let without = form_without.len();
+        let without = bootstrap_without.len();
         if all - without < majority(all) {
             return Err(Failure::usage(format!(
                 "--bootstrap-without excludes {without} of {all} seeds, but a quorum needs {}; use a seed \
@@ -201,46 +201,46 @@ impl SeedArgs {
         }
         let key = own_key(&key_file_of(&self.key_file, &own.host, own.port), &own)?;
         let bind = self.node.listen.unwrap_or_else(|| address.socket());
-        let listener = tcp::bind_soon(bind)
+        let listener = tcp::bind_with_retry(bind)
             .await
             .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
         // Use the host as the list spells it, so that the directory stays the same when a name resolves to a new
         // address.
         let host = file_name_part(&own.host);
         let data = self.data_dir.replace("{ip}", &host).replace("{port}", &own.port.to_string());
-        let guard = Guard::of(&list.seeds)?;
-        let local = tcp::from_here(listener.local_addr()?);
-        let outlets = self.outlets.prepare(&guard)?;
+        let auth = Authenticator::for_seeds(&list.seeds)?;
+        let local = tcp::local_dial_address(listener.local_addr()?);
+        let integrations = self.integrations.prepare(&auth)?;
         if let Some(key) = &key {
-            guard.go_by(key);
+            auth.set_key(key);
         }
-        let patience = self.node.patience();
+        let timeouts = self.node.timeouts();
         let options = Options {
             own,
             address,
             config: self.node.config_name(),
-            http: outlets.http(),
+            http: integrations.http(),
             list: list.seeds,
             data: PathBuf::from(data),
-            journal: self.node.journal(),
-            patience,
+            journal: self.node.event_log(),
+            patience: timeouts,
             lease: self.lease.unwrap_or_default(),
-            raft: raft::Options::of(patience),
+            raft: raft::Options::from_timeouts(timeouts),
             probe_mode: ProbeMode::Sockets,
-            form_without,
+            bootstrap_without,
             directories: self.directories,
             force_new_cluster: self.force_new_cluster,
             changes_from: self.changes_from,
-            wants_tokens: self.admit == Admits::Token,
-            guard: guard.clone(),
+            requires_tokens: self.admit == AdmitPolicy::Token,
+            auth: auth.clone(),
             key,
         };
         if let Some(run) = self.clear_copy_mark {
             clear_copy_mark(&options, run)?;
         }
         run(listener, options, stop_signal(), |handle| {
-            let asked = AskedSeed { handle: handle.clone(), local, guard: guard.clone() };
-            outlets.open(Role::Seed, local, guard, Arc::new(asked))
+            let requested = SeedApi { handle: handle.clone(), local, auth: auth.clone() };
+            integrations.start(Role::Seed, local, auth, Arc::new(requested))
         })
         .await
     }
@@ -248,7 +248,7 @@ impl SeedArgs {
 
 fn warn_of_loopback(own: &SeedEntry, address: Address, list: &SeedList) {
     let others = list.seeds.iter().filter(|seed| *seed != own).map(|seed| seed.host.as_str());
-    if is_reached_by_nobody(&own.host, address.ip(), others) {
+    if is_unreachable_loopback(&own.host, address.ip(), others) {
         tracing::warn!(
             "{own} resolves to {address}, which other hosts cannot reach; put this seed's IP address in the \
              seed list, or fix the name in /etc/hosts"
@@ -258,7 +258,7 @@ fn warn_of_loopback(own: &SeedEntry, address: Address, list: &SeedList) {
 
 /// Whether this seed's name resolves to a loopback address although other seeds are on other hosts. Debian maps a
 /// host's own name to 127.0.1.1. Each seed would then listen there and wait for the others for ever.
-fn is_reached_by_nobody<'a>(own: &str, ip: IpAddr, mut others: impl Iterator<Item = &'a str>) -> bool {
+fn is_unreachable_loopback<'a>(own: &str, ip: IpAddr, mut others: impl Iterator<Item = &'a str>) -> bool {
     let is_of_this_host = |host: &str| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
     };
@@ -266,11 +266,11 @@ fn is_reached_by_nobody<'a>(own: &str, ip: IpAddr, mut others: impl Iterator<Ite
 }
 
 /// Looks up the `--bootstrap-without` addresses in the seed list.
-fn listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> {
+fn find_listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> {
     let line = |name: &String| {
-        let asked =
-            canonical(name).map_err(|why| Failure::usage(format!("--bootstrap-without {name}: {why}")))?;
-        let line = list.seeds.iter().find(|seed| seed.to_string() == asked);
+        let requested = canonical(name)
+            .map_err(|reason| Failure::usage(format!("--bootstrap-without {name}: {reason}")))?;
+        let line = list.seeds.iter().find(|seed| seed.to_string() == requested);
         line.cloned()
             .ok_or_else(|| Failure::usage(format!("--bootstrap-without {name}: not in the seed list")))
     };
@@ -278,7 +278,7 @@ fn listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Failure> 
 }
 
 /// Finds this seed's entry in the seed list, by its text or else by its resolved address.
-async fn find_own(place: &Place, list: &SeedList) -> Result<(SeedEntry, Address), Failure> {
+async fn find_own(place: &HostPort, list: &SeedList) -> Result<(SeedEntry, Address), Failure> {
     if place.host == "auto" {
         return Err(Failure::usage("`auto` is only for peers; give the seed its host from the seed list"));
     }
@@ -305,13 +305,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_means_every_host_to_itself_is_told() {
+    fn own_name_on_loopback_causes_warning() {
         let debian: IpAddr = [127, 0, 1, 1].into();
-        let told = |own, others: &[&str]| is_reached_by_nobody(own, debian, others.iter().copied());
-        assert!(told("seed1", &["seed2", "seed3"]));
-        assert!(!told("seed1", &["127.0.0.1", "localhost", "::1"]), "all seeds are on this host");
-        assert!(!told("seed1", &[]), "the only seed is on this host");
-        assert!(!told("127.0.1.1", &["127.0.0.2"]));
-        assert!(!is_reached_by_nobody("seed1", [10, 0, 0, 1].into(), ["seed2"].into_iter()));
+        let warns = |own, others: &[&str]| is_unreachable_loopback(own, debian, others.iter().copied());
+        assert!(warns("seed1", &["seed2", "seed3"]));
+        assert!(!warns("seed1", &["127.0.0.1", "localhost", "::1"]), "all seeds are on this host");
+        assert!(!warns("seed1", &[]), "the only seed is on this host");
+        assert!(!warns("127.0.1.1", &["127.0.0.2"]));
+        assert!(!is_unreachable_loopback("seed1", [10, 0, 0, 1].into(), ["seed2"].into_iter()));
     }
 }

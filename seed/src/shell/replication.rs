@@ -13,7 +13,7 @@ use bytes::Bytes;
 use coterie_common::limits::INBOX_FRAMES_MAX;
 use coterie_common::message::{LogHello, LogMessage};
 use coterie_common::net::connection::{self, Handover};
-use coterie_common::net::{ConnectionEvent, Guard, Outbox, Overflow, Stream};
+use coterie_common::net::{Authenticator, ConnectionEvent, Outbox, Overflow, Stream};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Backoff, Message, Wire};
 use tokio::runtime::Handle;
@@ -32,7 +32,7 @@ const CALLS_MAX: usize = 64;
 
 /// This seed's end of a Raft connection.
 #[derive(Clone)]
-pub(super) struct OwnLog {
+pub(super) struct RaftEndpoint {
     /// The address at which this seed listens.
     pub(super) me: Address,
     /// The hello that identifies both ends.
@@ -40,17 +40,17 @@ pub(super) struct OwnLog {
     /// The store, which shows whether this seed has a history.
     pub(super) store: Store,
     /// The authenticator for the connection.
-    pub(super) guard: Guard,
+    pub(super) auth: Authenticator,
 }
 
-impl OwnLog {
-    fn say(&self, outbox: &Outbox, message: LogMessage) -> Result<(), Overflow> {
-        outbox.say(&Message::Log(message), Wire::Native, self.me)
+impl RaftEndpoint {
+    fn send(&self, outbox: &Outbox, message: LogMessage) -> Result<(), Overflow> {
+        outbox.send_message(&Message::Log(message), Wire::Native, self.me)
     }
 
-    fn greet(&mut self, outbox: &Outbox) -> Result<(), Overflow> {
+    fn send_hello(&mut self, outbox: &Outbox) -> Result<(), Overflow> {
         self.hello.has_history = self.store.history().is_some();
-        self.say(outbox, LogMessage::Hello(self.hello))
+        self.send(outbox, LogMessage::Hello(self.hello))
     }
 }
 
@@ -58,11 +58,11 @@ impl OwnLog {
 
 /// The client side of the Raft connection to one seed.
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) struct RaftClient {
     calls: mpsc::Sender<Call>,
-    trouble: watch::Receiver<Option<String>>,
+    warning: watch::Receiver<Option<String>>,
     /// The task that dials and forwards requests. Dropping this field stops it.
-    _carrying: JoinSet<()>,
+    _task: JoinSet<()>,
 }
 
 #[derive(Debug)]
@@ -71,116 +71,122 @@ struct Call {
     reply: oneshot::Sender<Bytes>,
 }
 
-impl Route {
+impl RaftClient {
     /// Spawns a task on the Raft `thread` that keeps a connection to `seed` open.
-    pub(super) fn open(thread: &Handle, seed: SeedEntry, own: OwnLog) -> Self {
-        let (calls, called) = mpsc::channel(CALLS_MAX);
-        let (troubles, trouble) = watch::channel(None);
-        let mut carrying = JoinSet::new();
-        carrying.spawn_on(carry(seed, own, called, troubles), thread);
-        Route { calls, trouble, _carrying: carrying }
+    pub(super) fn open(thread: &Handle, seed: SeedEntry, own: RaftEndpoint) -> Self {
+        let (calls, requests) = mpsc::channel(CALLS_MAX);
+        let (warnings, warning) = watch::channel(None);
+        let mut task = JoinSet::new();
+        task.spawn_on(run_client(seed, own, requests, warnings), thread);
+        RaftClient { calls, warning, _task: task }
     }
 
     /// Queues a request until it can be sent. Drops `reply` if the queue is full or the connection fails.
-    pub(super) fn ask(&self, request: Bytes, reply: oneshot::Sender<Bytes>) {
+    pub(super) fn call(&self, request: Bytes, reply: oneshot::Sender<Bytes>) {
         let _ = self.calls.try_send(Call { request, reply });
     }
 
     /// Returns why there is no connection, if connecting has failed more than once.
-    pub(super) fn trouble(&self) -> Option<String> {
-        self.trouble.borrow().clone()
+    pub(super) fn warning(&self) -> Option<String> {
+        self.warning.borrow().clone()
     }
 }
 
-async fn carry(
+async fn run_client(
     seed: SeedEntry,
-    mut own: OwnLog,
-    mut called: mpsc::Receiver<Call>,
-    troubles: watch::Sender<Option<String>>,
+    mut own: RaftEndpoint,
+    mut requests: mpsc::Receiver<Call>,
+    warnings: watch::Sender<Option<String>>,
 ) {
     let mut backoff = Backoff::new(REDIAL.0, REDIAL.1);
     let mut pause = Duration::ZERO;
     loop {
-        let ended = match dial(&own.guard, seed.clone(), pause, &Notify::new()).await {
-            Ok(stream) => ask_on(stream, &mut own, &mut called, &troubles).await,
-            Err(why) => Some(why),
+        let ended = match dial(&own.auth, seed.clone(), pause, &Notify::new()).await {
+            Ok(stream) => forward_requests(stream, &mut own, &mut requests, &warnings).await,
+            Err(reason) => Some(reason),
         };
         match ended {
             // Do not warn of the first failure. The mesh may be about to notice that the seed is gone.
-            Some(why) if !backoff.is_fresh() => drop(troubles.send_replace(Some(format!("{seed} {why}")))),
+            Some(reason) if !backoff.is_fresh() => {
+                drop(warnings.send_replace(Some(format!("{seed} {reason}"))))
+            }
             Some(_) => {}
             None => backoff.reset(),
         }
-        pause = backoff.pause();
+        pause = backoff.next_delay();
     }
 }
 
 /// Forwards requests until the connection ends. Returns an error text if the other end never sent its hello, or stopped
 /// reading.
-async fn ask_on(
+async fn forward_requests(
     stream: Stream,
-    own: &mut OwnLog,
-    called: &mut mpsc::Receiver<Call>,
-    troubles: &watch::Sender<Option<String>>,
+    own: &mut RaftEndpoint,
+    requests: &mut mpsc::Receiver<Call>,
+    warnings: &watch::Sender<Option<String>>,
 ) -> Option<String> {
     let (inbox, mut events) = mpsc::channel(INBOX_FRAMES_MAX);
-    let outbox = connection::spawn((), &own.guard, stream, inbox);
+    let outbox = connection::spawn((), &own.auth, stream, inbox);
     let mut waiting = BTreeMap::<u64, oneshot::Sender<Bytes>>::new();
     let mut last = 0;
-    let mut why = Some("closed the connection".to_owned());
-    let mut said = own.greet(&outbox);
-    while said.is_ok() {
+    let mut reason = Some("closed the connection".to_owned());
+    let mut sent = own.send_hello(&outbox);
+    while sent.is_ok() {
         tokio::select! {
             event = events.recv() => match event {
                 Some(((), ConnectionEvent::Message { message: Message::Log(message), .. })) => match message {
                     LogMessage::Hello(_) => {
-                        why = None;
-                        troubles.send_replace(None);
+                        reason = None;
+                        warnings.send_replace(None);
                     }
                     LogMessage::Reply { number, reply } => {
                         // The caller may have timed out.
-                        let _ = waiting.remove(&number).map(|waits| waits.send(reply));
+                        let _ = waiting.remove(&number).map(|waiter| waiter.send(reply));
                     }
                     LogMessage::Request { .. } => {}
                 },
-                Some(((), ConnectionEvent::Ended(error))) => return why.map(|why| error.unwrap_or(why)),
+                Some(((), ConnectionEvent::Ended(error))) => return reason.map(|reason| error.unwrap_or(reason)),
                 Some(_) => {}
-                None => return why,
+                None => return reason,
             },
-            Some(Call { request, reply }) = called.recv() => {
+            Some(Call { request, reply }) = requests.recv() => {
                 if own.hello.has_history != own.store.history().is_some() {
-                    said = own.greet(&outbox);
+                    sent = own.send_hello(&outbox);
                 }
                 last += 1;
-                waiting.retain(|_, waits| !waits.is_closed());
+                waiting.retain(|_, waiter| !waiter.is_closed());
                 waiting.insert(last, reply);
-                said = said.and_then(|()| own.say(&outbox, LogMessage::Request { number: last, request }));
+                sent = sent.and_then(|()| own.send(&outbox, LogMessage::Request { number: last, request }));
             }
         }
     }
-    outbox.cut();
+    outbox.abort();
     Some("is not reading from the connection".to_owned())
 }
 
 // ---- server ----
 
 /// Spawns a task on the Raft `thread` that serves an inbound Raft connection. Dropping the result stops the task.
-pub(super) fn answering(
+pub(super) fn spawn_server(
     thread: &Handle,
-    own: OwnLog,
+    own: RaftEndpoint,
     handover: Handover,
     running: watch::Receiver<Option<Consensus>>,
 ) -> JoinSet<()> {
-    let mut answering = JoinSet::new();
-    answering.spawn_on(answer(own, handover, running), thread);
-    answering
+    let mut task = JoinSet::new();
+    task.spawn_on(run_server(own, handover, running), thread);
+    task
 }
 
-async fn answer(mut own: OwnLog, handover: Handover, mut running: watch::Receiver<Option<Consensus>>) {
+async fn run_server(
+    mut own: RaftEndpoint,
+    handover: Handover,
+    mut running: watch::Receiver<Option<Consensus>>,
+) {
     let mut theirs = handover.hello;
     let (inbox, mut events) = mpsc::channel(INBOX_FRAMES_MAX);
     let Ok(outbox) = connection::resume((), handover, inbox) else { return };
-    if own.greet(&outbox).is_err() {
+    if own.send_hello(&outbox).is_err() {
         return;
     }
     // Requests stay queued until Raft has started.
@@ -190,15 +196,15 @@ async fn answer(mut own: OwnLog, handover: Handover, mut running: watch::Receive
         match event {
             ConnectionEvent::Message { message: Message::Log(message), .. } => match message {
                 LogMessage::Hello(hello) => theirs.has_history = hello.has_history,
-                LogMessage::Request { .. } if leads_nobody(theirs, &own.store) => {}
+                LogMessage::Request { .. } if has_lost_data(theirs, &own.store) => {}
                 LogMessage::Request { number, request } => {
                     let consensus = consensus.clone();
                     let own = own.clone();
                     let outbox = outbox.clone();
                     tokio::spawn(async move {
-                        let reply = consensus.answer(request).await;
-                        if own.say(&outbox, LogMessage::Reply { number, reply }).is_err() {
-                            outbox.cut();
+                        let reply = consensus.handle_request(request).await;
+                        if own.send(&outbox, LogMessage::Reply { number, reply }).is_err() {
+                            outbox.abort();
                         }
                     });
                 }
@@ -212,7 +218,7 @@ async fn answer(mut own: OwnLog, handover: Handover, mut running: watch::Receive
 
 /// Whether the sender has lost its data, and so must not lead a seed that has a history. A cluster's first leader has
 /// no history yet either, but the local history records its directory.
-fn leads_nobody(theirs: LogHello, store: &Store) -> bool {
+fn has_lost_data(theirs: LogHello, store: &Store) -> bool {
     !theirs.has_history
-        && store.history().is_some_and(|history| !history.is_seated(theirs.from, theirs.directory_id))
+        && store.history().is_some_and(|history| !history.has_directory(theirs.from, theirs.directory_id))
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use coterie_common::clock::entropy;
 use coterie_common::message::ClusterId;
-use coterie_common::net::{Failure, Guard, Whom, check};
-use coterie_common::{Line, Role};
+use coterie_common::net::{Authenticator, Failure, Identity, check};
+use coterie_common::{EventLine, Role};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -17,10 +17,10 @@ use crate::raft::Store;
 
 /// The time for which the other seeds are checked for a quorum. It covers an election, and the start of seeds that were
 /// launched together.
-const ASKED_FOR: Duration = Duration::from_secs(6);
+const QUORUM_CHECK_TIME: Duration = Duration::from_secs(6);
 
 /// The pause between two rounds of checks.
-const ASKED_EVERY: Duration = Duration::from_millis(500);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Performs `--force-new-cluster` if the option is set. The store must hold the named cluster, and no other seed may
 /// have a quorum.
@@ -52,30 +52,31 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
         return Err(Failure::running(text));
     }
     let own = options.own.to_string();
-    let others = history.seats.values().map(|seat| seat.address.as_str()).filter(|address| *address != own);
+    let others =
+        history.seeds.values().map(|record| record.address.as_str()).filter(|address| *address != own);
     let others: Vec<&str> = others.collect();
     // A longer failure timeout lengthens elections.
-    let asked_for = options.patience.scale(ASKED_FOR).max(ASKED_FOR);
+    let check_time = options.patience.scale(QUORUM_CHECK_TIME).max(QUORUM_CHECK_TIME);
     if !others.is_empty() {
-        let asked = others.join(", ");
-        let time = asked_for.as_secs();
+        let checked = others.join(", ");
+        let time = check_time.as_secs();
         tracing::warn!(
             "--force-new-cluster {name}: checking for {time} s whether the other seeds have a quorum: \
-             {asked}"
+             {checked}"
         );
     }
-    if let Some(seed) = who_decides(&options.guard, &others, asked_for).await {
+    if let Some(seed) = find_ready_seed(&options.auth, &others, check_time).await {
         let text = format!(
             "--force-new-cluster {name}: seed {seed} still has a quorum, so no recovery is needed; remove \
              the option"
         );
         return Err(Failure::running(text));
     }
-    let chance = entropy();
-    let [directory_id, ..] = chance.as_chunks::<8>().0 else { unreachable!("32 bytes hold four u64 values") };
+    let random = entropy();
+    let [directory_id, ..] = random.as_chunks::<8>().0 else { unreachable!("32 bytes hold four u64 values") };
     // The directory ID 0 is reserved for "no directory".
     let directory_id = u64::from_le_bytes(*directory_id) | 1;
-    let forced = store.go_on_alone(&own, directory_id);
+    let forced = store.force_new_cluster(&own, directory_id);
     let cluster = forced.map_err(|error| Failure::running(format!("data directory {data}: {error}")))?;
     tracing::warn!(
         "recovered cluster {name} as cluster {cluster}, with its members and only this seed. Changes that \
@@ -86,24 +87,24 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
 }
 
 /// Returns one of `seeds` that reports itself ready within `time`, if any does.
-async fn who_decides<'a>(guard: &Guard, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
-    let one_says_so = async {
+async fn find_ready_seed<'a>(auth: &Authenticator, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
+    let first_ready = async {
         loop {
-            let ask = |seed: &'a str| check::check(guard, Role::Seed, (seed, Whom::Seed(seed)));
-            let asked = join_all(seeds.iter().map(|seed| ask(seed))).await;
-            if let Some(place) = asked.iter().position(Result::is_ok) {
-                return seeds[place];
+            let check_seed = |seed: &'a str| check::check(auth, Role::Seed, (seed, Identity::Seed(seed)));
+            let checked = join_all(seeds.iter().map(|seed| check_seed(seed))).await;
+            if let Some(position) = checked.iter().position(Result::is_ok) {
+                return seeds[position];
             }
-            sleep(ASKED_EVERY).await;
+            sleep(QUORUM_CHECK_INTERVAL).await;
         }
     };
-    timeout(time, one_says_so).await.ok()
+    timeout(time, first_ready).await.ok()
 }
 
 /// Returns the `CLUSTER_CHANGED` event, if this run performed a recovery.
-pub(super) fn line(store: &Store, options: &Options) -> Option<Line> {
+pub(super) fn cluster_changed_event(store: &Store, options: &Options) -> Option<EventLine> {
     options.force_new_cluster.as_ref()?;
     let history = store.history()?;
     let former = history.predecessors.last()?;
-    Some(Line::new("CLUSTER_CHANGED").show("from", former).show("to", history.cluster))
+    Some(EventLine::new("CLUSTER_CHANGED").show("from", former).show("to", history.cluster))
 }

@@ -27,7 +27,7 @@
 //! ```
 //! Native sessions and connected seeds send a keepalive every second, until `hush 1` or `hush s1`. The trace omits it.
 
-mod heard;
+mod input;
 #[path = "../../../peer/tests/golden/script.rs"]
 mod script;
 mod show;
@@ -39,29 +39,29 @@ use std::time::Duration;
 
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Links,
-    LogPosition, Means, MeshMessage, OwnRequest, OwnWish, RegisterProposal, Seat, SeedChange, SeedId,
-    SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
+    LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, SeedChange, SeedId,
+    SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
 };
 use coterie_common::{
-    Epoch, Finding, Incarnation, Instant, Life, MemberId, Message, Patience, ProbeTarget, Timestamp, Wire,
+    Epoch, Finding, Incarnation, Instant, MemberId, Message, ProbeTarget, RunId, Timeouts, Timestamp, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
 
-use heard::seed_change;
+use input::seed_change;
 use script::Player as _;
 use show::{show_answer, show_entry, show_lease, show_mesh, show_message};
 use words::*;
 
 #[test]
-fn every_script_goes_as_written() {
+fn golden_scripts_match_expected_output() {
     let played =
         script::play_all(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), "coterie-seed", Player::new);
     assert!(played >= 18, "only {played} scripts were found");
 }
 
 /// The interval at which native sessions and other seeds send a keepalive.
-const SAID_EVERY: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A seed core and its mock sessions and seeds.
 struct Player {
@@ -71,13 +71,13 @@ struct Player {
     ballots: BTreeMap<BallotId, Subject>,
     proposed: Vec<Entry>,
     /// Native sessions that send keepalives.
-    talking: BTreeSet<SessionId>,
+    live_sessions: BTreeSet<SessionId>,
     /// Connected seeds that send keepalives.
-    living: BTreeSet<SeedId>,
-    tales: u64,
-    said: Instant,
+    live_seeds: BTreeSet<SeedId>,
+    link_report_number: u64,
+    last_keepalive: Instant,
     /// Sessions that have sent their cluster ID.
-    greeted: BTreeSet<SessionId>,
+    handshaken: BTreeSet<SessionId>,
 }
 
 fn core(printed: u64, seeds: u64, lease: Duration) -> Seed {
@@ -88,7 +88,7 @@ fn core(printed: u64, seeds: u64, lease: Duration) -> Seed {
         directory_id: 100,
         cluster: None,
         requests_from: 0,
-        patience: Patience::default(),
+        patience: Timeouts::default(),
         lease,
         printed,
         started: STARTED,
@@ -112,8 +112,8 @@ fn ballot(text: &str) -> BallotId {
 
 /// Parses a probe target such as `6001/7`: an address and a run ID.
 fn target(text: &str) -> ProbeTarget {
-    let (at, life) = text.split_once('/').unwrap_or_else(|| panic!("{text:?} is not a probe target"));
-    ProbeTarget { address: address(at), life: Life(number(life)) }
+    let (at, run_id) = text.split_once('/').unwrap_or_else(|| panic!("{text:?} is not a probe target"));
+    ProbeTarget { address: address(at), run_id: RunId(number(run_id)) }
 }
 
 fn vote(seed: u64, ballot: BallotId, subject: &Subject, finding: Finding) -> Vote {
@@ -121,7 +121,7 @@ fn vote(seed: u64, ballot: BallotId, subject: &Subject, finding: Finding) -> Vot
 }
 
 /// The ballot ID for entries that this seed did not propose.
-const ELSEWHERE: BallotId = BallotId { term: 77, number: 1 };
+const FOREIGN_BALLOT: BallotId = BallotId { term: 77, number: 1 };
 
 impl Player {
     fn new() -> Self {
@@ -130,11 +130,11 @@ impl Player {
             now: Instant::START,
             ballots: BTreeMap::new(),
             proposed: Vec::new(),
-            talking: BTreeSet::new(),
-            living: BTreeSet::new(),
-            tales: 1,
-            said: Instant::START,
-            greeted: BTreeSet::new(),
+            live_sessions: BTreeSet::new(),
+            live_seeds: BTreeSet::new(),
+            link_report_number: 1,
+            last_keepalive: Instant::START,
+            handshaken: BTreeSet::new(),
         }
     }
 
@@ -146,13 +146,14 @@ impl Player {
         let record = |n: u64| {
             (
                 SeedId(n),
-                Seat { address: format!("{HOST}{}", 5000 + n), directory_id: Some(100 + n), key: None },
+                SeedRecord { address: format!("{HOST}{}", 5000 + n), directory_id: Some(100 + n), key: None },
             )
         };
-        let found = Body::Found { cluster: ClusterId([0xab; 16]), seeds: (0..3).map(record).collect() };
+        let bootstrap =
+            Body::Bootstrap { cluster: ClusterId([0xab; 16]), seeds: (0..3).map(record).collect() };
         let mut log = vec![
             Commit { index: 1, payload: Payload::Seeds(vec![seeds]) },
-            Commit { index: 2, payload: Payload::Entry(Entry::new(found)) },
+            Commit { index: 2, payload: Payload::Entry(Entry::new(bootstrap)) },
         ];
         for member in &members {
             let plain = Candidate::new(member.id.address, member.life);
@@ -170,7 +171,7 @@ impl Player {
             let address = format!("{HOST}{}", 5000 + seed);
             let up = Input::SeedUp { seed: SeedId(seed), directory_id, address, key_changes: Vec::new() };
             self.core.step(self.now, up);
-            self.living.insert(SeedId(seed));
+            self.live_seeds.insert(SeedId(seed));
         }
         let leader = SeedId(u64::from(!words.has("leader")));
         self.core.step(self.now, Input::Leader { leader: Some(leader), term: 1 });
@@ -183,16 +184,17 @@ impl Player {
             links: if words.has("unlinked") { Vec::new() } else { (0..ids.len()).map(ring).collect() },
             term: 0,
             at: Timestamp::default(),
-            means: None,
+            capacity: None,
         };
         if leader == SeedId(0) {
             self.core.step(self.now, Input::Mesh { from: SeedId(1), message: MeshMessage::Soft(soft) });
         }
         for held in words.list("sessions") {
-            let (number, who) = held.split_once(':').unwrap_or_else(|| panic!("{held:?} is not a session"));
-            self.given_session(session(number), &member(who), leader);
+            let (number, member_text) =
+                held.split_once(':').unwrap_or_else(|| panic!("{held:?} is not a session"));
+            self.given_session(session(number), &member(member_text), leader);
         }
-        self.pass_until(Instant::START + Duration::from_millis(200));
+        self.advance_to(Instant::START + Duration::from_millis(200));
         let registry = self.core.registry();
         let leads = if leader == SeedId(0) { "leads" } else { "follows s1" };
         let applied = registry.applied();
@@ -204,16 +206,16 @@ impl Player {
     fn given_session(&mut self, session: SessionId, member: &coterie_common::Member, leader: SeedId) {
         let id = member.id;
         if member.wire == Wire::Native {
-            self.greet(session);
+            self.send_handshake(session);
         }
         let message = match member.wire {
             Wire::Native => {
-                SessionMessage::Open { member: id, life: member.life, epoch: self.core.registry().epoch() }
+                SessionMessage::Open { member: id, run_id: member.life, epoch: self.core.registry().epoch() }
             }
             Wire::Json => SessionMessage::Register(Candidate {
                 wire: Wire::Json,
                 tags: member.tags.clone(),
-                ..Candidate::new(id.address, Life::NONE)
+                ..Candidate::new(id.address, RunId::NONE)
             }),
         };
         let effects = self.core.step(
@@ -230,36 +232,36 @@ impl Player {
             }
         }
         if member.wire == Wire::Native {
-            self.talking.insert(session);
+            self.live_sessions.insert(session);
         }
     }
 
     /// Sends this cluster's ID on a session, and discards the effects.
-    fn greet(&mut self, session: SessionId) {
-        let greeting = Message::Session(SessionMessage::Cluster(Some(ClusterId([0xab; 16]))));
-        self.core.step(self.now, Input::Session { session, wire: Wire::Native, message: greeting });
+    fn send_handshake(&mut self, session: SessionId) {
+        let handshake = Message::Session(SessionMessage::Cluster(Some(ClusterId([0xab; 16]))));
+        self.core.step(self.now, Input::Session { session, wire: Wire::Native, message: handshake });
     }
 
     fn join(&self, candidate: Candidate, replaces: Incarnation) -> Entry {
         let subject = Subject::admission(&candidate, replaces);
-        let votes = [0, 1].map(|seed| vote(seed, ELSEWHERE, &subject, Finding::Alive)).into();
-        Entry::new(Body::Join { ballot: ELSEWHERE, candidate, replaces, votes })
+        let votes = [0, 1].map(|seed| vote(seed, FOREIGN_BALLOT, &subject, Finding::Alive)).into();
+        Entry::new(Body::Join { ballot: FOREIGN_BALLOT, candidate, replaces, votes })
     }
 
     /// Advances the clock to `end`. Wakes the core at each of its deadlines and delivers the keepalives.
-    fn pass_until(&mut self, end: Instant) -> Vec<String> {
+    fn advance_to(&mut self, end: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         let mut wakes = 0;
         loop {
             let wake = self.core.next_deadline().max(self.now);
-            let say = self.said + SAID_EVERY;
-            if wake.min(say) > end {
+            let keepalive_at = self.last_keepalive + KEEPALIVE_INTERVAL;
+            if wake.min(keepalive_at) > end {
                 break;
             }
-            let inputs = if say <= wake {
-                self.now = say;
-                self.said = say;
-                self.signs_of_life()
+            let inputs = if keepalive_at <= wake {
+                self.now = keepalive_at;
+                self.last_keepalive = keepalive_at;
+                self.keepalives()
             } else {
                 self.now = wake;
                 vec![Input::Wake]
@@ -284,13 +286,13 @@ impl Player {
     fn show(&mut self, effect: &Effect) -> String {
         match effect {
             Effect::Send { to, message } => format!("send {} {}", to.0, show_message(message)),
-            Effect::Promise { to, lease } => format!("promise {} {}", to.0, show_lease(lease)),
+            Effect::Grant { to, lease } => format!("promise {} {}", to.0, show_lease(lease)),
             Effect::Push { to, message } => {
                 let to: Vec<String> = to.iter().map(|s| s.0.to_string()).collect();
                 format!("push {} {}", to.join(","), show_message(message))
             }
             Effect::Close { session, reason } => {
-                self.talking.remove(session);
+                self.live_sessions.remove(session);
                 format!("close {} {reason}", session.0)
             }
             Effect::ToSeed { to, message } => {
@@ -303,11 +305,11 @@ impl Player {
             }
             Effect::Probe(order) => {
                 let address = order.address;
-                let life = order.life;
+                let run_id = order.run_id;
                 let wire = show_wire(order.wire);
                 format!(
-                    "probe {address}/{life} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
-                    order.patience, order.open_within, order.round_trip, order.effort
+                    "probe {address}/{run_id} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
+                    order.timeout, order.connect_timeout, order.round_trip, order.effort
                 )
             }
             Effect::Seeds { seeds, gone } => {
@@ -319,8 +321,8 @@ impl Player {
             Effect::Reply { request, answer } => format!("reply {request} {}", show_answer(answer)),
             Effect::Log(line) => format!("log {}", line.body()),
             Effect::Warn(text) => format!("warn {text}"),
-            Effect::PassOver(term) => format!("pass over the leader of term {term}"),
-            Effect::Stand(term) => format!("stand for election after term {term}"),
+            Effect::IgnoreLeader(term) => format!("pass over the leader of term {term}"),
+            Effect::StartElection(term) => format!("stand for election after term {term}"),
         }
     }
 
@@ -338,16 +340,17 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
     // `by=6001` names the current member at that address.
     let by = words.key("by").map(address);
     let by = by.map_or(id("6999#0"), |address| {
-        let nobody = MemberId { address, incarnation: Incarnation::NONE };
-        registry.at(address).map_or(nobody, |member| member.id)
+        let non_member = MemberId { address, incarnation: Incarnation::NONE };
+        registry.at(address).map_or(non_member, |member| member.id)
     });
     match words.at(0) {
         "register" => ForwardedRequest::Register(candidate(words.from(1))),
-        "leave" | "update" => ForwardedRequest::Own(heard::own_request(words)),
+        "leave" | "update" => ForwardedRequest::Own(input::own_request(words)),
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
-        "seeds" => {
-            ForwardedRequest::Seeds { change: seed_change(words.from(1)), seat: words.key("seat").map(seed) }
-        }
+        "seeds" => ForwardedRequest::Seeds {
+            change: seed_change(words.from(1)),
+            seed_id: words.key("seat").map(seed),
+        },
         other => panic!("unknown request {other:?}"),
     }
 }
@@ -358,7 +361,7 @@ fn answer(words: Words<'_>) -> Answer {
             Answer::Admitted { incarnation: Incarnation(number(words.at(1))), index: number(words.at(1)) }
         }
         "recorded" => Answer::Recorded { index: number(words.at(1)) },
-        "refused" => Answer::Refused(parse_rejection(words.from(1))),
+        "refused" => Answer::Rejected(parse_rejection(words.from(1))),
         other => panic!("unknown answer {other:?}"),
     }
 }
@@ -374,28 +377,28 @@ impl script::Player for Player {
         let first = words.at(0);
         let is_seed = first.strip_prefix('s').is_some_and(|n| n.parse::<u64>().is_ok());
         let input = match first {
-            _ if is_seed => self.on_seed(seed(first), words.from(1)),
+            _ if is_seed => self.parse_seed_command(seed(first), words.from(1)),
             _ if first.parse::<u64>().is_ok() => {
                 let id = session(first);
                 match words.at(1) {
-                    "cluster" => drop(self.greeted.insert(id)),
-                    "open" if self.greeted.insert(id) => self.greet(id),
+                    "cluster" => drop(self.handshaken.insert(id)),
+                    "open" if self.handshaken.insert(id) => self.send_handshake(id),
                     _ => {}
                 }
-                self.on_session(id, words.from(1))
+                self.parse_session_command(id, words.from(1))
             }
             "given" => return self.given(words),
-            "seed" => return self.begin_anew(words),
-            "stopped" => return self.stand_still(words),
+            "seed" => return self.start_empty(words),
+            "stopped" => return self.stall(words),
             "wake" => Input::Wake,
-            "at" => return self.pass_until(Instant::START + duration(words.at(1))),
-            "wait" => return self.pass_until(self.core.next_deadline()),
+            "at" => return self.advance_to(Instant::START + duration(words.at(1))),
+            "wait" => return self.advance_to(self.core.next_deadline()),
             "hush" if words.at(1).starts_with('s') => {
-                self.living.remove(&seed(words.at(1)));
+                self.live_seeds.remove(&seed(words.at(1)));
                 return Vec::new();
             }
             "hush" => {
-                self.talking.remove(&session(words.at(1)));
+                self.live_sessions.remove(&session(words.at(1)));
                 return Vec::new();
             }
             "leader" => {
@@ -411,13 +414,13 @@ impl script::Player for Player {
                 for Commit { index, payload } in self.commits(words.from(1)) {
                     match payload {
                         Payload::Entry(entry) => drop(registry.apply(index, &entry)),
-                        Payload::Seeds(sets) => registry.set_seeds(index, sets),
+                        Payload::Seeds(sets) => registry.set_voter_sets(index, sets),
                         Payload::Blank => registry.skip(index),
                     }
                 }
                 Input::Restored(Box::new(registry))
             }
-            "forms" => Input::Forms(heard::founding(words)),
+            "forms" => Input::Bootstrap(input::parse_bootstrap(words)),
             "fail" => Input::ProposalFailed(self.proposed(words.at(1)).clone()),
             "lose" => Input::ProposalLost(self.proposed(words.at(1)).clone()),
             "voters-unchanged" => Input::VotersUnchanged,
@@ -440,7 +443,7 @@ impl script::Player for Player {
 
 /// Checks the harness itself, because the scripts prove nothing if it drops effects.
 #[test]
-fn the_player_shows_what_the_core_does() {
+fn player_reports_core_effects() {
     let mut player = Player::new();
     player.play("given leader members=6001#3 sessions=1:6001#3");
     assert_eq!(player.play("1 ping 4"), ["send 1 leads true", "send 1 pong 4 ready=true"]);

@@ -1,10 +1,10 @@
 //! Formats each effect of the seed as one line of a script.
 
 use coterie_common::message::{
-    Answer, Candidate, ForwardedRequest, Lease, Means, MeshMessage, Registration, Seat, SeedChange,
-    SessionMessage, Vote,
+    Answer, Candidate, ForwardedRequest, Lease, MeshMessage, ProbeCapacity, Registration, SeedChange,
+    SeedRecord, SessionMessage, Vote,
 };
-use coterie_common::{Address, MemberId, Message, Refusal, Wire};
+use coterie_common::{Address, MemberId, Message, Rejection, Wire};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::{Body, DeathRecord};
 
@@ -29,8 +29,8 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::Registered(Registration::Admitted { incarnation, roster }) => {
             format!("admitted {incarnation} {}", show_roster(roster))
         }
-        SessionMessage::Registered(Registration::Refused(refusal)) => {
-            format!("refused {}", show_refusal(refusal))
+        SessionMessage::Registered(Registration::Rejected(rejection)) => {
+            format!("refused {}", show_rejection(rejection))
         }
         SessionMessage::List(roster) => format!("list {}", show_roster(roster)),
         SessionMessage::Changes { previous, epoch, changes } => {
@@ -41,67 +41,75 @@ fn show_session(message: &SessionMessage) -> String {
             let ended: Vec<String> = ended.iter().map(|e| format!(" {}", show_ended(e))).collect();
             format!("whole {}{}", show_roster(roster), ended.concat())
         }
-        SessionMessage::Rejected { dead, refusal } => format!("rejected {dead} {}", show_refusal(refusal)),
+        SessionMessage::Rejected { dead, rejection } => {
+            format!("rejected {dead} {}", show_rejection(rejection))
+        }
         SessionMessage::Dial(address) => format!("dial {address}"),
-        SessionMessage::Say { content, via } => {
+        SessionMessage::Broadcast { content, via } => {
             format!("say via={via} {:?}", String::from_utf8_lossy(content))
         }
-        SessionMessage::Said(said) => format!("said {said:?}"),
+        SessionMessage::BroadcastResult(result) => format!("said {result:?}"),
         SessionMessage::Status(status) => {
             let leader = status.leader.as_deref().unwrap_or("nobody");
             let term = status.term;
             let applied = status.applied;
             let epoch = status.epoch;
-            let as_of = status.as_of.map(|age| format!(" as-of={age:?}")).unwrap_or_default();
-            let troubles =
-                status.troubles.iter().map(|(what, lasts)| format!(" trouble={what:?} for {lasts:?}"));
+            let as_of = status.stale_for.map(|age| format!(" as-of={age:?}")).unwrap_or_default();
+            let warnings = status
+                .warnings
+                .iter()
+                .map(|(warning, duration)| format!(" trouble={warning:?} for {duration:?}"));
             format!(
                 "status leader={leader} term={term} applied={applied} epoch={epoch} members={} sessions={}{as_of}{}",
                 status.members,
                 status.sessions,
-                troubles.collect::<String>()
+                warnings.collect::<String>()
             )
         }
         SessionMessage::Seeds { since, seeds, .. } => format!("seeds {} since={since}", seeds.join(",")),
         SessionMessage::Past(past) => {
             let epochs = past.iter().map(|past| {
-                let ended = past.ended.iter().map(|(life, tags)| format!(" {}{tags:?}", show_ended(life)));
+                let ended =
+                    past.ended.iter().map(|(tombstone, tags)| format!(" {}{tags:?}", show_ended(tombstone)));
                 format!(" {}{}", past.epoch, ended.collect::<String>())
             });
             format!("past{}", epochs.collect::<String>())
         }
         SessionMessage::Progress(members) => {
-            let members = members.iter().map(|m| format!(" {}@{} unwell={}", m.address, m.epoch, m.unwell));
+            let members =
+                members.iter().map(|m| format!(" {}@{} unwell={}", m.address, m.epoch, m.health_score));
             format!("progress{}", members.collect::<String>())
         }
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
-        SessionMessage::SeedsChanged(Err(refusal)) => format!("seeds-not-changed {}", show_refusal(refusal)),
+        SessionMessage::SeedsChanged(Err(rejection)) => {
+            format!("seeds-not-changed {}", show_rejection(rejection))
+        }
         other => panic!("a seed must not send {other:?}"),
     }
 }
 
 pub(super) fn show_lease(lease: &Lease) -> String {
-    let Lease { nonce, time, promised, by, voters } = lease;
-    let promised = promised.map_or("nobody".to_owned(), |incarnation| format!("#{incarnation}"));
+    let Lease { nonce, time, granted: grantee, by, voters } = lease;
+    let grantee = grantee.map_or("nobody".to_owned(), |incarnation| format!("#{incarnation}"));
     let voters: Vec<String> = voters.iter().map(show_ids).collect();
-    format!("lease {time:?} for {nonce} to {promised} by s{by} of {}", voters.join("|"))
+    format!("lease {time:?} for {nonce} to {grantee} by s{by} of {}", voters.join("|"))
 }
 
-fn show_refusal(refusal: &Refusal) -> String {
-    let retry = if refusal.why.may_retry() { "" } else { " (for good)" };
-    format!("{refusal}{retry}")
+fn show_rejection(rejection: &Rejection) -> String {
+    let retry = if rejection.reason.may_retry() { "" } else { " (for good)" };
+    format!("{rejection}{retry}")
 }
 
 fn show_candidate(candidate: &Candidate) -> String {
     let wire = if candidate.wire == Wire::Json { " json" } else { "" };
-    format!("{} life={}{wire}", candidate.address, candidate.life)
+    format!("{} life={}{wire}", candidate.address, candidate.run_id)
 }
 
 fn show_forwarded(forwarded: &ForwardedRequest) -> String {
     match forwarded {
         ForwardedRequest::Register(candidate) => format!("register {}", show_candidate(candidate)),
         ForwardedRequest::Revoke(revocation) => format!("revoke {:?}", revocation.revoked),
-        ForwardedRequest::Own(request) => show_own_request(&request.wish),
+        ForwardedRequest::Own(request) => show_own_request(&request.action),
         ForwardedRequest::Report { report, reporter } => format!("{} by={reporter}", show_report(report)),
         ForwardedRequest::Seeds { change: SeedChange::Add { address, .. }, .. } => {
             format!("seed-add {address}")
@@ -119,7 +127,7 @@ pub(super) fn show_answer(answer: &Answer) -> String {
     match answer {
         Answer::Admitted { incarnation, index } => format!("admitted {incarnation} at {index}"),
         Answer::Recorded { index } => format!("recorded {index}"),
-        Answer::Refused(refusal) => format!("refused {}", show_refusal(refusal)),
+        Answer::Rejected(rejection) => format!("refused {}", show_rejection(rejection)),
     }
 }
 
@@ -130,15 +138,15 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         }
         MeshMessage::Reply { number, answer } => format!("reply {number} {}", show_answer(answer)),
         MeshMessage::RegisterProposal(p) => {
-            let who = show_candidate(&p.candidate);
-            format!("proposes register {} {who} replaces={} commit={}", p.ballot, p.replaces, p.commit)
+            let joiner = show_candidate(&p.candidate);
+            format!("proposes register {} {joiner} replaces={} commit={}", p.ballot, p.replaces, p.commit)
         }
         MeshMessage::DeathProposal(p) => {
             format!("proposes death {} {} commit={} {}", p.ballot, p.dead, p.commit, p.cause)
         }
         MeshMessage::Vote(reply) => {
-            let vote = match &reply.refusal {
-                Some(refusal) => format!("no {refusal}"),
+            let vote = match &reply.rejection {
+                Some(rejection) => format!("no {rejection}"),
                 None => format!("yes {}", reply.vote.finding),
             };
             format!("votes {} {vote} age={}", reply.vote.ballot, reply.age_ms)
@@ -149,17 +157,18 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
             let links: Vec<String> =
                 soft.links.iter().map(|(from, to)| format!("{}:[{}]", from.address, all(&to.to))).collect();
             let whole = if soft.whole { "whole " } else { "" };
-            let cut_off = |means: Means| if means.is_cut_off { " cut-off" } else { "" };
-            let means = soft.means.map(|means| format!(" probes={}{}", means.probes, cut_off(means)));
+            let cut_off = |capacity: ProbeCapacity| if capacity.is_cut_off { " cut-off" } else { "" };
+            let capacity =
+                soft.capacity.map(|capacity| format!(" probes={}{}", capacity.probes, cut_off(capacity)));
             let held = ids(&soft.held);
             let lost = ids(&soft.lost);
             format!(
                 "soft {whole}held={held} lost={lost} links={}{}",
                 links.join(","),
-                means.unwrap_or_default()
+                capacity.unwrap_or_default()
             )
         }
-        MeshMessage::Mend { member, dials } => format!("mend {member} dial {dials}"),
+        MeshMessage::Repair { member, target: dials } => format!("mend {member} dial {dials}"),
         MeshMessage::VotePending { member, number } => format!("vote-pending {member} {number}"),
         MeshMessage::NoVotePending { member, number, term } => {
             format!("no-vote-pending {member} {number} term={term}")
@@ -177,8 +186,9 @@ fn show_votes(votes: &[Vote]) -> String {
 
 pub(super) fn show_entry(entry: &Entry) -> String {
     match &entry.body {
-        Body::Found { seeds, .. } => {
-            let directory_id = |r: &Seat| r.directory_id.map_or("unknown".to_owned(), |b| b.to_string());
+        Body::Bootstrap { seeds, .. } => {
+            let directory_id =
+                |r: &SeedRecord| r.directory_id.map_or("unknown".to_owned(), |b| b.to_string());
             let seeds: Vec<String> =
                 seeds.iter().map(|(id, record)| format!("s{id}:{}", directory_id(record))).collect();
             format!("found directories={}", seeds.join(","))
@@ -195,8 +205,8 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 show_votes(votes)
             )
         }
-        Body::Own(request) => show_own_request(&request.wish),
-        Body::SeedKey { .. } | Body::Close(_) | Body::Revoke(_) | Body::Lease(_) => entry.to_string(),
+        Body::Own(request) => show_own_request(&request.action),
+        Body::SeedKey { .. } | Body::Secure(_) | Body::Revoke(_) | Body::Lease(_) => entry.to_string(),
         Body::Deaths(verdicts) => {
             let one = |v: &DeathRecord| {
                 let jurors =

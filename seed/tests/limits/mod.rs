@@ -1,6 +1,6 @@
 //! Tests of the seed's limits. Input beyond a limit is rejected with that limit's value, and affects nothing else.
 
-mod breaks;
+mod mass_failure;
 mod one_down;
 mod probes;
 mod sessions;
@@ -13,12 +13,12 @@ use coterie_common::limits::{
     VIA_BYTES_MAX,
 };
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, ClusterId, DeathReport, OwnRequest, OwnWish, Seat, SeedChange,
-    SeedId, SessionMessage, Subject, Vote,
+    Answer, BallotId, Candidate, Cause, ClusterId, DeathReport, OwnAction, OwnRequest, SeedChange, SeedId,
+    SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Address, Epoch, Finding, HostEvidence, Incarnation, Instant, Life, MemberId, Message, Patience,
-    ProbeTarget, SecretKey, Tags, Timestamp, Why, Wire,
+    Address, Epoch, Finding, HostEvidence, Incarnation, Instant, MemberId, Message, ProbeTarget,
+    RejectReason, RunId, SecretKey, Tags, Timeouts, Timestamp, Wire,
 };
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -29,33 +29,37 @@ fn address(number: usize) -> Address {
 }
 
 fn leave(member: MemberId) -> OwnRequest {
-    OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnWish::Leave(member))
+    OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))
 }
 
 fn candidate(number: usize, tag_bytes: usize) -> Candidate {
     let tags: Tags =
         if tag_bytes > 0 { [("t".to_owned(), "x".repeat(tag_bytes - 3))].into() } else { Tags::new() };
-    Candidate { tags, ..Candidate::new(address(number), Life(1)) }
+    Candidate { tags, ..Candidate::new(address(number), RunId(1)) }
 }
 
 /// Returns the registry of a cluster of `seeds` seeds, of which only the first votes.
-fn founded(seeds: u64) -> Registry {
+fn bootstrapped(seeds: u64) -> Registry {
     let mut registry = Registry::default();
-    registry.set_seeds(0, vec![[SeedId(0)].into()]);
+    registry.set_voter_sets(0, vec![[SeedId(0)].into()]);
     let record = |id: u64| {
         (
             SeedId(id),
-            Seat { address: format!("10.255.0.{}:5011", id + 1), directory_id: Some(id + 1), key: None },
+            SeedRecord {
+                address: format!("10.255.0.{}:5011", id + 1),
+                directory_id: Some(id + 1),
+                key: None,
+            },
         )
     };
-    let found = Body::Found { cluster: ClusterId([1; 16]), seeds: (0..seeds).map(record).collect() };
-    registry.apply(1, &Entry::new(found));
+    let bootstrap = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..seeds).map(record).collect() };
+    registry.apply(1, &Entry::new(bootstrap));
     registry
 }
 
 /// Returns the registry of a one-seed cluster with `members` members, each with `tag_bytes` bytes of tags.
 fn registry(members: usize, tag_bytes: usize) -> Registry {
-    let mut registry = founded(1);
+    let mut registry = bootstrapped(1);
     for number in 0..members {
         registry.apply(number as u64 + 2, &Entry::new(admission(number, tag_bytes)));
     }
@@ -77,10 +81,10 @@ fn admission(number: usize, tag_bytes: usize) -> Body {
 
 /// Returns the only seed of a cluster, as its leader.
 fn leader(registry: Registry) -> Seed {
-    leader_with(registry, Patience::default())
+    leader_with(registry, Timeouts::default())
 }
 
-fn leader_with(registry: Registry, patience: Patience) -> Seed {
+fn leader_with(registry: Registry, timeouts: Timeouts) -> Seed {
     let config = Config {
         id: SeedId(0),
         address: "10.255.0.1:5011".parse().unwrap(),
@@ -88,7 +92,7 @@ fn leader_with(registry: Registry, patience: Patience) -> Seed {
         directory_id: 1,
         cluster: None,
         requests_from: 0,
-        patience,
+        patience: timeouts,
         lease: Duration::ZERO,
         printed: 0,
         started: Timestamp::default(),
@@ -108,20 +112,20 @@ fn register(seed: &mut Seed, request: u64, candidate: Candidate) -> Option<Answe
 }
 
 fn assert_limit(answer: Option<Answer>, named: usize) {
-    let Some(Answer::Refused(refusal)) = answer else { panic!("not rejected: {answer:?}") };
-    assert_eq!(refusal.why, Why::Limit);
-    assert!(refusal.detail.contains(&named.to_string()), "{refusal}");
+    let Some(Answer::Rejected(rejection)) = answer else { panic!("not rejected: {answer:?}") };
+    assert_eq!(rejection.reason, RejectReason::Limit);
+    assert!(rejection.detail.contains(&named.to_string()), "{rejection}");
 }
 
 #[test]
-fn one_ballot_too_many_is_refused_and_those_under_way_go_on() {
+fn ballot_over_limit_is_rejected() {
     let mut seed = leader(registry(0, 0));
     for number in 0..BALLOTS_MAX.get() {
         assert_eq!(register(&mut seed, number as u64, candidate(number, 0)), None);
     }
     assert_limit(register(&mut seed, 9_999, candidate(BALLOTS_MAX.get(), 0)), BALLOTS_MAX.get());
     let probed = Input::Probed {
-        target: ProbeTarget { address: address(0), life: Life(1) },
+        target: ProbeTarget { address: address(0), run_id: RunId(1) },
         finding: Finding::Alive,
         host: HostEvidence::Unknown,
     };
@@ -133,15 +137,15 @@ fn one_ballot_too_many_is_refused_and_those_under_way_go_on() {
 }
 
 #[test]
-fn a_full_cluster_takes_no_new_member_but_a_new_life_of_an_old_one() {
+fn full_cluster_accepts_only_replacements() {
     let mut seed = leader(registry(MEMBERS_MAX, 0));
     assert_limit(register(&mut seed, 1, candidate(MEMBERS_MAX, 0)), MEMBERS_MAX);
-    let again = Candidate { life: Life(2), ..candidate(0, 0) };
+    let again = Candidate { run_id: RunId(2), ..candidate(0, 0) };
     assert_eq!(register(&mut seed, 2, again), None, "the replacement is being probed");
 }
 
 #[test]
-fn tags_are_limited_for_one_and_for_all() {
+fn tags_are_limited_per_member_and_total() {
     let mut seed = leader(registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX - 2));
     assert_limit(register(&mut seed, 1, candidate(5_000, TAG_BYTES_MAX + 1)), TAG_BYTES_MAX);
     assert_limit(register(&mut seed, 2, candidate(5_001, 200)), ALL_TAGS_BYTES_MAX);
@@ -153,7 +157,7 @@ fn member(number: usize) -> MemberId {
 }
 
 /// Returns an undecided report, without votes, of a broken connection to member `number`.
-fn broken(number: usize) -> DeathReport {
+fn broken_link_report(number: usize) -> DeathReport {
     DeathReport {
         dead: member(number),
         suspected: None,
@@ -167,13 +171,13 @@ fn broken(number: usize) -> DeathReport {
 /// Opens a session for `reporter` and reports the members in `dead`. Returns the probes that the seed starts.
 fn report(seed: &mut Seed, session: u64, reporter: usize, dead: std::ops::Range<usize>) -> Vec<ProbeTarget> {
     let epoch = seed.registry().epoch();
-    let mut said = vec![
+    let mut messages = vec![
         SessionMessage::Cluster(Some(ClusterId([1; 16]))),
-        SessionMessage::Open { member: member(reporter), life: Life(1), epoch },
+        SessionMessage::Open { member: member(reporter), run_id: RunId(1), epoch },
     ];
-    said.extend(dead.map(|number| SessionMessage::Report(broken(number))));
+    messages.extend(dead.map(|number| SessionMessage::Report(broken_link_report(number))));
     let mut probed = Vec::new();
-    for message in said {
+    for message in messages {
         let session = SessionId(session);
         let wire = Wire::Native;
         let input = Input::Session { session, wire, message: Message::Session(message) };
@@ -187,7 +191,7 @@ fn report(seed: &mut Seed, session: u64, reporter: usize, dead: std::ops::Range<
 }
 
 #[test]
-fn many_deaths_are_shared_out_among_entries_that_fit_a_frame() {
+fn many_deaths_split_across_entries() {
     let count = DEATHS_PER_ENTRY_MAX + 44;
     let mut seed = leader(registry(count + 2, 0));
     let mut targets = report(&mut seed, 1, count, 0..200);
@@ -214,13 +218,13 @@ fn many_deaths_are_shared_out_among_entries_that_fit_a_frame() {
 /// The first death after an idle period is proposed at once. With a short failure timeout, evidence expires sooner, so
 /// later deaths wait less for each other.
 #[test]
-fn deaths_that_are_found_one_after_the_other_share_entries_in_a_large_cluster() {
-    let usual = Patience::default();
-    let low = Patience::new(Duration::from_millis(50));
-    for (members, patience, expected) in
+fn large_cluster_batches_consecutive_deaths() {
+    let usual = Timeouts::default();
+    let low = Timeouts::new(Duration::from_millis(50));
+    for (members, timeouts, expected) in
         [(400, usual, vec![1, 9]), (2_000, low, vec![1, 7, 2]), (40, usual, vec![1; 10])]
     {
-        let mut seed = leader_with(registry(members, 0), patience);
+        let mut seed = leader_with(registry(members, 0), timeouts);
         let mut sizes = Vec::new();
         let mut now = Instant::START + Duration::from_secs(1);
         seed.step(now, Input::Wake);
@@ -278,7 +282,7 @@ fn apply(seed: &mut Seed, now: Instant, body: Body) -> Vec<usize> {
 /// The leader opens at most `BALLOTS_MAX` ballots on absent members, and the rest wait until some end. It proposes only
 /// as many at a time as half of a seed's probe capacity, which is a twentieth of the members.
 #[test]
-fn no_more_absences_are_voted_on_at_a_time_than_there_may_be_ballots_and_probes() {
+fn absence_ballots_respect_ballot_and_probe_limits() {
     let mut seed = leader(registry(BALLOTS_MAX.get() + 2, 0));
     let mut probes = 0;
     let mut now = Instant::START;
@@ -293,32 +297,32 @@ fn no_more_absences_are_voted_on_at_a_time_than_there_may_be_ballots_and_probes(
 }
 
 #[test]
-fn one_seed_too_many_is_refused() {
+fn seed_over_limit_is_rejected() {
     let add =
         || SessionMessage::ChangeSeeds(SeedChange::Add { address: "10.255.1.1:5011".to_owned(), key: None });
-    let refusal = |seeds: usize| {
-        let mut seed = leader(founded(seeds as u64));
-        let effects = say(&mut seed, Wire::Native, add());
+    let rejection = |seeds: usize| {
+        let mut seed = leader(bootstrapped(seeds as u64));
+        let effects = send(&mut seed, Wire::Native, add());
         effects.into_iter().find_map(|effect| match effect {
             Effect::Send {
-                message: Message::Session(SessionMessage::SeedsChanged(Err(refusal))), ..
-            } => Some(refusal),
+                message: Message::Session(SessionMessage::SeedsChanged(Err(rejection))), ..
+            } => Some(rejection),
             _ => None,
         })
     };
-    assert_eq!(refusal(SEEDS_MAX - 1), None);
-    assert_limit(refusal(SEEDS_MAX).map(Answer::Refused), SEEDS_MAX);
+    assert_eq!(rejection(SEEDS_MAX - 1), None);
+    assert_limit(rejection(SEEDS_MAX).map(Answer::Rejected), SEEDS_MAX);
 }
 
-fn say(seed: &mut Seed, wire: Wire, message: SessionMessage) -> Vec<Effect> {
+fn send(seed: &mut Seed, wire: Wire, message: SessionMessage) -> Vec<Effect> {
     let session = SessionId(1);
     seed.step(Instant::START, Input::Session { session, wire, message: Message::Session(message) })
 }
 
 #[test]
-fn a_json_program_is_given_so_many_members_and_no_more() {
+fn json_member_list_is_capped() {
     let mut seed = leader(registry(JSON_PEER_LIST_MAX + 7, 0));
-    let effects = say(&mut seed, Wire::Json, SessionMessage::ListRequest { asker: None });
+    let effects = send(&mut seed, Wire::Json, SessionMessage::ListRequest { requester: None });
     let lists: Vec<usize> = effects
         .iter()
         .filter_map(|effect| match effect {
@@ -332,44 +336,47 @@ fn a_json_program_is_given_so_many_members_and_no_more() {
 }
 
 #[test]
-fn hints_that_come_too_often_are_dropped_and_counted() {
+fn excess_hints_are_dropped_and_counted() {
     let mut seed = leader(registry(2, 0));
     let member =
         |number: usize| MemberId { address: address(number), incarnation: Incarnation(number as u64 + 2) };
-    let open = SessionMessage::Open { member: member(0), life: Life(1), epoch: Epoch(3) };
-    say(&mut seed, Wire::Native, SessionMessage::Cluster(Some(ClusterId([1; 16]))));
-    say(&mut seed, Wire::Native, open);
+    let open = SessionMessage::Open { member: member(0), run_id: RunId(1), epoch: Epoch(3) };
+    send(&mut seed, Wire::Native, SessionMessage::Cluster(Some(ClusterId([1; 16]))));
+    send(&mut seed, Wire::Native, open);
     let hint = SessionMessage::Hint { suspect: member(1), cause: Cause::PingsMissed };
     for _ in 0..=HINTS_PER_SECOND.get() {
-        say(&mut seed, Wire::Native, hint.clone());
+        send(&mut seed, Wire::Native, hint.clone());
     }
     assert_eq!(seed.counters().get("hints_dropped"), Some(&1));
 }
 
 #[test]
-fn reports_and_reads_that_come_too_often_are_not_taken() {
+fn session_requests_are_rate_limited() {
     let mut seed = leader(registry(2, 0));
     let id =
         |number: usize| MemberId { address: address(number), incarnation: Incarnation(number as u64 + 2) };
-    let open = SessionMessage::Open { member: id(0), life: Life(1), epoch: Epoch(3) };
-    say(&mut seed, Wire::Native, SessionMessage::Cluster(Some(ClusterId([1; 16]))));
-    say(&mut seed, Wire::Native, open);
+    let open = SessionMessage::Open { member: id(0), run_id: RunId(1), epoch: Epoch(3) };
+    send(&mut seed, Wire::Native, SessionMessage::Cluster(Some(ClusterId([1; 16]))));
+    send(&mut seed, Wire::Native, open);
     for _ in 0..=REQUESTS_PER_SECOND.get() {
-        say(&mut seed, Wire::Native, SessionMessage::Own(leave(id(1))));
+        send(&mut seed, Wire::Native, SessionMessage::Own(leave(id(1))));
     }
     assert_eq!(seed.counters().get("requests_dropped"), Some(&1));
-    let words = SessionMessage::Say { content: "hello".into(), via: "test".to_owned() };
-    let effects = say(&mut seed, Wire::Native, words);
-    let refused = |effect: &Effect| {
-        matches!(effect, Effect::Send { message: Message::Session(SessionMessage::Said(Err(_))), .. })
+    let broadcast = SessionMessage::Broadcast { content: "hello".into(), via: "test".to_owned() };
+    let effects = send(&mut seed, Wire::Native, broadcast);
+    let is_rejection = |effect: &Effect| {
+        matches!(
+            effect,
+            Effect::Send { message: Message::Session(SessionMessage::BroadcastResult(Err(_))), .. }
+        )
     };
-    assert!(effects.iter().all(refused) && effects.len() == 1, "{effects:?}");
-    let effects = say(&mut seed, Wire::Native, SessionMessage::Observe { linearizable: true });
+    assert!(effects.iter().all(is_rejection) && effects.len() == 1, "{effects:?}");
+    let effects = send(&mut seed, Wire::Native, SessionMessage::Observe { linearizable: true });
     assert!(matches!(&effects[..], [Effect::Close { .. }]), "{effects:?}");
 }
 
 #[test]
-fn so_many_requests_wait_for_a_leader_and_no_more() {
+fn requests_waiting_for_leader_are_limited() {
     let mut seed = leader(registry(0, 0));
     seed.step(Instant::START, Input::Leader { leader: None, term: 1 });
     for number in 0..FORWARDED_MAX.get() {
@@ -379,25 +386,25 @@ fn so_many_requests_wait_for_a_leader_and_no_more() {
 }
 
 #[test]
-fn an_observers_name_is_as_long_as_a_name_can_be() {
+fn oversized_observer_name_is_rejected() {
     let mut seed = leader(registry(1, 0));
-    let long = SessionMessage::Say { content: "hello".into(), via: "x".repeat(VIA_BYTES_MAX + 1) };
-    let effects = say(&mut seed, Wire::Native, long);
-    let refused = |e: &Effect| {
-        matches!(e, Effect::Send { message: Message::Session(SessionMessage::Said(Err(_))), .. })
+    let long = SessionMessage::Broadcast { content: "hello".into(), via: "x".repeat(VIA_BYTES_MAX + 1) };
+    let effects = send(&mut seed, Wire::Native, long);
+    let is_rejection = |e: &Effect| {
+        matches!(e, Effect::Send { message: Message::Session(SessionMessage::BroadcastResult(Err(_))), .. })
     };
-    assert!(effects.iter().any(refused), "{effects:?}");
+    assert!(effects.iter().any(is_rejection), "{effects:?}");
 }
 
 /// Each voter counts only the tags of admitted members, so concurrent joiners could exceed the limit together.
 #[test]
-fn joiners_that_come_together_have_no_more_tags_than_all_members_may() {
+fn concurrent_joiners_respect_total_tag_limit() {
     let mut seed = leader(registry(0, 0));
-    let most = ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX;
-    assert!(most < JOINERS_PROBED_MAX.get(), "all joiners are proposed at once");
-    for number in 0..most {
+    let max = ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX;
+    assert!(max < JOINERS_PROBED_MAX.get(), "all joiners are proposed at once");
+    for number in 0..max {
         assert_eq!(register(&mut seed, number as u64, candidate(number, TAG_BYTES_MAX)), None);
     }
-    assert_limit(register(&mut seed, 9_999, candidate(most, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
-    assert_eq!(register(&mut seed, 10_000, candidate(most, 0)), None, "a joiner without tags is accepted");
+    assert_limit(register(&mut seed, 9_999, candidate(max, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
+    assert_eq!(register(&mut seed, 10_000, candidate(max, 0)), None, "a joiner without tags is accepted");
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::message::{
-    BallotId, Cause, ClusterId, DeathReport, Seat, SeedId, SessionMessage, Subject, Vote,
+    BallotId, Cause, ClusterId, DeathReport, SeedId, SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Event, Finding, HostEvidence, Incarnation, Instant, Life, Message, Patience, Timestamp, Wire,
+    Event, Finding, HostEvidence, Incarnation, Instant, Message, RunId, Timeouts, Timestamp, Wire,
 };
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -17,11 +17,11 @@ use super::{candidate, member};
 const MEMBERS: usize = MEMBERS_MAX;
 
 /// Two of three seeds, of which the first leads, and their pending inputs.
-struct Two {
+struct TwoSeeds {
     seeds: [Seed; 2],
     /// For each seed, the number of sessions to which it pushed a death.
-    told: [usize; 2],
-    to_do: VecDeque<(usize, Input)>,
+    notified: [usize; 2],
+    pending: VecDeque<(usize, Input)>,
 }
 
 fn address(seed: u64) -> String {
@@ -31,10 +31,11 @@ fn address(seed: u64) -> String {
 /// Returns the registry of a three-seed cluster whose members were all admitted by the first two seeds.
 pub(super) fn registry(members: usize) -> Registry {
     let mut registry = Registry::default();
-    registry.set_seeds(0, vec![(0..3).map(SeedId).collect()]);
-    let record = |id| (SeedId(id), Seat { address: address(id), directory_id: Some(id + 1), key: None });
-    let found = Body::Found { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() };
-    registry.apply(1, &Entry::new(found));
+    registry.set_voter_sets(0, vec![(0..3).map(SeedId).collect()]);
+    let record =
+        |id| (SeedId(id), SeedRecord { address: address(id), directory_id: Some(id + 1), key: None });
+    let bootstrap = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() };
+    registry.apply(1, &Entry::new(bootstrap));
     for number in 0..members {
         let candidate = candidate(number, 0);
         let ballot = BallotId { term: 1, number: number as u64 };
@@ -58,7 +59,7 @@ pub(super) fn registry(members: usize) -> Registry {
     registry
 }
 
-impl Two {
+impl TwoSeeds {
     fn new(registry: &Registry) -> Self {
         let seed = |id: u64| {
             let config = Config {
@@ -68,7 +69,7 @@ impl Two {
                 directory_id: id + 1,
                 cluster: None,
                 requests_from: 0,
-                patience: Patience::default(),
+                patience: Timeouts::default(),
                 lease: std::time::Duration::ZERO,
                 printed: 0,
                 started: Timestamp::default(),
@@ -76,7 +77,7 @@ impl Two {
             };
             Seed::new(config, registry.clone(), [id as u8; 32])
         };
-        let mut two = Two { seeds: [seed(0), seed(1)], told: [0; 2], to_do: VecDeque::new() };
+        let mut two = TwoSeeds { seeds: [seed(0), seed(1)], notified: [0; 2], pending: VecDeque::new() };
         for (at, other) in [(0, 1), (1, 0)] {
             let up = Input::SeedUp {
                 seed: SeedId(other),
@@ -84,16 +85,16 @@ impl Two {
                 address: address(other),
                 key_changes: Vec::new(),
             };
-            two.give(at, up);
-            two.give(at, Input::Leader { leader: Some(SeedId(0)), term: 1 });
+            two.step(at, up);
+            two.step(at, Input::Leader { leader: Some(SeedId(0)), term: 1 });
         }
         two
     }
 
     /// Steps one seed with an input, and performs all resulting effects.
-    fn give(&mut self, at: usize, input: Input) {
-        self.to_do.push_back((at, input));
-        while let Some((at, input)) = self.to_do.pop_front() {
+    fn step(&mut self, at: usize, input: Input) {
+        self.pending.push_back((at, input));
+        while let Some((at, input)) = self.pending.pop_front() {
             for effect in self.seeds[at].step(Instant::START, input) {
                 self.perform(at, effect);
             }
@@ -103,44 +104,44 @@ impl Two {
     fn perform(&mut self, at: usize, effect: Effect) {
         match effect {
             Effect::ToSeed { to, message } if to != SeedId(2) => {
-                self.to_do.push_back((to.0 as usize, Input::Mesh { from: SeedId(at as u64), message }));
+                self.pending.push_back((to.0 as usize, Input::Mesh { from: SeedId(at as u64), message }));
             }
             Effect::Probe(order) => {
                 let finding = Finding::Refused;
                 let host = HostEvidence::Unknown;
-                self.to_do.push_back((at, Input::Probed { target: order.target(), finding, host }));
+                self.pending.push_back((at, Input::Probed { target: order.target(), finding, host }));
             }
             Effect::Propose(entry) => {
                 let index = self.seeds[at].registry().applied() + 1;
                 let commit = || vec![Commit { index, payload: Payload::Entry(entry.clone()) }];
-                self.to_do.extend([(0, Input::Committed(commit())), (1, Input::Committed(commit()))]);
+                self.pending.extend([(0, Input::Committed(commit())), (1, Input::Committed(commit()))]);
             }
             Effect::Push { to, message: Message::Session(SessionMessage::Changes { changes, .. }) } => {
                 assert!(matches!(changes[..], [ref change] if matches!(change.event, Event::Died(..))));
-                self.told[at] += to.len();
+                self.notified[at] += to.len();
             }
             _ => {}
         }
     }
 
-    fn say(&mut self, at: usize, session: usize, message: SessionMessage) {
+    fn send(&mut self, at: usize, session: usize, message: SessionMessage) {
         let session = SessionId(session as u64);
         let message = Message::Session(message);
-        self.give(at, Input::Session { session, wire: Wire::Native, message });
+        self.step(at, Input::Session { session, wire: Wire::Native, message });
     }
 }
 
 #[test]
-fn two_of_three_seeds_serve_as_many_members_as_there_may_be_and_tell_each_of_a_death() {
+fn two_seeds_push_death_to_full_cluster() {
     let registry = registry(MEMBERS);
-    let mut two = Two::new(&registry);
+    let mut two = TwoSeeds::new(&registry);
     for at in 0..2 {
         for number in 0..MEMBERS {
-            two.say(at, number, SessionMessage::Cluster(registry.cluster()));
+            two.send(at, number, SessionMessage::Cluster(registry.cluster()));
             let member = member(number);
-            let life = Life(1);
+            let run_id = RunId(1);
             let epoch = registry.epoch();
-            two.say(at, number, SessionMessage::Open { member, life, epoch });
+            two.send(at, number, SessionMessage::Open { member, run_id, epoch });
         }
     }
     let dead = member(MEMBERS - 1);
@@ -152,10 +153,10 @@ fn two_of_three_seeds_serve_as_many_members_as_there_may_be_and_tell_each_of_a_d
         votes: Vec::new(),
         undecided: true,
     };
-    two.say(1, 7, SessionMessage::Report(report));
-    for (seed, told) in two.seeds.iter().zip(two.told) {
+    two.send(1, 7, SessionMessage::Report(report));
+    for (seed, notified) in two.seeds.iter().zip(two.notified) {
         assert_eq!(seed.registry().members().len(), MEMBERS - 1);
-        assert_eq!(told, MEMBERS, "each session gets one push");
+        assert_eq!(notified, MEMBERS, "each session gets one push");
         seed.verify();
     }
 }

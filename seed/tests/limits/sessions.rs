@@ -12,7 +12,7 @@ use super::{NONE, admission, apply, leader, leave, member, pushes, registry, rep
 
 /// A removal is pushed at once, together with the joins that were waiting.
 #[test]
-fn joins_wait_for_each_other_where_there_are_many_sessions() {
+fn join_pushes_coalesce_with_many_sessions() {
     let members = 100;
     let mut seed = leader(registry(members, 0));
     let start = Instant::START + Duration::from_secs(1);
@@ -46,7 +46,7 @@ fn joins_wait_for_each_other_where_there_are_many_sessions() {
 
 /// A separate push would cost one packet per session, and each session gets a pong within seconds anyway.
 #[test]
-fn where_there_are_thousands_of_sessions_joins_go_with_the_answers_to_their_pings() {
+fn joins_piggyback_on_pongs_at_scale() {
     let members = 6_000;
     let mut seed = leader(registry(members, 0));
     let start = Instant::START + Duration::from_secs(1);
@@ -57,7 +57,7 @@ fn where_there_are_thousands_of_sessions_joins_go_with_the_answers_to_their_ping
     assert_eq!(apply(&mut seed, start, admission(members, 0)), NONE);
     let ping =
         || Input::Session { session: SessionId(9), wire: Wire::Native, message: Message::Ping { nonce: 1 } };
-    let told = |effects: Vec<Effect>| -> Vec<String> {
+    let describe = |effects: Vec<Effect>| -> Vec<String> {
         let of = |effect| match effect {
             Effect::Send { message: Message::Session(SessionMessage::PingEvery(time)), .. } => {
                 format!("ping every {time:?}")
@@ -71,15 +71,15 @@ fn where_there_are_thousands_of_sessions_joins_go_with_the_answers_to_their_ping
         };
         effects.into_iter().map(of).collect()
     };
-    assert_eq!(told(seed.step(start, ping())), ["leads", "ping every 3s", "1 changes", "pong"]);
-    assert_eq!(told(seed.step(start, ping())), ["pong"]);
+    assert_eq!(describe(seed.step(start, ping())), ["leads", "ping every 3s", "1 changes", "pong"]);
+    assert_eq!(describe(seed.step(start, ping())), ["pong"]);
     let left = apply(&mut seed, start, Body::Own(leave(member(3))));
     assert_eq!(left, [2, 1], "a leave is pushed at once, separately to the session that has the join");
     seed.verify();
 }
 
 #[test]
-fn who_missed_more_than_is_kept_is_sent_the_whole_view() {
+fn session_behind_history_gets_whole_view() {
     let mut seed = leader(registry(CHANGES_KEPT.get() + 2, 0));
     let session = SessionId(1);
     let mut ask = |epoch: u64| {
@@ -102,14 +102,14 @@ fn who_missed_more_than_is_kept_is_sent_the_whole_view() {
 /// A client can open a new session for each request, so a limit per session is not enough. A request for all changes
 /// since epoch 0 costs as much as a full list.
 #[test]
-fn strangers_are_told_of_so_many_members_in_a_second_and_members_of_all() {
+fn non_member_lists_share_rate_limit() {
     let mut seed = leader(registry(1_000, 0));
-    let asks = |seed: &mut Seed, session: u64, ms: u64| {
+    let is_answered = |seed: &mut Seed, session: u64, ms: u64| {
         let input = Input::Session {
             session: SessionId(session),
             wire: Wire::Native,
             message: Message::Session(match session % 2 {
-                0 => SessionMessage::ListRequest { asker: None },
+                0 => SessionMessage::ListRequest { requester: None },
                 _ => SessionMessage::ChangesSince(Epoch(0)),
             }),
         };
@@ -121,27 +121,27 @@ fn strangers_are_told_of_so_many_members_in_a_second_and_members_of_all() {
         );
         effects.iter().any(|effect| matches!(effect, Effect::Send { .. }))
     };
-    let most = u64::from(MEMBERS_TOLD) / 1_000;
-    assert!((0..most).all(|session| asks(&mut seed, session, 0)));
+    let max = u64::from(MEMBERS_LISTED_PER_SECOND) / 1_000;
+    assert!((0..max).all(|session| is_answered(&mut seed, session, 0)));
     report(&mut seed, 900, 0, 0..0);
-    let mut ask = |session, ms| asks(&mut seed, session, ms);
-    assert!(!ask(most, 0) && !ask(most + 1, 0), "further non-members must wait");
+    let mut ask = |session, ms| is_answered(&mut seed, session, ms);
+    assert!(!ask(max, 0) && !ask(max + 1, 0), "further non-members must wait");
     assert!(ask(900, 0), "a member is not limited");
-    assert!(ask(most + 2, 1_000) && ask(most + 3, 1_000), "the limit resets after 1 s");
+    assert!(ask(max + 2, 1_000) && ask(max + 3, 1_000), "the limit resets after 1 s");
 }
 
 /// A copy of the private limit, in the sessions module, on the members listed to non-members per second.
-const MEMBERS_TOLD: u32 = 1_000_000;
+const MEMBERS_LISTED_PER_SECOND: u32 = 1_000_000;
 
 /// Regression test: the leader scanned all its ballots on every ping.
 #[cfg(feature = "benchmarks")]
 #[test]
-fn a_ping_costs_no_more_where_thousands_of_ballots_are_open() {
+fn ping_cost_ignores_open_ballots() {
     use coterie_common::clock::Clock;
     use coterie_common::limits::BALLOTS_MAX;
 
     let clock = Clock::start();
-    let took = |open: usize| {
+    let measure = |open: usize| {
         let mut seed = leader(registry(BALLOTS_MAX.get(), 0));
         report(&mut seed, 1, 0, 1..open);
         seed.step(seed.now(), Input::Wake);
@@ -153,7 +153,7 @@ fn a_ping_costs_no_more_where_thousands_of_ballots_are_open() {
         }
         clock.now().since(began)
     };
-    let few = took(2);
-    let many = took(BALLOTS_MAX.get());
+    let few = measure(2);
+    let many = measure(BALLOTS_MAX.get());
     assert!(many < few * 10, "{many:?} with many open ballots, {few:?} with few");
 }

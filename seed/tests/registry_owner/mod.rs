@@ -5,7 +5,7 @@ use coterie_seed::raft::{StateRequest, Store};
 use tokio::sync::{mpsc, watch};
 
 /// Spawns the stand-in. Returns the channel for Raft's requests and a watch on the applied index.
-pub(crate) fn own_registry(store: &Store) -> (mpsc::Sender<StateRequest>, watch::Receiver<u64>) {
+pub(crate) fn spawn_registry_owner(store: &Store) -> (mpsc::Sender<StateRequest>, watch::Receiver<u64>) {
     let mut registry: Registry = store.snapshot().unwrap().unwrap_or_default();
     let (sender, mut requests) = mpsc::channel(16);
     let (applying, applied) = watch::channel(registry.applied());

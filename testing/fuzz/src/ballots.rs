@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::message::{BallotId, SeedId, Subject, Vote, VoteReply};
 use coterie_common::{
-    Address, Finding, HostEvidence, Incarnation, Instant, MemberId, Refusal, Why, majority,
+    Address, Finding, HostEvidence, Incarnation, Instant, MemberId, RejectReason, Rejection, majority,
 };
 use coterie_seed::core::ballot::{Ballot, Verdict};
 
@@ -25,7 +25,7 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut now = Instant::START;
     let mut counted = BTreeMap::new();
     let mut decided = Verdict::Pending;
-    while !stream.is_over() {
+    while !stream.is_empty() {
         now = now + Duration::from_millis(stream.below(64));
         let seed = SeedId(stream.below(12));
         let yes = stream.below(3) != 0;
@@ -37,22 +37,22 @@ pub(crate) fn target(bytes: &[u8]) {
             host: HostEvidence::Unknown,
             signature: None,
         };
-        let refusal = (!yes).then(|| Refusal::from(Why::Alive));
-        let took = ballot.vote(now, VoteReply { vote, refusal, age_ms: stream.below(256) });
-        let may = sets.iter().any(|set| set.contains(&seed)) && !counted.contains_key(&seed);
-        assert_eq!(took, may, "vote of seed {seed}");
-        if took {
+        let rejection = (!yes).then(|| Rejection::from(RejectReason::Alive));
+        let accepted = ballot.vote(now, VoteReply { vote, rejection, age_ms: stream.below(256) });
+        let is_eligible = sets.iter().any(|set| set.contains(&seed)) && !counted.contains_key(&seed);
+        assert_eq!(accepted, is_eligible, "vote of seed {seed}");
+        if accepted {
             counted.insert(seed, yes);
         }
         let yes_in =
             |set: &BTreeSet<SeedId>| set.iter().filter(|seed| counted.get(seed) == Some(&true)).count();
-        let carried = sets.iter().all(|set| yes_in(set) >= majority(set.len()));
-        let standing = ballot.verdict(now);
-        assert_eq!(standing == Verdict::Carried, carried, "{counted:?} of {sets:?}");
-        if decided == Verdict::Carried {
-            assert_eq!(standing, Verdict::Carried, "a passed ballot changed its verdict");
+        let passed = sets.iter().all(|set| yes_in(set) >= majority(set.len()));
+        let verdict = ballot.verdict(now);
+        assert_eq!(verdict == Verdict::Passed, passed, "{counted:?} of {sets:?}");
+        if decided == Verdict::Passed {
+            assert_eq!(verdict, Verdict::Passed, "a passed ballot changed its verdict");
         }
-        decided = standing;
+        decided = verdict;
     }
     assert!(
         decided != Verdict::Pending || now < ends || counted.is_empty(),

@@ -4,11 +4,11 @@ use coterie_common::frame::Frames;
 use coterie_common::limits::FRAME_BYTES_MAX;
 
 /// Feeds `stream` in chunks of `size` bytes. Returns the payloads, and whether the stream ended in an error.
-fn cut(stream: &[u8], size: usize) -> (Vec<Vec<u8>>, bool) {
+fn read_frames(stream: &[u8], size: usize) -> (Vec<Vec<u8>>, bool) {
     let mut frames = Frames::default();
     let mut payloads = Vec::new();
-    for piece in stream.chunks(size) {
-        frames.buffer().extend_from_slice(piece);
+    for chunk in stream.chunks(size) {
+        frames.buffer().extend_from_slice(chunk);
         loop {
             match frames.next_frame() {
                 Ok(Some(payload)) => payloads.push(payload.to_vec()),
@@ -22,10 +22,10 @@ fn cut(stream: &[u8], size: usize) -> (Vec<Vec<u8>>, bool) {
 
 pub(crate) fn target(input: &[u8]) {
     let Some((size, stream)) = input.split_first() else { return };
-    let (payloads, failed) = cut(stream, usize::from(*size).max(1));
+    let (payloads, failed) = read_frames(stream, usize::from(*size).max(1));
     assert_eq!(
         (&payloads, failed),
-        (&cut(stream, stream.len().max(1)).0, cut(stream, stream.len().max(1)).1)
+        (&read_frames(stream, stream.len().max(1)).0, read_frames(stream, stream.len().max(1)).1)
     );
     let mut sent = Vec::new();
     for payload in &payloads {

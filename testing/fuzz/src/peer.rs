@@ -8,14 +8,14 @@ use coterie_common::codec::{decode, from_bytes};
 use coterie_common::limits::{LINKS_MAX, SUSPICIONS_MAX};
 use coterie_common::message::{ClusterId, Registration, Roster, SessionMessage};
 use coterie_common::{
-    Address, Epoch, Finding, HostEvidence, Incarnation, Instant, Life, Member, MemberId, Message, Tags, Wire,
+    Address, Epoch, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message, RunId, Tags, Wire,
 };
 use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
 
 use crate::stream::Stream;
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
-const SPIN: usize = 100;
+const WAKES_MAX: usize = 100;
 
 fn address(number: u64) -> Address {
     Address::new([10, 0, 0, number as u8].into(), 7_000)
@@ -33,13 +33,13 @@ fn member() -> Peer {
     for effect in opened {
         if let Effect::OpenSession { seed, .. } = effect {
             peer.step(Instant::START, Input::SessionUp { seed });
-            let greeting = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
-            peer.step(Instant::START, Input::Session { seed, message: greeting });
+            let handshake = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
+            peer.step(Instant::START, Input::Session { seed, message: handshake });
         }
     }
     let member = |number: u64| Member {
         id: id(number),
-        life: if number == 0 { peer.life() } else { Life(number) },
+        life: if number == 0 { peer.run_id() } else { RunId(number) },
         wire: if number == 6 { Wire::Json } else { Wire::Native },
         tags: Tags::new(),
         updated: Epoch(id(number).incarnation.0),
@@ -56,8 +56,8 @@ fn member() -> Peer {
 
 /// Decodes an arbitrary message, which need not be one that a node would send.
 fn message(stream: &mut Stream<'_>) -> Option<Message> {
-    let piece = stream.piece();
-    from_bytes::<Message>(piece).ok().or_else(|| decode(piece).ok().and_then(|decoded| decoded.message))
+    let bytes = stream.slice();
+    from_bytes::<Message>(bytes).ok().or_else(|| decode(bytes).ok().and_then(|decoded| decoded.message))
 }
 
 /// Allocates connection IDs as a shell does: no ID is reused, and each dial gets a new one.
@@ -67,7 +67,7 @@ struct Connections {
 }
 
 impl Connections {
-    fn new_one(&mut self) -> ConnectionId {
+    fn allocate(&mut self) -> ConnectionId {
         self.last += 1;
         ConnectionId(self.last)
     }
@@ -75,7 +75,7 @@ impl Connections {
     /// Returns a recent connection or a new one.
     fn any(&mut self, stream: &mut Stream<'_>) -> ConnectionId {
         match stream.below(12) {
-            0 => self.new_one(),
+            0 => self.allocate(),
             back => ConnectionId(self.last.saturating_sub(back - 1).max(1)),
         }
     }
@@ -84,24 +84,24 @@ impl Connections {
 fn input(stream: &mut Stream<'_>, connections: &mut Connections) -> Option<Input> {
     let connection = connections.any(stream);
     let seed = SeedSlot(stream.below(3) as usize);
-    let someone = id(stream.below(8));
+    let other = id(stream.below(8));
     Some(match stream.below(12) {
         0 => Input::Wake,
-        1 => Input::Dialled { address: someone.address, connection: connections.new_one() },
-        2 => Input::DialFailed { address: someone.address, failure: DialFailure::Refused },
-        3 => Input::DialFailed { address: someone.address, failure: DialFailure::Other },
+        1 => Input::Dialled { address: other.address, connection: connections.allocate() },
+        2 => Input::DialFailed { address: other.address, failure: DialFailure::Refused },
+        3 => Input::DialFailed { address: other.address, failure: DialFailure::Other },
         4 => Input::Frame { connection, wire: Wire::Native, message: message(stream)? },
         5 => Input::Frame { connection, wire: Wire::Json, message: message(stream)? },
-        6 => Input::Ended { connection },
+        6 => Input::ConnectionEnded { connection },
         7 => Input::Session { seed, message: message(stream)? },
-        8 => Input::SessionDown { seed, why: "is gone".to_owned() },
+        8 => Input::SessionDown { seed, reason: "is gone".to_owned() },
         9 => {
             let findings = [Finding::Alive, Finding::Refused, Finding::Silent, Finding::CannotProbe];
             let finding = findings[stream.below(4) as usize];
-            Input::Probed { target: someone, finding, host: HostEvidence::Unknown }
+            Input::Probed { target: other, finding, host: HostEvidence::Unknown }
         }
-        10 => Input::Broadcast(Bytes::copy_from_slice(stream.piece())),
-        _ => Input::Console(String::from_utf8_lossy(stream.piece()).into_owned()),
+        10 => Input::Broadcast(Bytes::copy_from_slice(stream.slice())),
+        _ => Input::Console(String::from_utf8_lossy(stream.slice()).into_owned()),
     })
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut peer = member();
     let mut connections = Connections::default();
     let mut now = Instant::START + Duration::from_secs(1);
-    while !stream.is_over() {
+    while !stream.is_empty() {
         now = now + Duration::from_millis(u64::from(stream.byte()) * 8);
         if let Some(input) = input(&mut stream, &mut connections) {
             let effects = peer.step(now, input);
@@ -123,7 +123,7 @@ pub(crate) fn target(bytes: &[u8]) {
         while peer.next_deadline() <= now {
             peer.step(now, Input::Wake);
             wakes += 1;
-            assert!(wakes < SPIN, "the deadline does not advance");
+            assert!(wakes < WAKES_MAX, "the deadline does not advance");
         }
         assert!(peer.neighbours().len() <= LINKS_MAX && peer.suspicions().len() <= SUSPICIONS_MAX.get());
     }

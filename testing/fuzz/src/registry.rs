@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::codec::from_bytes;
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, OwnRequest, OwnWish, Revocation, Revoked, Seat, SeedId, Stages,
-    Subject, Vote,
+    BallotId, Candidate, Cause, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, SeedRecord,
+    Stages, Subject, Vote,
 };
-use coterie_common::{Address, Finding, HostEvidence, Incarnation, Life, MemberId, SecretKey, SeedKey};
+use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey};
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
 
@@ -43,27 +43,27 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
     Some(Entry::new(match stream.below(12) {
         0 => {
             let record = |id: u64| {
-                (SeedId(id), Seat { address: format!("s{id}:1"), directory_id: Some(id), key: None })
+                (SeedId(id), SeedRecord { address: format!("s{id}:1"), directory_id: Some(id), key: None })
             };
-            Body::Found { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() }
+            Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() }
         }
         1 => Body::SeedDirectory { seed: SeedId(stream.below(5)), directory_id: stream.below(3) },
         2 => Body::SeedAdd { address: format!("s{}:1", stream.below(6)), key: None, replaces: None },
         3 => Body::SeedRemove(SeedId(stream.below(5))),
         4 | 5 => {
-            let life = Life(stream.below(4));
-            let candidate = Candidate::new(member.address, life);
+            let run_id = RunId(stream.below(4));
+            let candidate = Candidate::new(member.address, run_id);
             let replaces = if stream.below(2) == 0 { Incarnation::NONE } else { incarnation };
             let subject = Subject::admission(&candidate, replaces);
             Body::Join { ballot, candidate, replaces, votes: votes(stream, ballot, &subject) }
         }
-        6 => Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnWish::Leave(member))),
+        6 => Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))),
         7 => {
             let verdict = DeathRecord {
                 dead: member,
                 ballot,
                 votes: votes(stream, ballot, &Subject::Death(member)),
-                found: BTreeMap::new(),
+                found_at: BTreeMap::new(),
                 cause: Cause::Absent,
                 reporter: None,
                 jurors: Vec::new(),
@@ -71,9 +71,9 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
             };
             Body::Deaths(vec![verdict.clone(), verdict])
         }
-        8 => Body::Close((0..stream.below(4)).map(|id| (SeedId(id), key_of(id).public())).collect()),
+        8 => Body::Secure((0..stream.below(4)).map(|id| (SeedId(id), key_of(id).public())).collect()),
         9 => {
-            let key = SeedKey::from(key_of(stream.below(4))).exchanged(key_of(stream.below(4)));
+            let key = SeedKey::from(key_of(stream.below(4))).rotated(key_of(stream.below(4)));
             Body::SeedKey { seed: SeedId(stream.below(4)), change: key.changes[0] }
         }
         10 => {
@@ -81,21 +81,21 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
             let cluster = ClusterId([1; 16]);
             Body::Revoke(Revocation::new(cluster, &key_of(seed), SeedId(seed), Revoked::Member(member)))
         }
-        _ => return from_bytes(stream.piece()).ok(),
+        _ => return from_bytes(stream.slice()).ok(),
     }))
 }
 
 pub(crate) fn target(bytes: &[u8]) {
     let mut stream = Stream::new(bytes);
     let mut registry = Registry::default();
-    registry.set_seeds(0, vec![(0..3).map(SeedId).collect()]);
+    registry.set_voter_sets(0, vec![(0..3).map(SeedId).collect()]);
     let mut gone: BTreeSet<MemberId> = BTreeSet::new();
     let mut index = 0;
-    while !stream.is_over() {
+    while !stream.is_empty() {
         index += 1;
         if stream.below(16) == 15 {
             let seeds = (0..=stream.below(5)).map(SeedId).collect();
-            registry.set_seeds(index, vec![seeds]);
+            registry.set_voter_sets(index, vec![seeds]);
             continue;
         }
         let Some(entry) = entry(&mut stream, index) else { continue };
@@ -107,7 +107,7 @@ pub(crate) fn target(bytes: &[u8]) {
             (outcome.clone(), &registry),
             "apply is not deterministic"
         );
-        if let Applied::Refused(_) = outcome.applied {
+        if let Applied::Rejected(_) = outcome.applied {
             assert!(outcome.changes.is_empty() && registry.epoch() == before.epoch());
             assert!(registry.members().eq(before.members()) && registry.seeds() == before.seeds());
         }

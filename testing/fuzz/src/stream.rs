@@ -8,7 +8,7 @@ impl<'a> Stream<'a> {
         Stream(bytes)
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -20,15 +20,15 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns a number below `bound`.
-    pub(crate) fn below(&mut self, most: u64) -> u64 {
-        u64::from(self.byte()) % most
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+        u64::from(self.byte()) % bound
     }
 
     /// Reads a length byte, and returns up to that many of the following bytes.
-    pub(crate) fn piece(&mut self) -> &'a [u8] {
+    pub(crate) fn slice(&mut self) -> &'a [u8] {
         let length = usize::from(self.byte()).min(self.0.len());
-        let (piece, rest) = self.0.split_at(length);
+        let (slice, rest) = self.0.split_at(length);
         self.0 = rest;
-        piece
+        slice
     }
 }

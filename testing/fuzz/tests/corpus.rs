@@ -25,12 +25,12 @@ fn files(kind: &str, target: &str) -> Vec<Vec<u8>> {
     paths.into_iter().map(|path| std::fs::read(path).unwrap()).collect()
 }
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().expect("a number"))
+fn number(name: &str, default_value: u64) -> u64 {
+    std::env::var(name).map_or(default_value, |text| text.parse().expect("a number"))
 }
 
 /// Returns a mutated corpus entry, or random bytes.
-fn draw(rng: &mut ChaCha8Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
+fn generate(rng: &mut ChaCha8Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
     if corpus.is_empty() || rng.random_bool(0.4) {
         let mut input = vec![0; rng.random_range(0..LONGEST)];
         rng.fill_bytes(&mut input);
@@ -50,14 +50,14 @@ fn draw(rng: &mut ChaCha8Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
     input
 }
 
-fn play(name: &str) {
+fn run_target(name: &str) {
     let (_, target) = find(name).expect("a target");
     let corpus = files("corpus", name);
     assert!(!corpus.is_empty(), "{name} has no corpus");
     corpus.iter().chain(&files("crashes", name)).for_each(|input| target(input));
     let mut rng = ChaCha8Rng::seed_from_u64(number("COTERIE_FUZZ_SEED", 1));
     for _ in 0..number("COTERIE_FUZZ_INPUTS", INPUTS) {
-        let input = draw(&mut rng, &corpus);
+        let input = generate(&mut rng, &corpus);
         if std::panic::catch_unwind(|| target(&input)).is_err() {
             let path = std::env::temp_dir().join(format!("{name}.{}", std::process::id()));
             std::fs::write(&path, &input).unwrap();
@@ -67,31 +67,31 @@ fn play(name: &str) {
 }
 
 #[test]
-fn frames_come_out_as_they_went_in() {
-    play("frames");
+fn framing_is_independent_of_chunking() {
+    run_target("frames");
 }
 
 #[test]
-fn what_is_understood_can_be_said_again() {
-    play("codecs");
+fn decoded_messages_round_trip() {
+    run_target("codecs");
 }
 
 #[test]
-fn a_seed_list_that_is_read_can_be_written_and_read_again() {
-    play("seed_lists");
+fn parsed_seed_lists_round_trip() {
+    run_target("seed_lists");
 }
 
 #[test]
-fn a_peer_bears_whatever_it_is_told() {
-    play("peer");
+fn peer_survives_arbitrary_input() {
+    run_target("peer");
 }
 
 #[test]
-fn a_registry_bears_any_log() {
-    play("registry");
+fn registry_survives_arbitrary_log() {
+    run_target("registry");
 }
 
 #[test]
-fn a_ballot_bears_any_votes() {
-    play("ballots");
+fn ballot_survives_arbitrary_votes() {
+    run_target("ballots");
 }

@@ -7,13 +7,13 @@ use coterie_bench::logs;
 use coterie_common::{Address, Timestamp};
 use coterie_local_cluster::LogEvent;
 
-use crate::canary::CanaryWish;
+use crate::canary::CanaryUpdate;
 
 /// The latency above which a tag update counts as delayed. It normally reaches every node within a few milliseconds.
-const HELD_UP: Duration = Duration::from_millis(100);
+const DELAY_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// The events by which a node shows that it has noticed a problem.
-const TROUBLES: [&str; 7] =
+const PROBLEM_EVENTS: [&str; 7] =
     ["SUSPICION", "LINK_DOWN", "INACTIVE", "DECLARED_DEAD", "SEED_LOST", "QUORUM_LOST", "SHUTTING_DOWN"];
 
 /// The observations after one fault. All durations are measured from the fault.
@@ -23,39 +23,39 @@ pub(super) struct Aftermath {
     address: Address,
     /// For each node but the victim, the epochs that it logged and when.
     epochs: BTreeMap<usize, Vec<(u64, Duration)>>,
-    wishes: Vec<CanaryWish>,
+    updates: Vec<CanaryUpdate>,
     /// For each node but the victim, when it logged the victim's removal.
     removals: BTreeMap<usize, Duration>,
     /// The first occurrence of each problem event in the victim's log.
-    knew: Vec<(String, Duration)>,
+    victim_events: Vec<(String, Duration)>,
 }
 
 impl Aftermath {
     /// Starts observing a fault that hit `victim`, one of `hosts` hosts, at `began`.
     pub(super) fn new(began: Timestamp, (victim, address): (usize, Address), hosts: usize) -> Self {
         let epochs = (0..hosts).filter(|index| *index != victim).map(|index| (index, Vec::new())).collect();
-        let wishes = Vec::new();
+        let updates = Vec::new();
         let removals = BTreeMap::new();
-        let knew = Vec::new();
-        Aftermath { began, victim, address, epochs, wishes, removals, knew }
+        let victim_events = Vec::new();
+        Aftermath { began, victim, address, epochs, updates, removals, victim_events }
     }
 
     /// Returns the time from the fault to `moment`.
-    pub(super) fn time(&self, moment: Timestamp) -> Duration {
+    pub(super) fn since_fault(&self, moment: Timestamp) -> Duration {
         moment.since(self.began)
     }
 
-    pub(super) fn wished(&mut self, wishes: Vec<CanaryWish>) {
-        self.wishes.extend(wishes);
+    pub(super) fn record_updates(&mut self, updates: Vec<CanaryUpdate>) {
+        self.updates.extend(updates);
     }
 
     /// Records an event that node `index` logged.
-    pub(super) fn take(&mut self, index: usize, event: &LogEvent) {
+    pub(super) fn record_event(&mut self, index: usize, event: &LogEvent) {
         let when = event.after(self.began);
         if index == self.victim {
-            let is_news = !when.is_zero() && self.knew.iter().all(|(name, _)| *name != event.event);
-            if is_news && TROUBLES.contains(&event.event.as_str()) {
-                self.knew.push((event.event.clone(), when));
+            let is_first = !when.is_zero() && self.victim_events.iter().all(|(name, _)| *name != event.event);
+            if is_first && PROBLEM_EVENTS.contains(&event.event.as_str()) {
+                self.victim_events.push((event.event.clone(), when));
             }
             return;
         }
@@ -68,9 +68,9 @@ impl Aftermath {
     }
 
     /// Returns when the last node but the victim applied the update, or `None` if one has not yet.
-    fn known_after(&self, wish: &CanaryWish) -> Option<Duration> {
+    fn known_after(&self, update: &CanaryUpdate) -> Option<Duration> {
         let known = |epochs: &Vec<(u64, Duration)>| {
-            epochs.iter().find(|(epoch, _)| *epoch >= wish.epoch.0).map(|(_, when)| *when)
+            epochs.iter().find(|(epoch, _)| *epoch >= update.epoch.0).map(|(_, when)| *when)
         };
         self.epochs.values().map(known).try_fold(Duration::ZERO, |last, when| Some(last.max(when?)))
     }
@@ -78,26 +78,26 @@ impl Aftermath {
     /// Returns whether an update requested at least `time` after the fault has reached every node but the victim. All
     /// earlier updates then have too.
     pub(super) fn covers(&self, time: Duration) -> bool {
-        self.wishes
+        self.updates
             .iter()
-            .any(|wish| wish.asked.since(self.began) >= time && self.known_after(wish).is_some())
+            .any(|update| update.requested.since(self.began) >= time && self.known_after(update).is_some())
     }
 
     /// Returns when the fault stopped delaying updates. If it delayed none, returns the latency of the slowest.
-    pub(super) fn works_after(&self) -> Duration {
-        let mut held_until = Duration::ZERO;
+    pub(super) fn recovery_time(&self) -> Duration {
+        let mut delayed_until = Duration::ZERO;
         let mut slowest = Duration::ZERO;
-        for wish in &self.wishes {
-            let asked = wish.asked.since(self.began);
-            let Some(known) = self.known_after(wish) else { continue };
-            let time = known.saturating_sub(asked);
+        for update in &self.updates {
+            let requested = update.requested.since(self.began);
+            let Some(known) = self.known_after(update) else { continue };
+            let time = known.saturating_sub(requested);
             // A delay that starts much later is not caused by the fault.
-            if time > HELD_UP && asked <= held_until + HELD_UP {
-                held_until = known;
+            if time > DELAY_THRESHOLD && requested <= delayed_until + DELAY_THRESHOLD {
+                delayed_until = known;
             }
             slowest = slowest.max(time);
         }
-        held_until.max(slowest)
+        delayed_until.max(slowest)
     }
 
     /// Returns when the last node logged the victim's removal, or `None` if none did.
@@ -106,7 +106,7 @@ impl Aftermath {
     }
 
     /// Returns the problem events that the victim logged, with their times.
-    pub(super) fn knew(&self) -> &[(String, Duration)] {
-        &self.knew
+    pub(super) fn victim_events(&self) -> &[(String, Duration)] {
+        &self.victim_events
     }
 }

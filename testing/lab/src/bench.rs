@@ -8,13 +8,13 @@ use clap::Args;
 use coterie_common::Role;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
-use coterie_common::net::options::as_typed;
+use coterie_common::net::options::value_name;
 use rand::seq::IndexedRandom;
 
-use coterie_bench::{Figures, Results, ResultsArgs, logs};
+use coterie_bench::{Results, ResultsArgs, Series, logs};
 use coterie_local_cluster::{LogEvent, TimesArgs};
 
-use crate::{HostFault, HostLayout, Lab, Material, Victim, engine_answers};
+use crate::{HostFault, HostKind, HostLayout, Lab, Victim, engine_answers};
 
 /// The maximum number of hosts in a lab. Their addresses differ only in the last byte.
 const HOSTS_MAX: usize = 100;
@@ -37,7 +37,7 @@ pub(super) struct ClusterArgs {
 
 impl ClusterArgs {
     /// Creates the hosts, starts the nodes, and waits until all peers are linked.
-    pub(super) fn form(&self) -> Result<HostBench, Failure> {
+    pub(super) fn start_cluster(&self) -> Result<HostBench, Failure> {
         let ClusterArgs { seeds, peers, .. } = *self;
         if seeds < 1 || peers < 2 || seeds + peers > HOSTS_MAX {
             let problem = format!("--seeds {seeds} --peers {peers}");
@@ -46,20 +46,20 @@ impl ClusterArgs {
             )));
         }
         let material = match &self.image {
-            Some(image) if engine_answers() => Material::Containers { image: image.clone() },
+            Some(image) if engine_answers() => HostKind::Containers { image: image.clone() },
             Some(image) => {
                 return Err(Failure::running(format!(
                     "--image {image}: cannot reach the Docker daemon; start it, or omit --image to use \
                      network namespaces"
                 )));
             }
-            None => Material::Namespaces { program: std::env::current_exe()? },
+            None => HostKind::Namespaces { program: std::env::current_exe()? },
         };
         let seed_args = self.times.for_seeds();
         let peer_args = self.times.for_quiet_peers();
         let mut bench =
             HostBench::new(Lab::new(material, &HostLayout { seeds, peers, seed_args, peer_args })?);
-        bench.form()?;
+        bench.start_cluster()?;
         Ok(bench)
     }
 }
@@ -93,24 +93,25 @@ pub struct HostsArgs {
 
 /// Runs `lab hosts` and prints the results.
 pub fn run(args: &HostsArgs) -> Result<(), Failure> {
-    let mut bench = args.cluster.form()?;
+    let mut bench = args.cluster.start_cluster()?;
     let title =
         format!("Time to the last DEAD_CONFIRMED, {} deaths per fault, {}", args.deaths, args.cluster);
-    let mut results = Results::of(title, args.results);
-    for &way in &args.ways {
-        let deaths =
-            (0..args.deaths).map(|_| bench.die(way)).collect::<Result<Vec<TimedDeath>, Failure>>()?;
+    let mut results = Results::new(title, args.results);
+    for &fault in &args.ways {
+        let deaths = (0..args.deaths)
+            .map(|_| bench.time_death(fault))
+            .collect::<Result<Vec<TimedDeath>, Failure>>()?;
         // `from` is part of the result's name in the JSON output; `label` appears in the table.
         let mut row = |from: &str, label: &str, pick: fn(&TimedDeath) -> Duration| {
-            let figures = Figures::new(deaths.iter().map(pick).collect());
-            let name = format!("{} from {from}", as_typed(&way));
-            let label = format!("{} from {label}", as_typed(&way));
+            let figures = Series::new(deaths.iter().map(pick).collect());
+            let name = format!("{} from {from}", value_name(&fault));
+            let label = format!("{} from {label}", value_name(&fault));
             results.add(&name, format_args!("{label:<32} {figures}"), &figures.values());
         };
         row("the command", "the command", |death| death.last);
-        row("first doubt", "first suspicion", |death| death.last.saturating_sub(death.first_doubt));
+        row("first doubt", "first suspicion", |death| death.last.saturating_sub(death.first_suspicion));
     }
-    results.end();
+    results.finish();
     Ok(())
 }
 
@@ -124,7 +125,7 @@ pub(super) struct HostBench {
 /// The timings of one death, measured from the command that caused it.
 pub(super) struct TimedDeath {
     /// The first `LINK_DOWN` or `SUSPICION` on any other node.
-    first_doubt: Duration,
+    first_suspicion: Duration,
     /// The last `DEAD_CONFIRMED`.
     pub(super) last: Duration,
 }
@@ -134,9 +135,9 @@ impl HostBench {
         HostBench { lab, leader: String::new() }
     }
 
-    pub(super) fn form(&mut self) -> Result<(), Failure> {
+    pub(super) fn start_cluster(&mut self) -> Result<(), Failure> {
         (0..self.lab.hosts.len()).try_for_each(|index| self.lab.start(index))?;
-        let mut unlinked: BTreeSet<usize> = self.lab.of(Role::Peer).into_iter().collect();
+        let mut unlinked: BTreeSet<usize> = self.lab.with_role(Role::Peer).into_iter().collect();
         self.wait("all peers to be linked", |index, event| {
             if event.event == "LINK_UP" {
                 unlinked.remove(&index);
@@ -146,57 +147,58 @@ impl HostBench {
     }
 
     /// Injects a fault into a random peer, times its death, and restarts the peer.
-    pub(super) fn die(&mut self, way: HostFault) -> Result<TimedDeath, Failure> {
+    pub(super) fn time_death(&mut self, fault: HostFault) -> Result<TimedDeath, Failure> {
         // The random pause lets the ping schedules drift, so that a death's timing does not depend on the previous one.
         logs::settle(Duration::from_millis(rand::random_range(1_500..2_500)), || self.lab.events());
-        let victim = self.draw(Victim::Peer)?;
+        let victim = self.pick_victim(Victim::Peer)?;
         let dead = self.lab.hosts[victim].address;
         let mut unaware: BTreeSet<usize> =
             (0..self.lab.hosts.len()).filter(|&index| index != victim).collect();
         let commanded = wall();
-        way.happen(&mut self.lab, victim)?;
-        let mut first_doubt = None::<Duration>;
+        fault.inject(&mut self.lab, victim)?;
+        let mut first_suspicion = None::<Duration>;
         let mut last = Duration::ZERO;
         self.wait(&format!("every node to confirm the death of {dead}"), |index, event| {
             let about = |key| event.get(key) == dead.to_string();
-            let is_doubt = (event.event == "LINK_DOWN" && about("peer"))
+            let is_suspicion = (event.event == "LINK_DOWN" && about("peer"))
                 || (event.event == "SUSPICION" && about("suspect"));
             let after = event.after(commanded);
-            if is_doubt && index != victim {
-                first_doubt = Some(first_doubt.map_or(after, |first| first.min(after)));
+            if is_suspicion && index != victim {
+                first_suspicion = Some(first_suspicion.map_or(after, |first| first.min(after)));
             }
             if logs::confirms(event, dead) && unaware.remove(&index) {
                 last = last.max(after);
             }
             unaware.is_empty()
         })?;
-        way.undo(&mut self.lab, victim)?;
-        self.renew(victim)?;
-        Ok(TimedDeath { first_doubt: first_doubt.unwrap_or_default(), last })
+        fault.undo(&mut self.lab, victim)?;
+        self.restart(victim)?;
+        Ok(TimedDeath { first_suspicion: first_suspicion.unwrap_or_default(), last })
     }
 
     /// Picks a random host of the given kind. It never picks the last peer, whose host runs the canary.
-    pub(super) fn draw(&self, victim: Victim) -> Result<usize, Failure> {
+    pub(super) fn pick_victim(&self, victim: Victim) -> Result<usize, Failure> {
         let leads = |index: usize| self.lab.hosts[index].address.to_string() == self.leader;
         let last = self.lab.hosts.len() - 1;
-        let is_it = |index: &usize| match victim {
+        let is_eligible = |index: &usize| match victim {
             Victim::Peer => *index != last,
             Victim::Follower => !leads(*index),
             Victim::Leader => leads(*index),
         };
-        let them: Vec<usize> = self.lab.of(victim.role()).into_iter().filter(is_it).collect();
-        let one = them.choose(&mut rand::rng()).copied();
-        one.ok_or_else(|| {
+        let candidates: Vec<usize> =
+            self.lab.with_role(victim.role()).into_iter().filter(is_eligible).collect();
+        let chosen = candidates.choose(&mut rand::rng()).copied();
+        chosen.ok_or_else(|| {
             Failure::running(format!(
                 "no {} is available as a victim (the leader is {:?})",
-                as_typed(&victim),
+                value_name(&victim),
                 self.leader
             ))
         })
     }
 
     /// Restarts a node. A restart resets the rejoin backoff, which grows with each removal.
-    pub(super) fn renew(&mut self, victim: usize) -> Result<(), Failure> {
+    pub(super) fn restart(&mut self, victim: usize) -> Result<(), Failure> {
         self.lab.stop(victim)?;
         self.events();
         self.lab.start(victim)?;
@@ -217,12 +219,12 @@ impl HostBench {
     /// Reads events until `done` returns true. On a timeout, keeps the lab's files and returns an error.
     pub(super) fn wait(
         &mut self,
-        what: &str,
+        description: &str,
         done: impl FnMut(usize, &LogEvent) -> bool,
     ) -> Result<(), Failure> {
-        logs::wait(what, || self.events(), done).map_err(|problem| {
-            let place = self.lab.keep_files().display();
-            Failure::running(format!("{problem}; the logs are in {place}"))
+        logs::wait(description, || self.events(), done).map_err(|problem| {
+            let directory = self.lab.keep_files().display();
+            Failure::running(format!("{problem}; the logs are in {directory}"))
         })
     }
 }

@@ -11,13 +11,13 @@ use coterie_common::{Epoch, Timestamp};
 use crate::enter;
 
 /// The pause between two updates: short enough to catch any outage, long enough to add no noticeable load.
-const BETWEEN: Duration = Duration::from_millis(10);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One committed tag update of the canary. The seeds push it to every member.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CanaryWish {
+pub(super) struct CanaryUpdate {
     /// When the canary requested the update.
-    pub(super) asked: Timestamp,
+    pub(super) requested: Timestamp,
     /// The epoch at which the update was committed.
     pub(super) epoch: Epoch,
 }
@@ -25,45 +25,46 @@ pub(super) struct CanaryWish {
 /// A handle to the canary's thread, which runs until the handle is dropped.
 #[derive(Debug)]
 pub(super) struct Canary {
-    wishes: Receiver<Result<CanaryWish, coterie::Error>>,
+    updates: Receiver<Result<CanaryUpdate, coterie::Error>>,
 }
 
 impl Canary {
     /// Joins the cluster at `address`, which must belong to the network namespace `network`.
     pub(super) fn start(network: File, address: String, seeds: Vec<String>) -> io::Result<Self> {
-        let (heard, wishes) = mpsc::channel();
-        let sing = move || {
+        let (sender, updates) = mpsc::channel();
+        let update_tags = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-            let sung =
-                enter(&network).and(runtime).map(|runtime| runtime.block_on(sing(address, seeds, &heard)));
-            if let Err(error) = sung.map_err(|e| coterie::Error::System(e.to_string())).flatten() {
+            let result = enter(&network)
+                .and(runtime)
+                .map(|runtime| runtime.block_on(update_tags(address, seeds, &sender)));
+            if let Err(error) = result.map_err(|e| coterie::Error::System(e.to_string())).flatten() {
                 // If the receiver is gone, the error no longer matters.
-                let _ = heard.send(Err(error));
+                let _ = sender.send(Err(error));
             }
         };
-        std::thread::Builder::new().name("canary".to_owned()).spawn(sing)?;
-        Ok(Canary { wishes })
+        std::thread::Builder::new().name("canary".to_owned()).spawn(update_tags)?;
+        Ok(Canary { updates })
     }
 
     /// Returns the updates committed since the last call.
-    pub(super) fn wishes(&self) -> Result<Vec<CanaryWish>, coterie::Error> {
-        self.wishes.try_iter().collect()
+    pub(super) fn updates(&self) -> Result<Vec<CanaryUpdate>, coterie::Error> {
+        self.updates.try_iter().collect()
     }
 }
 
-async fn sing(
+async fn update_tags(
     address: String,
     seeds: Vec<String>,
-    heard: &Sender<Result<CanaryWish, coterie::Error>>,
+    sender: &Sender<Result<CanaryUpdate, coterie::Error>>,
 ) -> Result<(), coterie::Error> {
     let member = coterie::join(address).seeds(seeds).await?;
     for count in 0_u64.. {
-        let asked = wall();
+        let requested = wall();
         let epoch = member.set_tags([("wish", count.to_string())]).await?;
-        if heard.send(Ok(CanaryWish { asked, epoch })).is_err() {
+        if sender.send(Ok(CanaryUpdate { requested, epoch })).is_err() {
             break;
         }
-        tokio::time::sleep(BETWEEN).await;
+        tokio::time::sleep(UPDATE_INTERVAL).await;
     }
     Ok(())
 }

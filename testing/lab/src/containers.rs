@@ -26,7 +26,7 @@ pub(super) struct Containers {
     plan: HostLayout,
     nodes: Vec<(String, Role, Address)>,
     files: PathBuf,
-    made: Vec<bool>,
+    created: Vec<bool>,
     _reaper: Reaper,
 }
 
@@ -66,9 +66,9 @@ impl Containers {
         let list: String = seeds.map(|(name, _, address)| format!("{name},{}\n", address.port())).collect();
         std::fs::write(files.join("seeds.csv"), list)?;
         let addresses = nodes.iter().map(|(_, _, address)| *address).collect();
-        let made = vec![false; nodes.len()];
+        let created = vec![false; nodes.len()];
         let files = files.to_owned();
-        Ok((Containers { lab, image, plan, nodes, files, made, _reaper: reaper }, addresses))
+        Ok((Containers { lab, image, plan, nodes, files, created, _reaper: reaper }, addresses))
     }
 
     pub(super) fn lab(&self) -> &str {
@@ -80,7 +80,7 @@ impl Containers {
     }
 
     pub(super) fn start(&mut self, index: usize) -> io::Result<()> {
-        if self.made[index] {
+        if self.created[index] {
             return self.docker(index, "start");
         }
         let (name, role, address) = self.nodes[index].clone();
@@ -111,7 +111,7 @@ impl Containers {
         args.extend(["--log-file", "/logs/outputfile_{role}_{port}.txt"]);
         args.extend(extra.iter().map(String::as_str));
         run("docker", &args)?;
-        self.made[index] = true;
+        self.created[index] = true;
         Ok(())
     }
 
@@ -124,7 +124,7 @@ impl Containers {
         let container = self.container(index);
         run("docker", &["rm", &container])?;
         run("docker", &["volume", "rm", &container])?;
-        self.made[index] = false;
+        self.created[index] = false;
         Ok(())
     }
 

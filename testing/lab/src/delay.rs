@@ -17,7 +17,7 @@ use nfq::Queue;
 use crate::{Lab, enter};
 
 /// The interval at which the queues are polled. It adds up to that much to each delay.
-const LOOKS_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Delays the packets of a lab until it is dropped.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Delay {
         let (end, ended) = mpsc::channel();
         let holding = std::thread::spawn(move || hold(queues, &time, &ended));
         for index in 0..lab.hosts.len() {
-            lab.rules(index, &["-A", "INPUT", "-i", "eth0", "-j", "NFQUEUE", "--queue-bypass"])?;
+            lab.iptables(index, &["-A", "INPUT", "-i", "eth0", "-j", "NFQUEUE", "--queue-bypass"])?;
         }
         Ok(Delay { end, holding })
     }
@@ -67,7 +67,7 @@ fn hold(mut queues: Vec<Queue>, time: &RangeInclusive<Duration>, ended: &Receive
     let clock = Clock::start();
     let mut held = BTreeMap::new();
     let mut count = 0;
-    while ended.recv_timeout(LOOKS_EVERY) == Err(RecvTimeoutError::Timeout) {
+    while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         let now = clock.now();
         for (host, queue) in queues.iter_mut().enumerate() {
             loop {

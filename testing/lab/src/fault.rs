@@ -32,7 +32,7 @@ pub enum HostFault {
 
 impl HostFault {
     /// Injects the fault into host `index`.
-    pub fn happen(self, lab: &mut Lab, index: usize) -> io::Result<()> {
+    pub fn inject(self, lab: &mut Lab, index: usize) -> io::Result<()> {
         match self {
             HostFault::Kill => lab.kill(index),
             HostFault::Pause => lab.pause(index),

@@ -47,7 +47,7 @@ pub fn enter(network: &std::fs::File) -> io::Result<()> {
 
 /// The technology that provides a lab's hosts.
 #[derive(Clone, Debug)]
-pub enum Material {
+pub enum HostKind {
     /// Docker containers.
     Containers {
         /// The image to run.
@@ -67,12 +67,12 @@ pub struct Lab {
     pub hosts: Vec<LabHost>,
     /// The active strains, by host index. This field precedes the hosts' backend so that it is dropped first.
     strains: BTreeMap<usize, Strain>,
-    made_of: MadeOf,
+    backend: Backend,
     files: tempfile::TempDir,
 }
 
 #[derive(Debug)]
-enum MadeOf {
+enum Backend {
     Containers(Containers),
     Namespaces(Namespaces),
 }
@@ -83,7 +83,7 @@ const PEER_PORTS: u16 = 6001;
 
 impl Lab {
     /// Creates the hosts without starting their nodes.
-    pub fn new(material: Material, plan: &HostLayout) -> io::Result<Self> {
+    pub fn new(kind: HostKind, plan: &HostLayout) -> io::Result<Self> {
         let files = tempfile::Builder::new().prefix("coterie-lab-").tempdir()?;
         let logs = files.path().join("logs");
         std::fs::create_dir(&logs)?;
@@ -92,21 +92,21 @@ impl Lab {
             .map(|n| (format!("seed{n}"), Role::Seed, SEED_PORTS + n as u16 - 1))
             .chain((1..=plan.peers).map(|n| (format!("peer{n}"), Role::Peer, PEER_PORTS + n as u16 - 1)));
         let names: Vec<(String, Role, u16)> = names.collect();
-        let (made_of, addresses) = match material {
-            Material::Containers { image } => {
+        let (backend, addresses) = match kind {
+            HostKind::Containers { image } => {
                 let (containers, addresses) = Containers::new(image, &names, files.path(), plan.clone())?;
-                (MadeOf::Containers(containers), addresses)
+                (Backend::Containers(containers), addresses)
             }
-            Material::Namespaces { program } => {
+            HostKind::Namespaces { program } => {
                 let (namespaces, addresses) = Namespaces::new(program, &names, files.path(), plan.clone())?;
-                (MadeOf::Namespaces(namespaces), addresses)
+                (Backend::Namespaces(namespaces), addresses)
             }
         };
         let hosts = names.into_iter().zip(addresses).map(|((name, role, port), address)| {
             let log = logs.join(format!("outputfile_{}_{port}.txt", role.lower()));
             LabHost { name, role, address, tail: Tail::from_start(&log), log }
         });
-        Ok(Lab { hosts: hosts.collect(), strains: BTreeMap::new(), made_of, files })
+        Ok(Lab { hosts: hosts.collect(), strains: BTreeMap::new(), backend, files })
     }
 
     /// Returns the directory with the lab's files.
@@ -124,14 +124,14 @@ impl Lab {
 
     /// Returns the lab's name, which prefixes everything that it creates on this machine.
     pub fn name(&self) -> &str {
-        match &self.made_of {
-            MadeOf::Containers(containers) => containers.lab(),
-            MadeOf::Namespaces(namespaces) => namespaces.lab(),
+        match &self.backend {
+            Backend::Containers(containers) => containers.lab(),
+            Backend::Namespaces(namespaces) => namespaces.lab(),
         }
     }
 
     /// Returns the indices of the hosts with the given role.
-    pub fn of(&self, role: Role) -> Vec<usize> {
+    pub fn with_role(&self, role: Role) -> Vec<usize> {
         (0..self.hosts.len()).filter(|&index| self.hosts[index].role == role).collect()
     }
 
@@ -147,48 +147,48 @@ impl Lab {
 
     /// Starts or restarts a node.
     pub fn start(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.start(index),
-            MadeOf::Namespaces(namespaces) => namespaces.start(index, &self.hosts[index]),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.start(index),
+            Backend::Namespaces(namespaces) => namespaces.start(index, &self.hosts[index]),
         }
     }
 
     /// Kills a node with SIGKILL. With containers, its host disappears too.
     pub fn kill(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.docker(index, "kill"),
-            MadeOf::Namespaces(namespaces) => namespaces.kill(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.docker(index, "kill"),
+            Backend::Namespaces(namespaces) => namespaces.kill(index),
         }
     }
 
     /// Stops a node gracefully.
     pub fn stop(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.docker(index, "stop"),
-            MadeOf::Namespaces(namespaces) => namespaces.stop(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.docker(index, "stop"),
+            Backend::Namespaces(namespaces) => namespaces.stop(index),
         }
     }
 
     /// Pauses a node. Its kernel keeps answering.
     pub fn pause(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.docker(index, "pause"),
-            MadeOf::Namespaces(namespaces) => namespaces.pause(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.docker(index, "pause"),
+            Backend::Namespaces(namespaces) => namespaces.pause(index),
         }
     }
 
     /// Resumes a paused node.
     pub fn resume(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.docker(index, "unpause"),
-            MadeOf::Namespaces(namespaces) => namespaces.resume(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.docker(index, "unpause"),
+            Backend::Namespaces(namespaces) => namespaces.resume(index),
         }
     }
 
     fn pid(&mut self, index: usize) -> io::Result<u32> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.pid(index),
-            MadeOf::Namespaces(namespaces) => namespaces.pid(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.pid(index),
+            Backend::Namespaces(namespaces) => namespaces.pid(index),
         }
     }
 
@@ -201,7 +201,7 @@ impl Lab {
 
     /// Lets a node run for only 5 ms in every 100 ms, until it is relieved.
     pub fn starve(&mut self, index: usize) -> io::Result<()> {
-        let strain = Strain::hunger(self.pid(index)?)?;
+        let strain = Strain::starvation(self.pid(index)?)?;
         self.strains.insert(index, strain);
         Ok(())
     }
@@ -218,26 +218,26 @@ impl Lab {
 
     /// Erases a seed's data directory. The seed must not be running.
     pub fn lose_disk(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.lose_disk(index),
-            MadeOf::Namespaces(namespaces) => namespaces.lose_disk(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.lose_disk(index),
+            Backend::Namespaces(namespaces) => namespaces.lose_disk(index),
         }
     }
 
     /// Returns whether a node is running.
-    pub fn runs(&mut self, index: usize) -> bool {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.pid(index).is_ok_and(|pid| pid != 0),
-            MadeOf::Namespaces(namespaces) => namespaces.runs(index),
+    pub fn is_running(&mut self, index: usize) -> bool {
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.pid(index).is_ok_and(|pid| pid != 0),
+            Backend::Namespaces(namespaces) => namespaces.is_running(index),
         }
     }
 
     // The disk operations below require network namespaces.
 
     fn namespaces(&mut self) -> io::Result<&mut Namespaces> {
-        match &mut self.made_of {
-            MadeOf::Namespaces(namespaces) => Ok(namespaces),
-            MadeOf::Containers(_) => {
+        match &mut self.backend {
+            Backend::Namespaces(namespaces) => Ok(namespaces),
+            Backend::Containers(_) => {
                 Err(io::Error::other("this operation requires network namespaces, not containers"))
             }
         }
@@ -250,10 +250,10 @@ impl Lab {
 
     /// Gives a host a loop-device disk of `mib` MiB, which can be frozen. It holds a seed's data or a peer's event log.
     pub fn give_real_disk(&mut self, index: usize, mib: u32) -> io::Result<()> {
-        let place = self.namespaces()?.give_real_disk(index, mib)?;
+        let directory = self.namespaces()?.give_real_disk(index, mib)?;
         match self.hosts[index].role {
             Role::Seed => Ok(()),
-            Role::Peer => std::os::unix::fs::symlink(place.join("log"), &self.hosts[index].log),
+            Role::Peer => std::os::unix::fs::symlink(directory.join("log"), &self.hosts[index].log),
         }
     }
 
@@ -279,9 +279,9 @@ impl Lab {
 
     /// Returns what a node has written to stderr so far.
     pub fn stderr(&self, index: usize) -> String {
-        match &self.made_of {
-            MadeOf::Containers(containers) => containers.stderr(index),
-            MadeOf::Namespaces(namespaces) => namespaces.stderr(index, &self.hosts[index]),
+        match &self.backend {
+            Backend::Containers(containers) => containers.stderr(index),
+            Backend::Namespaces(namespaces) => namespaces.stderr(index, &self.hosts[index]),
         }
     }
 }

@@ -4,10 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coterie_bench::{Figures, Results, ResultsArgs, logs};
+use coterie_bench::{Results, ResultsArgs, Series, logs};
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
-use coterie_common::net::options::as_typed;
+use coterie_common::net::options::value_name;
 use coterie_common::{Address, Role};
 use coterie_local_cluster::LeaseArgs;
 use serde_json::Value;
@@ -15,10 +15,10 @@ use serde_json::Value;
 use crate::aftermath::Aftermath;
 use crate::bench::HostBench;
 use crate::canary::Canary;
-use crate::{HostFault, HostLayout, Lab, Material, Victim};
+use crate::{HostFault, HostKind, HostLayout, Lab, Victim};
 
 /// How long a fault lasts. It exceeds the time that the cluster needs to react.
-const LASTS: Duration = Duration::from_secs(4);
+const FAULT_DURATION: Duration = Duration::from_secs(4);
 
 /// The pause before a fault, and the time after it in which a stalled victim can log events.
 const QUIET: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const DISK_MIB: u32 = 32;
 const CANARY_PORT: u16 = 6999;
 
 /// The number of characters shown from the victim's stderr.
-const SAID_CHARS: usize = 60;
+const STDERR_CHARS: usize = 60;
 
 /// Command-line options for `lab matrix`.
 #[derive(Args, Clone, Debug)]
@@ -67,75 +67,81 @@ pub fn run(args: &MatrixArgs) -> Result<(), Failure> {
     let mut matrix = Matrix::prepare(args, faults.contains(&HostFault::HungDisk))?;
     let title =
         format!("Effect of each fault on the rest of the cluster, {} rounds each{}", args.rounds, args.lease);
-    let mut results = Results::of(title, args.results);
-    results.say("\n| fault | victim | recovery time: median, max | removed after | logged by the victim |");
-    results.say("|---|---|---|---|---|");
+    let mut results = Results::new(title, args.results);
+    results.print_line(
+        "\n| fault | victim | recovery time: median, max | removed after | logged by the victim |",
+    );
+    results.print_line("|---|---|---|---|---|");
     for &fault in faults {
         for &victim in victims {
-            let trials = (0..args.rounds).map(|_| matrix.try_out(fault, victim));
+            let trials = (0..args.rounds).map(|_| matrix.run_trial(fault, victim));
             let trials = trials.collect::<Result<Vec<Trial>, Failure>>()?;
-            let fault = as_typed(&fault);
-            let victim = as_typed(&victim);
+            let fault = value_name(&fault);
+            let victim = value_name(&victim);
             let costs = Costs::of(&trials);
             let line = format_args!("| {fault} | {victim} | {costs} |");
             results.add(&format!("{fault} of a {victim}"), line, &costs.values());
         }
     }
-    results.end();
+    results.finish();
     Ok(())
 }
 
 /// Returns the start of a stderr line in quotes, without its time, level and target.
-fn in_short(line: &str) -> String {
+fn abbreviate(line: &str) -> String {
     let text = line.split_once(": ").map_or(line, |(_, text)| text);
-    let short: String = text.chars().take(SAID_CHARS).collect();
+    let short: String = text.chars().take(STDERR_CHARS).collect();
     format!("\"{short}..\"")
 }
 
 /// The effects of one kind of fault over all its trials, in milliseconds.
 struct Costs<'a> {
-    works_median: f64,
-    works_most: f64,
-    removed_most: Option<f64>,
+    recovery_median: f64,
+    recovery_max: f64,
+    removed_max: Option<f64>,
     /// The events that the victim logged in the last trial.
-    knew: &'a str,
+    victim_events: &'a str,
 }
 
 impl<'a> Costs<'a> {
     fn of(trials: &'a [Trial]) -> Self {
-        let quantile = |times: Vec<Duration>, share| Figures::new(times).quantile(share).as_secs_f64() * 1e3;
-        let works: Vec<Duration> = trials.iter().map(|trial| trial.works_after).collect();
+        let quantile = |times: Vec<Duration>, share| Series::new(times).quantile(share).as_secs_f64() * 1e3;
+        let recoveries: Vec<Duration> = trials.iter().map(|trial| trial.recovery_time).collect();
         let removed: Vec<Duration> = trials.iter().filter_map(|trial| trial.removed_after).collect();
         Costs {
-            works_median: quantile(works.clone(), 0.5),
-            works_most: quantile(works, 1.0),
-            removed_most: (!removed.is_empty()).then(|| quantile(removed, 1.0)),
-            knew: trials.last().map_or("", |trial| &trial.knew),
+            recovery_median: quantile(recoveries.clone(), 0.5),
+            recovery_max: quantile(recoveries, 1.0),
+            removed_max: (!removed.is_empty()).then(|| quantile(removed, 1.0)),
+            victim_events: trials.last().map_or("", |trial| &trial.victim_events),
         }
     }
 
     fn values(&self) -> [(&'static str, Value); 4] {
         [
-            ("works_again_median_ms", self.works_median.into()),
-            ("works_again_max_ms", self.works_most.into()),
-            ("removed_max_ms", self.removed_most.into()),
-            ("knew", self.knew.into()),
+            ("works_again_median_ms", self.recovery_median.into()),
+            ("works_again_max_ms", self.recovery_max.into()),
+            ("removed_max_ms", self.removed_max.into()),
+            ("knew", self.victim_events.into()),
         ]
     }
 }
 
 impl fmt::Display for Costs<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let removed = self.removed_most.map_or_else(|| "no".to_owned(), |ms| format!("{ms:.0} ms"));
-        write!(f, "{:.0} ms, {:.0} ms | {removed} | {}", self.works_median, self.works_most, self.knew)
+        let removed = self.removed_max.map_or_else(|| "no".to_owned(), |ms| format!("{ms:.0} ms"));
+        write!(
+            f,
+            "{:.0} ms, {:.0} ms | {removed} | {}",
+            self.recovery_median, self.recovery_max, self.victim_events
+        )
     }
 }
 
 /// The effects of one injected fault.
 struct Trial {
-    works_after: Duration,
+    recovery_time: Duration,
     removed_after: Option<Duration>,
-    knew: String,
+    victim_events: String,
 }
 
 struct Matrix {
@@ -151,53 +157,60 @@ impl Matrix {
             seed_args: args.lease.for_seeds(),
             peer_args: ["--messages", "0"].map(str::to_owned).into(),
         };
-        let mut lab = Lab::new(Material::Namespaces { program: std::env::current_exe()? }, &plan)?;
+        let mut lab = Lab::new(HostKind::Namespaces { program: std::env::current_exe()? }, &plan)?;
         if with_disks {
             (0..lab.hosts.len()).try_for_each(|index| lab.give_real_disk(index, DISK_MIB))?;
         }
-        let seeds = lab.of(Role::Seed).into_iter().map(|seed| lab.hosts[seed].address.to_string()).collect();
-        let home = lab.hosts.len() - 1;
-        let address = Address::new(lab.hosts[home].address.ip(), CANARY_PORT);
-        let network = lab.network(home)?;
+        let seeds =
+            lab.with_role(Role::Seed).into_iter().map(|seed| lab.hosts[seed].address.to_string()).collect();
+        let canary_host = lab.hosts.len() - 1;
+        let address = Address::new(lab.hosts[canary_host].address.ip(), CANARY_PORT);
+        let network = lab.network(canary_host)?;
         let mut bench = HostBench::new(lab);
-        bench.form()?;
+        bench.start_cluster()?;
         let canary = Canary::start(network, address.to_string(), seeds)?;
         Ok(Matrix { bench, canary })
     }
 
-    fn try_out(&mut self, fault: HostFault, victim: Victim) -> Result<Trial, Failure> {
+    fn run_trial(&mut self, fault: HostFault, victim: Victim) -> Result<Trial, Failure> {
         logs::settle(QUIET, || self.bench.events());
-        self.canary.wishes().map_err(Failure::running)?;
-        let victim = self.bench.draw(victim)?;
+        self.canary.updates().map_err(Failure::running)?;
+        let victim = self.bench.pick_victim(victim)?;
         let address = self.bench.lab.hosts[victim].address;
-        let said = self.bench.lab.stderr(victim).len();
+        let stderr = self.bench.lab.stderr(victim).len();
         let mut aftermath = Aftermath::new(wall(), (victim, address), self.bench.lab.hosts.len());
-        fault.happen(&mut self.bench.lab, victim)?;
-        let mut sung = Ok(());
+        fault.inject(&mut self.bench.lab, victim)?;
+        let mut canary_result = Ok(());
         self.bench.wait("the canary's tag updates to reach every node", |index, event| {
-            sung = self.canary.wishes().map(|wishes| aftermath.wished(wishes));
-            aftermath.take(index, event);
-            sung.is_err() || aftermath.covers(LASTS)
+            canary_result = self.canary.updates().map(|updates| aftermath.record_updates(updates));
+            aftermath.record_event(index, event);
+            canary_result.is_err() || aftermath.covers(FAULT_DURATION)
         })?;
-        sung.map_err(Failure::running)?;
-        let ended = aftermath.time(wall());
+        canary_result.map_err(Failure::running)?;
+        let ended = aftermath.since_fault(wall());
         fault.undo(&mut self.bench.lab, victim)?;
         // A victim that was stalled may log events now.
         logs::settle(QUIET, || {
             let events = self.bench.events();
-            events.iter().for_each(|(index, event)| aftermath.take(*index, event));
+            events.iter().for_each(|(index, event)| aftermath.record_event(*index, event));
             events
         });
-        self.bench.renew(victim)?;
-        let knew = aftermath.knew().iter().map(|(event, when)| match when.checked_sub(ended) {
-            Some(later) => format!("{event} {} ms after the fault ended", later.as_millis()),
-            None => format!("{event} {} ms", when.as_millis()),
-        });
+        self.bench.restart(victim)?;
+        let victim_events =
+            aftermath.victim_events().iter().map(|(event, when)| match when.checked_sub(ended) {
+                Some(later) => format!("{event} {} ms after the fault ended", later.as_millis()),
+                None => format!("{event} {} ms", when.as_millis()),
+            });
         // Lines on stderr are shown without a time.
-        let said =
-            self.bench.lab.stderr(victim).get(said..).and_then(|text| text.lines().next()).map(in_short);
-        let knew: Vec<String> = knew.chain(said).collect();
-        let knew = if knew.is_empty() { "nothing".to_owned() } else { knew.join(", ") };
-        Ok(Trial { works_after: aftermath.works_after(), removed_after: aftermath.removed_after(), knew })
+        let stderr =
+            self.bench.lab.stderr(victim).get(stderr..).and_then(|text| text.lines().next()).map(abbreviate);
+        let victim_events: Vec<String> = victim_events.chain(stderr).collect();
+        let victim_events =
+            if victim_events.is_empty() { "nothing".to_owned() } else { victim_events.join(", ") };
+        Ok(Trial {
+            recovery_time: aftermath.recovery_time(),
+            removed_after: aftermath.removed_after(),
+            victim_events,
+        })
     }
 }

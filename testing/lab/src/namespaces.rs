@@ -10,7 +10,7 @@ use super::host::LabHost;
 use super::layout::HostLayout;
 use super::reaper::Reaper;
 use super::tool::run;
-use coterie_local_cluster::directory::{seeds_of, stderr_of};
+use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{Command, NodeProcess, NodeRecord};
 
@@ -63,7 +63,7 @@ impl Namespaces {
         static LABS: AtomicU32 = AtomicU32::new(1);
         let lab = format!("cl{}x{:02}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
         let namespaces: Vec<String> = names.iter().map(|(name, ..)| format!("{lab}-{name}")).collect();
-        let cables: Vec<String> = (0..names.len()).map(|index| outside(&lab, index)).collect();
+        let veths: Vec<String> = (0..names.len()).map(|index| outside(&lab, index)).collect();
         // Closing connections can keep a deleted namespace alive, so the script deletes the veth pairs explicitly.
         let script = format!(
             "for d in \"$1\"/data/*; do mountpoint -q \"$d\" && fsfreeze --unfreeze \"$d\"; done\n\
@@ -72,7 +72,7 @@ impl Namespaces {
              [ -e \"$1/kept\" ] || umount -l \"$1\"/data/*\n\
              iptables -w -D DOCKER-USER -i {lab} -o {lab} -j ACCEPT",
             namespaces.join(" "),
-            cables.join(" ")
+            veths.join(" ")
         );
         let reaper = Reaper::new(&script, files)?;
         run("ip", &["link", "add", &lab, "type", "bridge"])?;
@@ -83,7 +83,7 @@ impl Namespaces {
         let mut addresses = Vec::new();
         for (index, (namespace, (_, _, port))) in namespaces.iter().zip(names).enumerate() {
             let address = Address::new([a, b, 0, 11 + index as u8].into(), *port);
-            let outside = &cables[index];
+            let outside = &veths[index];
             let ip = format!("{}/24", address.ip());
             run("ip", &["netns", "add", namespace])?;
             let pair = ["link", "add", outside, "type", "veth", "peer", "name", "eth0", "netns", namespace];
@@ -96,7 +96,7 @@ impl Namespaces {
         }
         let seeds = names.iter().zip(&addresses).filter(|((_, role, _), _)| *role == Role::Seed);
         let list: String = seeds.map(|(_, a)| format!("{},{}\n", a.ip(), a.port())).collect();
-        std::fs::write(seeds_of(files), list)?;
+        std::fs::write(seed_list_path(files), list)?;
         let processes = names.iter().map(|_| None).collect();
         let files = files.to_owned();
         let frozen = Vec::new();
@@ -170,7 +170,7 @@ impl Namespaces {
         Ok(())
     }
 
-    pub(super) fn runs(&mut self, index: usize) -> bool {
+    pub(super) fn is_running(&mut self, index: usize) -> bool {
         self.processes[index].as_mut().is_some_and(NodeProcess::is_alive)
     }
 
@@ -191,8 +191,8 @@ impl Namespaces {
         let data = self.data(index);
         std::fs::create_dir_all(&data)?;
         let size = format!("size={mib}m");
-        let place = data.display().to_string();
-        run("mount", &["-t", "tmpfs", "-o", &size, &self.names[index], &place]).map(drop)
+        let mount_point = data.display().to_string();
+        run("mount", &["-t", "tmpfs", "-o", &size, &self.names[index], &mount_point]).map(drop)
     }
 
     /// Mounts an ext4 loop device, which can be frozen, on the data directory. Returns that directory.
@@ -202,9 +202,9 @@ impl Namespaces {
         std::fs::create_dir_all(&data)?;
         std::fs::File::create(&image)?.set_len(u64::from(mib) << 20)?;
         let image = image.display().to_string();
-        let place = data.display().to_string();
+        let mount_point = data.display().to_string();
         run("mkfs.ext4", &["-q", "-F", &image])?;
-        run("mount", &["-o", "loop", &image, &place])?;
+        run("mount", &["-o", "loop", &image, &mount_point])?;
         Ok(data)
     }
 
@@ -242,13 +242,13 @@ impl Namespaces {
         std::fs::File::open(Path::new("/run/netns").join(&self.names[index]))
     }
 
-    pub(super) fn send_packets_one_by_one(&self, index: usize) -> io::Result<()> {
+    pub(super) fn disable_gso(&self, index: usize) -> io::Result<()> {
         run("ip", &["-n", &self.names[index], "link", "set", "eth0", "gso_max_segs", "1"]).map(drop)
     }
 
     pub(super) fn stderr(&self, index: usize, host: &LabHost) -> String {
         let record = self.record(index, host.role, host.address, host.log.clone());
-        std::fs::read_to_string(stderr_of(&record)).unwrap_or_default()
+        std::fs::read_to_string(stderr_path(&record)).unwrap_or_default()
     }
 
     pub(super) fn disconnect(&self, index: usize) -> io::Result<()> {

@@ -4,40 +4,40 @@ use std::io;
 use std::net::IpAddr;
 
 use crate::tool::run;
-use crate::{Lab, MadeOf};
+use crate::{Backend, Lab};
 
 impl Lab {
     /// Opens a host's network namespace.
     pub fn network(&mut self, index: usize) -> io::Result<std::fs::File> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => {
+        match &mut self.backend {
+            Backend::Containers(containers) => {
                 std::fs::File::open(format!("/proc/{}/ns/net", containers.pid(index)?))
             }
-            MadeOf::Namespaces(namespaces) => namespaces.network(index),
+            Backend::Namespaces(namespaces) => namespaces.network(index),
         }
     }
 
     /// Disconnects a host from the network.
     pub fn disconnect(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.disconnect(index),
-            MadeOf::Namespaces(namespaces) => namespaces.disconnect(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.disconnect(index),
+            Backend::Namespaces(namespaces) => namespaces.disconnect(index),
         }
     }
 
     /// Reconnects a host.
     pub fn connect(&mut self, index: usize) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.connect(index, self.hosts[index].address.ip()),
-            MadeOf::Namespaces(namespaces) => namespaces.connect(index),
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.connect(index, self.hosts[index].address.ip()),
+            Backend::Namespaces(namespaces) => namespaces.connect(index),
         }
     }
 
     /// Reconnects a host with another IP address. Only containers support this, because only they have host names.
     pub fn connect_at(&mut self, index: usize, ip: IpAddr) -> io::Result<()> {
-        match &mut self.made_of {
-            MadeOf::Containers(containers) => containers.connect(index, ip),
-            MadeOf::Namespaces(_) => {
+        match &mut self.backend {
+            Backend::Containers(containers) => containers.connect(index, ip),
+            Backend::Namespaces(_) => {
                 Err(io::Error::other("host names require containers, not network namespaces"))
             }
         }
@@ -46,55 +46,55 @@ impl Lab {
     /// Drops all packets from `from` to `to`. The other direction is unaffected.
     pub fn cut(&mut self, from: usize, to: usize) -> io::Result<()> {
         let source = self.hosts[from].address.ip().to_string();
-        self.rules(to, &["-A", "INPUT", "-s", &source, "-j", "DROP"])
+        self.iptables(to, &["-A", "INPUT", "-s", &source, "-j", "DROP"])
     }
 
     /// Drops all packets between two hosts, in both directions.
-    pub fn part(&mut self, a: usize, b: usize) -> io::Result<()> {
+    pub fn partition(&mut self, a: usize, b: usize) -> io::Result<()> {
         self.cut(a, b)?;
         self.cut(b, a)
     }
 
     /// Drops all packets that arrive at a host.
     pub fn deafen(&mut self, index: usize) -> io::Result<()> {
-        self.rules(index, &["-A", "INPUT", "-i", "eth0", "-j", "DROP"])
+        self.iptables(index, &["-A", "INPUT", "-i", "eth0", "-j", "DROP"])
     }
 
     /// Drops all packets that a host sends.
     pub fn silence(&mut self, index: usize) -> io::Result<()> {
-        self.rules(index, &["-A", "OUTPUT", "-o", "eth0", "-j", "DROP"])
+        self.iptables(index, &["-A", "OUTPUT", "-o", "eth0", "-j", "DROP"])
     }
 
     /// Drops the fraction `share` (0 to 1) of the packets that arrive at a host.
-    pub fn lose(&mut self, index: usize, share: f64) -> io::Result<()> {
+    pub fn drop_packets(&mut self, index: usize, share: f64) -> io::Result<()> {
         let share = share.to_string();
         let lossy = ["-m", "statistic", "--mode", "random", "--probability", &share, "-j", "DROP"];
-        self.rules(index, &[&["-A", "INPUT"][..], &lossy].concat())
+        self.iptables(index, &[&["-A", "INPUT"][..], &lossy].concat())
     }
 
     /// Silently drops packets of more than `max_bytes` bytes to and from a host, as a tunnel behind a firewall does.
     /// This works only for later connections, because existing ones still hand the kernel several packets as one.
-    pub fn lose_large(&mut self, index: usize, most: u16) -> io::Result<()> {
+    pub fn drop_large_packets(&mut self, index: usize, max_bytes: u16) -> io::Result<()> {
         let source = self.hosts[index].address.ip().to_string();
-        let large = format!("{}:65535", most + 1);
+        let large = format!("{}:65535", max_bytes + 1);
         for other in 0..self.hosts.len() {
             let from: &[&str] = if other == index { &[] } else { &["-s", &source] };
-            self.rules(
+            self.iptables(
                 other,
                 &[&["-A", "INPUT"], from, &["-m", "length", "--length", &large, "-j", "DROP"]].concat(),
             )?;
-            self.namespaces()?.send_packets_one_by_one(other)?;
+            self.namespaces()?.disable_gso(other)?;
         }
         Ok(())
     }
 
     /// Removes all drop rules. A stopped container has already lost its rules.
     pub fn heal_all(&mut self) -> io::Result<()> {
-        let has_rules = |index: &usize| match &self.made_of {
-            MadeOf::Containers(containers) => containers.pid(*index).is_ok_and(|pid| pid != 0),
-            MadeOf::Namespaces(_) => true,
+        let has_rules = |index: &usize| match &self.backend {
+            Backend::Containers(containers) => containers.pid(*index).is_ok_and(|pid| pid != 0),
+            Backend::Namespaces(_) => true,
         };
-        (0..self.hosts.len()).filter(has_rules).try_for_each(|index| self.rules(index, &["-F"]))
+        (0..self.hosts.len()).filter(has_rules).try_for_each(|index| self.iptables(index, &["-F"]))
     }
 
     /// Returns whether this process can add iptables rules, which requires root, `nsenter` and `iptables`.
@@ -102,12 +102,12 @@ impl Lab {
         run("nsenter", &["--net=/proc/self/ns/net", "iptables", "-V"]).is_ok()
     }
 
-    pub(super) fn rules(&self, index: usize, args: &[&str]) -> io::Result<()> {
-        let mut command: Vec<String> = match &self.made_of {
-            MadeOf::Containers(containers) => {
+    pub(super) fn iptables(&self, index: usize, args: &[&str]) -> io::Result<()> {
+        let mut command: Vec<String> = match &self.backend {
+            Backend::Containers(containers) => {
                 vec!["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", containers.pid(index)?)]
             }
-            MadeOf::Namespaces(namespaces) => {
+            Backend::Namespaces(namespaces) => {
                 ["ip", "netns", "exec", &namespaces.name(index)].map(str::to_owned).into()
             }
         };

@@ -58,17 +58,17 @@ pub struct SoakArgs {
 
 /// Runs `lab soak` and prints the results. Loss and delay start after the cluster has formed.
 pub fn run(args: &SoakArgs) -> Result<(), Failure> {
-    let mut bench = args.cluster.form()?;
+    let mut bench = args.cluster.start_cluster()?;
     logs::settle(SETTLE_TIME, || bench.events());
-    let least = args.delay.unwrap_or_default();
-    let most = least + args.jitter.unwrap_or_default();
+    let min = args.delay.unwrap_or_default();
+    let max = min + args.jitter.unwrap_or_default();
     let SoakArgs { cluster, time, loss, .. } = args;
-    let title = format!("{cluster}, for {time:?}: {loss} % packet loss, delay {least:?} to {most:?}");
-    let mut results = Results::of(title, args.results);
+    let title = format!("{cluster}, for {time:?}: {loss} % packet loss, delay {min:?} to {max:?}");
+    let mut results = Results::new(title, args.results);
     for index in (0..bench.lab.hosts.len()).filter(|_| *loss > 0) {
-        bench.lab.lose(index, f64::from(*loss) / 100.0)?;
+        bench.lab.drop_packets(index, f64::from(*loss) / 100.0)?;
     }
-    let delay = (!most.is_zero()).then(|| Delay::begin(&mut bench.lab, least..=most)).transpose()?;
+    let delay = (!max.is_zero()).then(|| Delay::begin(&mut bench.lab, min..=max)).transpose()?;
     let before = [sent(&mut bench.lab, Role::Seed)?, sent(&mut bench.lab, Role::Peer)?];
     let lines = count_lines(&mut bench, *time);
     for event in COUNTED {
@@ -78,7 +78,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     for (role, before) in [Role::Seed, Role::Peer].into_iter().zip(before) {
         let now = sent(&mut bench.lab, role)?;
         let name = role.lower();
-        let seconds = time.as_secs_f64() * bench.lab.of(role).len() as f64;
+        let seconds = time.as_secs_f64() * bench.lab.with_role(role).len() as f64;
         let packets = (now.0 - before.0) as f64 / seconds;
         let bytes = (now.1 - before.1) as f64 / seconds;
         let line = format_args!(
@@ -87,7 +87,7 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
         results.add(name, line, &[("packets_per_second", packets), ("bytes_per_second", bytes)]);
     }
     // Seeds that cannot commit would also remove no member, so check that a real death is still confirmed.
-    let ms = bench.die(HostFault::Kill)?.last.as_secs_f64() * 1e3;
+    let ms = bench.time_death(HostFault::Kill)?.last.as_secs_f64() * 1e3;
     results.add(
         "death",
         format_args!("after the soak, every node confirms a kill -9 within {ms:.0} ms"),
@@ -96,10 +96,10 @@ pub fn run(args: &SoakArgs) -> Result<(), Failure> {
     if let Some(packets) = delay.map(Delay::end).transpose()? {
         results.add("delayed", format_args!("delayed        {packets:6} packets"), &[("packets", packets)]);
     }
-    results.end();
+    results.finish();
     if lines.contains_key("DEAD_CONFIRMED") {
-        let place = bench.lab.keep_files().display();
-        return Err(Failure::running(format!("a live member was removed; the logs are in {place}")));
+        let directory = bench.lab.keep_files().display();
+        return Err(Failure::running(format!("a live member was removed; the logs are in {directory}")));
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn count_lines(bench: &mut HostBench, time: Duration) -> BTreeMap<String, u64> {
 /// Returns the packets and bytes that all hosts of a role have sent so far.
 fn sent(lab: &mut Lab, role: Role) -> io::Result<(u64, u64)> {
     let mut all = (0, 0);
-    for index in lab.of(role) {
+    for index in lab.with_role(role) {
         let path = format!("/proc/{}/net/dev", lab.pid(index)?);
         let text = std::fs::read_to_string(&path)?;
         let line = text.lines().find_map(|line| line.trim().strip_prefix("eth0:")).unwrap_or_default();

@@ -11,13 +11,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::tool::run;
 
 /// The period of the starvation cycle.
-const SHARED: Duration = Duration::from_millis(100);
+const PERIOD: Duration = Duration::from_millis(100);
 
 /// The time that a starved process runs in each period, as under a CPU quota of 5 %.
-const SHARE: Duration = Duration::from_millis(5);
+const RUN_TIME: Duration = Duration::from_millis(5);
 
 /// The interval at which to check whether `strace` has attached.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The `strace` option that delays every system call by 10 minutes, which outlasts any test.
 const DELAY: &str = "inject=all:delay_enter=600000000";
@@ -28,7 +28,7 @@ pub(super) enum Strain {
     /// The `strace` process that blocks the main thread. The other threads keep running.
     Deadlock(Child),
     /// The stop channel and the handle of the thread that keeps stopping and continuing the process.
-    Hunger(Option<Sender<()>>, Option<JoinHandle<()>>),
+    Starvation(Option<Sender<()>>, Option<JoinHandle<()>>),
 }
 
 impl Strain {
@@ -52,27 +52,28 @@ impl Strain {
                     "strace cannot attach ({status}); check the ptrace permissions"
                 )));
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    pub(super) fn hunger(pid: u32) -> io::Result<Self> {
+    pub(super) fn starvation(pid: u32) -> io::Result<Self> {
         let victim = i32::try_from(pid).ok().and_then(Pid::from_raw);
         let victim = victim.ok_or_else(|| io::Error::other(format!("{pid} is not a valid process ID")))?;
         let (stop, stopped) = mpsc::channel::<()>();
         let starve = move || {
-            let goes_on = |time| matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout));
-            while kill_process(victim, Signal::STOP).is_ok() && goes_on(SHARED - SHARE) {
+            let sleep_unless_stopped =
+                |time| matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout));
+            while kill_process(victim, Signal::STOP).is_ok() && sleep_unless_stopped(PERIOD - RUN_TIME) {
                 let _ = kill_process(victim, Signal::CONT);
-                if !goes_on(SHARE) {
+                if !sleep_unless_stopped(RUN_TIME) {
                     break;
                 }
             }
             let _ = kill_process(victim, Signal::CONT);
         };
         let thread = std::thread::Builder::new().name("hunger".to_owned()).spawn(starve)?;
-        Ok(Strain::Hunger(Some(stop), Some(thread)))
+        Ok(Strain::Starvation(Some(stop), Some(thread)))
     }
 }
 
@@ -83,7 +84,7 @@ impl Drop for Strain {
                 let _ = tracer.kill();
                 let _ = tracer.wait();
             }
-            Strain::Hunger(stop, thread) => {
+            Strain::Starvation(stop, thread) => {
                 drop(stop.take());
                 let _ = thread.take().map(JoinHandle::join);
             }

@@ -8,7 +8,7 @@ use coterie_common::net::options::parse_duration;
 
 use crate::check::marks::MARKS;
 use crate::check::report::{RunReport, Violation};
-use crate::plan::planted_bug::PlantedBug;
+use crate::plan::injected_bug::InjectedBug;
 use crate::plan::{Plan, Restriction};
 use crate::run;
 use crate::runner::{self, RunnerArgs, print};
@@ -27,7 +27,7 @@ pub struct SimulateArgs {
     runner: RunnerArgs,
     /// Inject a known bug, to check that an invariant detects it
     #[arg(long = "inject", alias = "plant", value_name = "BUG", help_heading = "Simulation")]
-    plant: Option<PlantedBug>,
+    inject: Option<InjectedBug>,
     /// Run a fault scenario from the membership literature and print a table of results
     ///
     /// The columns are: peers in the cluster; faulty peers; faulty peers that were removed; removals of faulty peers;
@@ -42,8 +42,8 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "N", help_heading = "Simulation")]
     peers: Option<usize>,
     /// Keep only the faults with these comma-separated indices, or `none`; reproduces a shrunk run
-    #[arg(long, value_name = "LIST", value_parser = parse_places, help_heading = "Simulation")]
-    keep: Option<Places>,
+    #[arg(long, value_name = "LIST", value_parser = parse_fault_indices, help_heading = "Simulation")]
+    keep: Option<FaultIndices>,
     /// Stop injecting faults after this simulated time; reproduces a shrunk run
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Simulation")]
     until: Option<Duration>,
@@ -51,18 +51,18 @@ pub struct SimulateArgs {
 
 /// Indices into the faults of a plan.
 #[derive(Clone, Debug)]
-struct Places(Vec<usize>);
+struct FaultIndices(Vec<usize>);
 
-fn parse_places(text: &str) -> Result<Places, String> {
+fn parse_fault_indices(text: &str) -> Result<FaultIndices, String> {
     if text == "none" {
-        return Ok(Places(Vec::new()));
+        return Ok(FaultIndices(Vec::new()));
     }
-    let place = |part: &str| {
+    let index = |part: &str| {
         part.parse().map_err(|_| {
             format!("{part:?} is not a fault index; give numbers separated by commas, or `none`")
         })
     };
-    text.split(',').map(place).collect::<Result<_, _>>().map(Places)
+    text.split(',').map(index).collect::<Result<_, _>>().map(FaultIndices)
 }
 
 /// Runs the simulations. If one fails, shrinks it and returns the failure.
@@ -70,10 +70,12 @@ pub fn execute(args: &SimulateArgs) -> Result<(), Failure> {
     if let Some(scenario) = args.scenario {
         return measure(scenario, args.runner.from.unwrap_or(1), args.large.unwrap_or(1_000));
     }
-    let run_one = |number| run_one(args, number);
-    let total = runner::run_all(&args.runner, PROGRAM, run_one, |number, what| fail(args, number, what))?;
+    let run_one = |rng_seed| run_one(args, rng_seed);
+    let total = runner::run_all(&args.runner, PROGRAM, run_one, |rng_seed, violation| {
+        fail(args, rng_seed, violation)
+    })?;
     total.show(&args.runner, &MARKS)?;
-    match args.plant {
+    match args.inject {
         Some(bug) => {
             Err(Failure::running(format!("no run detected the injected bug {bug}; try more --runs")))
         }
@@ -81,13 +83,13 @@ pub fn execute(args: &SimulateArgs) -> Result<(), Failure> {
     }
 }
 
-fn run_one(args: &SimulateArgs, number: u64) -> Result<RunReport, Violation> {
-    let sink = if args.runner.tell { Sink::to(|line| print(line)) } else { Sink::nobody() };
-    run::tell(&plan(args, number), None, sink)
+fn run_one(args: &SimulateArgs, rng_seed: u64) -> Result<RunReport, Violation> {
+    let sink = if args.runner.trace { Sink::to(|line| print(line)) } else { Sink::discard() };
+    run::run_traced(&plan(args, rng_seed), None, sink)
 }
 
 /// Runs a scenario and prints each row of its table as soon as it is measured.
-fn measure(scenario: Scenario, number: u64, peers: usize) -> Result<(), Failure> {
+fn measure(scenario: Scenario, rng_seed: u64, peers: usize) -> Result<(), Failure> {
     print(format_args!(
         "{:>6} {:>7} {:>8} {:>9} {:>8} {:>6} {:>6} {:>10} {:>10} {:>8}",
         "peers",
@@ -104,7 +106,7 @@ fn measure(scenario: Scenario, number: u64, peers: usize) -> Result<(), Failure>
     let time = |time: Option<Duration>| {
         time.map_or("-".to_owned(), |time| format!("{:.0} ms", time.as_secs_f64() * 1e3))
     };
-    let result = scenario.run(number, peers, |peers, row| {
+    let result = scenario.run(rng_seed, peers, |peers, row| {
         print(format_args!(
             "{peers:>6} {:>7} {:>8} {:>9} {:>8} {:>6} {:>6} {:>10} {:>10} {:>8}",
             row.faulty,
@@ -114,31 +116,31 @@ fn measure(scenario: Scenario, number: u64, peers: usize) -> Result<(), Failure>
             row.views,
             row.sizes,
             time(row.last_confirmation),
-            time(row.one_again),
+            time(row.reconnected),
             row.reached.map_or("-".to_owned(), |share| format!("{:.2} %", share * 100.0)),
         ));
     });
     result.map_err(|violation| Failure::running(format!("the scenario violates {violation}")))
 }
 
-fn plan(args: &SimulateArgs, number: u64) -> Plan {
+fn plan(args: &SimulateArgs, rng_seed: u64) -> Plan {
     let restriction = Restriction {
         peers: args.peers,
-        keep: args.keep.clone().map(|places| places.0),
+        keep: args.keep.clone().map(|indices| indices.0),
         until: args.until.map(|until| until.as_millis() as u64),
     };
-    let plan = args.large.map_or_else(|| Plan::draw(number), |peers| Plan::large(number, peers));
+    let plan = args.large.map_or_else(|| Plan::generate(rng_seed), |peers| Plan::large(rng_seed, peers));
     let mut plan = plan.restricted(&restriction);
-    plan.planted_bug = args.plant;
+    plan.injected_bug = args.inject;
     plan
 }
 
 /// Shrinks a failed run and prints how to reproduce it.
-fn fail(args: &SimulateArgs, number: u64, violation: &Violation) -> Failure {
-    let plan = plan(args, number);
-    print(format_args!("run {number} violates {violation}"));
+fn fail(args: &SimulateArgs, rng_seed: u64, violation: &Violation) -> Failure {
+    let plan = plan(args, rng_seed);
+    print(format_args!("run {rng_seed} violates {violation}"));
     print(format_args!("  {} faults, {}", plan.faults.len(), plan.swarm));
-    let planted = args.plant.map_or(String::new(), |bug| format!(" --inject {bug}"));
+    let inject_option = args.inject.map_or(String::new(), |bug| format!(" --inject {bug}"));
     let is_whole = args.peers.is_none() && args.keep.is_none() && args.until.is_none();
     if is_whole {
         let (restriction, violation) = shrink(&plan, violation);
@@ -151,14 +153,14 @@ fn fail(args: &SimulateArgs, number: u64, violation: &Violation) -> Failure {
         shrunk.faults.iter().for_each(|(at, fault)| print(format_args!("  {at:>6} ms {fault:?}")));
         let large = args.large.map_or(String::new(), |peers| format!(" --large {peers}"));
         print(format_args!(
-            "to reproduce: {PROGRAM} --runs 1 --trace --from {number}{large}{restriction}{planted}"
+            "to reproduce: {PROGRAM} --runs 1 --trace --from {rng_seed}{large}{restriction}{inject_option}"
         ));
-        if args.large.is_none() && args.plant.is_none() {
+        if args.large.is_none() && args.inject.is_none() {
             print(format_args!(
                 "to replay in a browser: run `testing/simulator/wasm/build DIR` and open that page with \
-                 #run={number}"
+                 #run={rng_seed}"
             ));
         }
     }
-    Failure::running(format!("run {number} violates {}", violation.invariant))
+    Failure::running(format!("run {rng_seed} violates {}", violation.invariant))
 }

@@ -25,7 +25,6 @@
 pub mod check;
 #[cfg(feature = "command")]
 pub mod command;
-pub mod film;
 pub mod invariants;
 pub mod model;
 pub mod plan;
@@ -34,5 +33,6 @@ pub mod run;
 pub mod runner;
 pub mod scenario;
 pub mod shrink;
+pub mod sim;
 pub mod sink;
-pub mod world;
+pub mod trace;

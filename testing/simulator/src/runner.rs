@@ -26,7 +26,7 @@ pub struct RunnerArgs {
         default_value_t = 100,
         help_heading = "Simulation"
     )]
-    pub seeds: u64,
+    pub runs: u64,
     /// Number of the first run, which is also its RNG seed (default: random, and printed)
     #[arg(long, value_name = "S", help_heading = "Simulation")]
     pub from: Option<u64>,
@@ -38,7 +38,7 @@ pub struct RunnerArgs {
     pub threads: usize,
     /// Print each run's faults and log events
     #[arg(long = "trace", alias = "tell", help_heading = "Output")]
-    pub tell: bool,
+    pub trace: bool,
     /// Print the coverage marks that the runs reached, and fail if a required mark is missing
     #[arg(long, help_heading = "Output")]
     pub marks: bool,
@@ -116,13 +116,13 @@ pub fn run_all(
 ) -> Result<Total, Failure> {
     let fresh = || u64::from_le_bytes(entropy()[..8].try_into().unwrap_or_default()) >> 24;
     let from = args.from.unwrap_or_else(fresh);
-    print(format_args!("starting at run {from}: {program} --from {from} --runs {}", args.seeds));
+    print(format_args!("starting at run {from}: {program} --from {from} --runs {}", args.runs));
     let clock = Clock::start();
     let limit = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
-    let count = if limit.is_some() { u64::MAX - from } else { args.seeds };
-    let is_over = || limit.is_some_and(|limit| clock.now() - Instant::START >= limit);
+    let count = if limit.is_some() { u64::MAX - from } else { args.runs };
+    let is_time_up = || limit.is_some_and(|limit| clock.now() - Instant::START >= limit);
     // Silence the panic hook, because a panic is reported once, as a violation.
-    if !args.tell {
+    if !args.trace {
         std::panic::set_hook(Box::new(|_| {}));
     }
     let next = AtomicU64::new(0);
@@ -132,11 +132,11 @@ pub fn run_all(
             let done = done.clone();
             let next = &next;
             let run_one = &run_one;
-            let is_over = &is_over;
+            let is_time_up = &is_time_up;
             scope.spawn(move || {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    if number >= count || is_over() {
+                    if number >= count || is_time_up() {
                         return;
                     }
                     if done.send((from + number, run_one(from + number))).is_err() {

@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use crate::check::checker::Checker;
-use crate::check::measure::Measured;
+use crate::check::measure::ScenarioResult;
 use crate::check::report::Violation;
 use crate::invariants;
 use crate::plan::Plan;
-use crate::plan::script::{Choice, Script, What};
+use crate::plan::script::{Choice, Script, ScriptFault};
 use crate::plan::swarm::Swarm;
+use crate::sim::Simulation;
 use crate::sink::Sink;
-use crate::world::World;
 
 /// The number of broadcasts that are sent in the first second after a mass death.
 const MESSAGES: usize = 1_000;
@@ -40,42 +40,42 @@ pub enum Scenario {
 impl Scenario {
     /// Returns the cluster size and script of each row of the scenario's table.
     fn rows(self, peers: usize) -> Vec<(usize, Script)> {
-        let script = |what, count, seconds, messages| Script {
+        let script = |fault, count, seconds, messages| Script {
             count,
             choice: if self == Scenario::Hubs { Choice::Hubs } else { Choice::Random },
             time: Duration::from_secs(seconds),
             messages,
-            what,
+            fault,
         };
         let shares = [10, 20, 30, 40, 50, 60, 70, 80, 90, 95];
         match self {
-            Scenario::Crash => {
-                [What::Killed, What::Darkened].map(|what| (peers, script(what, 10, 30, 0))).to_vec()
-            }
-            Scenario::Deaf => vec![(peers, script(What::Deafened, 10, 160, 0))],
-            Scenario::Lossy => vec![(peers, script(What::MadeLossy, (peers / 100).max(1), 160, 0))],
+            Scenario::Crash => [ScriptFault::Killed, ScriptFault::PoweredOff]
+                .map(|fault| (peers, script(fault, 10, 30, 0)))
+                .to_vec(),
+            Scenario::Deaf => vec![(peers, script(ScriptFault::InboundDropped, 10, 160, 0))],
+            Scenario::Lossy => vec![(peers, script(ScriptFault::Lossy, (peers / 100).max(1), 160, 0))],
             Scenario::Stopped => {
-                [1, 4, 16, 32].map(|count| (100, script(What::Stopped, count, 120, 0))).to_vec()
+                [1, 4, 16, 32].map(|count| (100, script(ScriptFault::Paused, count, 120, 0))).to_vec()
             }
-            Scenario::Killed | Scenario::Hubs => {
-                shares.map(|share| (peers, script(What::Killed, peers * share / 100, 60, MESSAGES))).to_vec()
-            }
+            Scenario::Killed | Scenario::Hubs => shares
+                .map(|share| (peers, script(ScriptFault::Killed, peers * share / 100, 60, MESSAGES)))
+                .to_vec(),
         }
     }
 
     /// Runs the scenario with `peers` peers, and passes each row to `show` as soon as it is measured.
     pub fn run(
         self,
-        number: u64,
+        rng_seed: u64,
         peers: usize,
-        mut show: impl FnMut(usize, &Measured),
+        mut show: impl FnMut(usize, &ScenarioResult),
     ) -> Result<(), Violation> {
         for (peers, script) in self.rows(peers) {
             let mut swarm = Swarm::calm(3, peers);
             swarm.start_within = Duration::from_millis(2 * peers as u64);
-            let plan = Plan::of(number, swarm, Vec::new());
-            let world = World::new(plan, Checker::new(invariants::all()), Sink::nobody());
-            let measured = world.measured(&script)?;
+            let plan = Plan::new(rng_seed, swarm, Vec::new());
+            let sim = Simulation::new(plan, Checker::new(invariants::all()), Sink::discard());
+            let measured = sim.run_script(&script)?;
             show(peers, &measured);
         }
         Ok(())

@@ -12,16 +12,16 @@ use crate::model::host::Host;
 pub struct Sink {
     reader: Option<Reader>,
     /// Whether the trace includes frames and node states.
-    films: bool,
+    is_detailed: bool,
     /// The last state that was written for each node.
-    told: BTreeMap<Host, String>,
+    last_states: BTreeMap<Host, String>,
 }
 
 type Reader = Box<dyn FnMut(&str)>;
 
 impl Sink {
     /// Returns a sink that discards all lines without formatting them.
-    pub fn nobody() -> Self {
+    pub fn discard() -> Self {
         Sink::default()
     }
 
@@ -31,38 +31,38 @@ impl Sink {
     }
 
     /// Returns a sink that also passes frames and node states to `reader`.
-    pub(crate) fn film(reader: impl FnMut(&str) + 'static) -> Self {
-        Sink { films: true, ..Sink::to(reader) }
+    pub(crate) fn detailed(reader: impl FnMut(&str) + 'static) -> Self {
+        Sink { is_detailed: true, ..Sink::to(reader) }
     }
 
     /// Writes a line to the trace.
-    pub fn tell(&mut self, line: impl Display) {
+    pub fn write_line(&mut self, line: impl Display) {
         if let Some(reader) = &mut self.reader {
             reader(&line.to_string());
         }
     }
 
     /// Writes a node's state, if the trace is detailed and the state has changed.
-    pub(crate) fn tell_state<State: Display>(
+    pub(crate) fn write_state<State: Display>(
         &mut self,
         now: Instant,
         host: Host,
         state: impl FnOnce() -> State,
     ) {
-        if !self.films {
+        if !self.is_detailed {
             return;
         }
         let state = state().to_string();
-        if self.told.get(&host) != Some(&state) {
-            self.tell(format_args!("{:>12.3} ~ {host} {state}", now.as_nanos() as f64 / 1e6));
-            self.told.insert(host, state);
+        if self.last_states.get(&host) != Some(&state) {
+            self.write_line(format_args!("{:>12.3} ~ {host} {state}", now.as_nanos() as f64 / 1e6));
+            self.last_states.insert(host, state);
         }
     }
 
     /// Writes a line about a sent frame, if the trace is detailed.
-    pub(crate) fn tell_flight(&mut self, line: impl Display) {
-        if self.films {
-            self.tell(line);
+    pub(crate) fn write_frame(&mut self, line: impl Display) {
+        if self.is_detailed {
+            self.write_line(line);
         }
     }
 }

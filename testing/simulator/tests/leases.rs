@@ -8,9 +8,9 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::model::middlebox::{Firewall, Proxy};
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
-use coterie_simulator::run::{run, tell};
+use coterie_simulator::run::{run, run_traced};
 use coterie_simulator::sink::Sink;
 
 const LEASE: Duration = Duration::from_secs(3);
@@ -24,16 +24,16 @@ fn plan(faults: impl IntoIterator<Item = Fault>) -> Plan {
     let chaos = Duration::from_secs(9);
     let start_within = Duration::from_millis(500);
     let swarm = Swarm { chaos, start_within, lease: LEASE, ..Swarm::calm(3, PEERS) };
-    Plan::of(0, swarm, faults.into_iter().map(|fault| (AT, fault)).collect())
+    Plan::new(0, swarm, faults.into_iter().map(|fault| (AT, fault)).collect())
 }
 
 /// Asserts that `plan` keeps every invariant and reaches `mark`, and that with `bug` a member is removed too early.
-fn assert_lease_holds(plan: Plan, mark: &str, bug: PlantedBug, removal: &str) {
+fn assert_lease_holds(plan: Plan, mark: &str, bug: InjectedBug, removal: &str) {
     let marks = run(&plan, None).unwrap().marks;
     assert!(marks.get("votes_withheld") > 0, "no seed waited for the lease");
     assert!(marks.get(mark) > 0, "the run did not reach {mark}");
-    let violation = run(&Plan { planted_bug: Some(bug), ..plan }, Some("leases")).unwrap_err();
-    assert!(violation.what.contains(&format!("was removed by {removal}")), "{violation}");
+    let violation = run(&Plan { injected_bug: Some(bug), ..plan }, Some("leases")).unwrap_err();
+    assert!(violation.message.contains(&format!("was removed by {removal}")), "{violation}");
 }
 
 fn firewall(rule: Firewall) -> Fault {
@@ -43,14 +43,14 @@ fn firewall(rule: Firewall) -> Fault {
 #[test]
 fn forged_resets_do_not_shorten_a_lease() {
     let plan = plan([firewall(Firewall::ResetsAll)]);
-    assert_lease_holds(plan, "connections_reset", PlantedBug::RefusalsEndLeases, "its death");
+    assert_lease_holds(plan, "connections_reset", InjectedBug::RefusalsEndLeases, "its death");
 }
 
 #[test]
 fn proxy_does_not_shorten_a_lease() {
     for proxy in [Proxy::Closes, Proxy::StaysSilent] {
         let plan = plan([Fault::Proxy(Host::Peer(0), proxy), Fault::Kill(Host::Peer(0))]);
-        assert_lease_holds(plan, "cause_connection_lost", PlantedBug::PromisesAreBroken, "its death");
+        assert_lease_holds(plan, "cause_connection_lost", InjectedBug::PromisesAreBroken, "its death");
     }
 }
 
@@ -58,14 +58,14 @@ fn proxy_does_not_shorten_a_lease() {
 #[test]
 fn replacing_join_waits_for_the_lease() {
     let plan = plan([Fault::Impostor(0)]);
-    assert_lease_holds(plan, "impostors_admitted", PlantedBug::JoinsIgnoreLeases, "a replacing join");
+    assert_lease_holds(plan, "impostors_admitted", InjectedBug::JoinsIgnoreLeases, "a replacing join");
 }
 
 #[test]
 fn revocation_waits_for_the_lease() {
     let mut plan = plan([Fault::Revoke(1)]);
-    plan.swarm.is_closed = true;
-    assert_lease_holds(plan, "rejoins", PlantedBug::RevocationsIgnoreLeases, "a revocation");
+    plan.swarm.is_secure = true;
+    assert_lease_holds(plan, "rejoins", InjectedBug::RevocationsIgnoreLeases, "a revocation");
 }
 
 /// Kills a peer, and returns the time until the first node logs its death.
@@ -79,7 +79,7 @@ fn time_to_remove(lease: Duration) -> Duration {
             seen.set(line.split_whitespace().next().unwrap().parse::<f64>().ok());
         }
     });
-    tell(&plan, None, sink).unwrap();
+    run_traced(&plan, None, sink).unwrap();
     Duration::from_secs_f64((first.get().unwrap() - AT as f64) / 1e3)
 }
 

@@ -6,7 +6,7 @@ use coterie_simulator::check::marks::Marks;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::run;
 
@@ -16,7 +16,7 @@ const PEERS: usize = 4;
 
 fn plan(mut faults: Vec<(u64, Fault)>) -> Plan {
     faults.sort_by_key(|(at, _)| *at);
-    Plan::of(0, Swarm { chaos: 8_000 * MS, start_within: 500 * MS, ..Swarm::calm(3, PEERS) }, faults)
+    Plan::new(0, Swarm { chaos: 8_000 * MS, start_within: 500 * MS, ..Swarm::calm(3, PEERS) }, faults)
 }
 
 /// A backup at 2 s and a restore at 4 s, with these faults.
@@ -30,9 +30,9 @@ fn marks(plan: &Plan) -> Marks {
 }
 
 /// Asserts that `invariant` finds `bug` and that its message contains `message`.
-fn assert_found(plan: &Plan, bug: PlantedBug, invariant: &str, message: &str) {
-    let violation = run(&Plan { planted_bug: Some(bug), ..plan.clone() }, Some(invariant)).unwrap_err();
-    assert!(violation.invariant == invariant && violation.what.contains(message), "{violation}");
+fn assert_found(plan: &Plan, bug: InjectedBug, invariant: &str, message: &str) {
+    let violation = run(&Plan { injected_bug: Some(bug), ..plan.clone() }, Some(invariant)).unwrap_err();
+    assert!(violation.invariant == invariant && violation.message.contains(message), "{violation}");
 }
 
 /// After the backup one member dies, one restarts and one changes its tags.
@@ -45,7 +45,7 @@ fn peers_ahead_of_the_restored_seeds_rejoin() {
         (3_000, Fault::Carry(2)),
     ]);
     assert_eq!(marks(&plan).get("epoch_resets"), 3);
-    assert_found(&plan, PlantedBug::ResetsAreNotReported, "followers", "its events add up to");
+    assert_found(&plan, InjectedBug::ResetsAreNotReported, "followers", "its events add up to");
 }
 
 /// Peer 0 is cut off until the restored seeds have passed its epoch. Only the member list shows that it has tags
@@ -61,7 +61,7 @@ fn peer_whose_epoch_was_passed_finds_the_restore() {
     faults.extend((0..3).map(|change| (6_000 + 100 * change, Fault::Carry(2))));
     let plan = restore_with(faults);
     assert_eq!(marks(&plan).get("epoch_resets"), PEERS as u64);
-    for bug in [PlantedBug::HistoryIsNotChecked, PlantedBug::ListsAreNotCompared] {
+    for bug in [InjectedBug::HistoryIsNotChecked, InjectedBug::ListsAreNotCompared] {
         assert_found(&plan, bug, "restores", "the seeds have");
     }
 }
@@ -100,7 +100,7 @@ fn restart_of_all_seeds_causes_no_rejoin() {
     let marks = marks(&plan);
     assert_eq!(marks.get("history_checks"), PEERS as u64);
     assert_eq!((marks.get("epoch_resets"), marks.get("rejoins")), (0, 0));
-    assert_found(&plan, PlantedBug::ReadsAreStale, "restores", "reset its epochs");
-    assert_found(&plan, PlantedBug::ReadsDenyMembership, "restores", "no committed entry has removed it");
-    assert_found(&plan, PlantedBug::UpdatesAreNotReported, "followers", "its events add up to");
+    assert_found(&plan, InjectedBug::ReadsAreStale, "restores", "reset its epochs");
+    assert_found(&plan, InjectedBug::ReadsDenyMembership, "restores", "no committed entry has removed it");
+    assert_found(&plan, InjectedBug::UpdatesAreNotReported, "followers", "its events add up to");
 }

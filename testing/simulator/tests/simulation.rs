@@ -6,14 +6,14 @@ use std::time::Duration;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::run;
 
 #[test]
-fn first_seeds_keep_every_invariant() {
+fn first_runs_keep_every_invariant() {
     for number in 0..3 {
-        if let Err(violation) = run(&Plan::draw(number), None) {
+        if let Err(violation) = run(&Plan::generate(number), None) {
             panic!("{violation}; to reproduce: cargo sim --runs 1 --from {number}");
         }
     }
@@ -23,16 +23,16 @@ fn first_seeds_keep_every_invariant() {
 #[test]
 fn injected_bug_violates_an_invariant() {
     let swarm = Swarm { chaos: Duration::from_secs(20), lease: Duration::from_secs(6), ..Swarm::calm(3, 6) };
-    let plan = Plan::of(0, swarm, vec![(6_000, Fault::Darken(Host::Peer(0)))]);
+    let plan = Plan::new(0, swarm, vec![(6_000, Fault::Darken(Host::Peer(0)))]);
     run(&plan, None).unwrap();
-    let with_bug = Plan { planted_bug: Some(PlantedBug::PromisesAreBroken), ..plan };
+    let with_bug = Plan { injected_bug: Some(InjectedBug::PromisesAreBroken), ..plan };
     assert_eq!(run(&with_bug, Some("leases")).unwrap_err().invariant, "leases");
 }
 
 /// The same RNG seed gives the same report and digest. Another seed gives another digest.
 #[test]
-fn a_run_is_determined_by_its_number() {
-    let report = |number| run(&Plan::draw(number), None).unwrap();
+fn rng_seed_determines_the_run() {
+    let report = |number| run(&Plan::generate(number), None).unwrap();
     assert_eq!(report(7), report(7));
     assert_ne!(report(7).digest, report(8).digest);
 }

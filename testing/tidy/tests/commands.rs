@@ -4,12 +4,12 @@ use clap::Parser;
 use clap::error::ErrorKind;
 use coterie_cli::command::Cli;
 
-use super::documents::{documents, quoted, tests};
+use super::documents::{code_spans, documents, tests};
 use super::sources::{read, root};
 
 /// Pairs of a command prefix and what runs that command: a test name, or text in `.ci/run` or `.ci/full`. The first
 /// match counts. `$` matches the end of the command.
-const RUN: &[(&str, &str)] = &[
+const RUNNERS: &[(&str, &str)] = &[
     (".ci/run", "#!/usr/bin/env bash"),
     (".ci/full", "#!/usr/bin/env bash"),
     ("cargo build", "cargo test --workspace"),
@@ -17,17 +17,14 @@ const RUN: &[(&str, &str)] = &[
     ("cargo install --locked --path cli", "cargo install --locked --path cli"),
     ("cargo update -p base2histogram", "cargo update -p base2histogram"),
     ("cargo package", "cargo package --quiet"),
-    ("cargo run -p coterie --example chat", "who_chats_is_heard_and_seen"),
+    ("cargo run -p coterie --example chat", "chat_example_delivers_messages_and_changes"),
     ("cargo run --release -p coterie-lab -- hosts", "target/optimized/lab hosts"),
-    (
-        "cargo run --release -p coterie-lab -- matrix",
-        "all_others_go_on_whatever_happens_to_a_leader_or_a_peer",
-    ),
-    ("cargo run --release -p coterie-lab -- soak", "nobody_dies_of_the_way_between_two_continents"),
+    ("cargo run --release -p coterie-lab -- matrix", "cluster_recovers_from_leader_and_peer_faults"),
+    ("cargo run --release -p coterie-lab -- soak", "wan_delay_and_loss_remove_no_member"),
     ("cargo run$", "readme_block rust,no_run"),
-    ("cargo sim --lying-disks", "disks_that_lie_about_what_they_have_synced_are_found"),
+    ("cargo sim --lying-disks", "lying_disks_violate_invariants"),
     ("cargo sim --scenario", "cargo sim --scenario"),
-    ("cargo sim --runs 1 --from 1 --large", "three_hundred_peers_keep_every_promise"),
+    ("cargo sim --runs 1 --from 1 --large", "run_with_300_peers_passes"),
     ("cargo sim", "cargo sim --runs 2000 --marks"),
     (
         "cargo test --profile optimized -p coterie-lab --features hosts --test hosts",
@@ -48,28 +45,28 @@ const RUN: &[(&str, &str)] = &[
     ("coterie bench register", "registrations_are_counted"),
     ("coterie bench return", "members_are_served_again_after_all_seeds_restart"),
     ("coterie bench sessions", "sessions_reports_the_load_of_each_seed"),
-    ("coterie peer 10.0.0.7 6001 --hosts-file", "files_and_a_command_follow_the_members"),
-    ("coterie peer 10.0.0.7 6001 --http", "every_node_tells_the_members_and_whether_it_is_ready"),
+    ("coterie peer 10.0.0.7 6001 --hosts-file", "hooks_follow_membership_changes"),
+    ("coterie peer 10.0.0.7 6001 --http", "every_node_serves_members_and_readiness"),
     ("coterie peer", "peers_wait_for_seeds_that_start_after_them"),
-    ("coterie seed-add", "a_seed_is_added_while_the_cluster_runs_and_takes_part_in_what_is_decided"),
-    ("coterie seed-remove", "a_removed_seed_stops_and_disturbs_nobody_when_it_comes_back_with_its_old_data"),
-    ("coterie seed-replace", "a_seed_that_lost_its_disk_is_replaced_at_its_address"),
-    ("coterie seed", "a_seed_that_was_down_catches_up"),
+    ("coterie seed-add", "added_seed_becomes_voter"),
+    ("coterie seed-remove", "removed_seed_stops_and_cannot_disrupt"),
+    ("coterie seed-replace", "emptied_seed_is_replaced_at_same_address"),
+    ("coterie seed", "restarted_seed_catches_up"),
     ("coterie up", "\"$STATIC_PROGRAM\" up --fresh --dir target/demo --for 20s --kill-after 8s"),
-    ("coterie completions", "every_command_has_a_page_and_is_completed"),
-    ("coterie doctor", "a_list_that_has_other_seeds_is_found"),
-    ("coterie man", "every_command_has_a_page_and_is_completed"),
-    ("coterie reach", "who_does_not_answer_is_listed"),
-    ("coterie top", "the_cluster_is_told_at_a_glance"),
+    ("coterie completions", "completions_and_man_pages_are_generated"),
+    ("coterie doctor", "doctor_detects_mismatched_seed_list"),
+    ("coterie man", "completions_and_man_pages_are_generated"),
+    ("coterie reach", "reach_lists_unreachable_nodes"),
+    ("coterie top", "top_summarises_seeds_and_members"),
     // explain, members, send, status, watch
-    ("coterie", "a_running_cluster_answers_an_operator"),
-    ("curl localhost:8080", "the_compose_file_starts_nine_healthy_nodes_and_more_on_request"),
-    ("docker network", "the_compose_file_starts_nine_healthy_nodes_and_more_on_request"),
-    ("docker", "the_compose_file_starts_nine_healthy_nodes_and_more_on_request"),
+    ("coterie", "operator_commands_work_on_running_cluster"),
+    ("curl localhost:8080", "compose_file_starts_and_scales"),
+    ("docker network", "compose_file_starts_and_scales"),
+    ("docker", "compose_file_starts_and_scales"),
 ];
 
 /// Commands that take an hour or more, and that CI therefore does not run.
-const BY_HAND: [&str; 2] = ["cargo install cargo-mutants", "cargo mutants"];
+const MANUAL_COMMANDS: [&str; 2] = ["cargo install cargo-mutants", "cargo mutants"];
 
 /// Returns every command in a document, with the document's name.
 fn commands() -> Vec<(String, String)> {
@@ -79,7 +76,7 @@ fn commands() -> Vec<(String, String)> {
         let blocks = text.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("text"));
         let lines = blocks.map(|block| block.replace("\\\n", "")).collect::<String>();
         let in_blocks = lines.lines().filter_map(|line| line.split("  #").next()).map(str::to_owned);
-        let all = quoted(&text).into_iter().chain(in_blocks);
+        let all = code_spans(&text).into_iter().chain(in_blocks);
         commands.extend(all.filter_map(|words| Some((document.clone(), command(&words)?))));
     }
     commands
@@ -101,7 +98,7 @@ fn command(words: &str) -> Option<String> {
 }
 
 #[test]
-fn every_named_part_of_the_full_checks_exists() {
+fn documented_ci_parts_exist() {
     let script = read(&root().join(".ci/full"));
     for (document, command) in commands() {
         let parts = command.strip_prefix(".ci/full ").into_iter().flat_map(|parts| parts.split(' '));
@@ -112,30 +109,30 @@ fn every_named_part_of_the_full_checks_exists() {
 }
 
 #[test]
-fn every_command_of_a_document_is_run_somewhere() {
+fn documented_commands_are_run() {
     let tests = tests();
     let ci = read(&root().join(".ci/run")) + &read(&root().join(".ci/full"));
-    let mut used = vec![false; RUN.len()];
+    let mut used = vec![false; RUNNERS.len()];
     let mut missing = Vec::new();
     let commands = commands().into_iter();
     for (document, command) in
-        commands.filter(|(_, command)| !BY_HAND.iter().any(|hand| command.starts_with(hand)))
+        commands.filter(|(_, command)| !MANUAL_COMMANDS.iter().any(|manual| command.starts_with(manual)))
     {
-        match RUN.iter().position(|(begin, _)| format!("{command}$").starts_with(begin)) {
-            Some(place) => used[place] = true,
+        match RUNNERS.iter().position(|(prefix, _)| format!("{command}$").starts_with(prefix)) {
+            Some(index) => used[index] = true,
             None => missing.push(format!("{document}: {command}")),
         }
     }
     assert!(missing.is_empty(), "no test or CI step runs:\n{}", missing.join("\n"));
-    for (&(begin, proof), is_used) in RUN.iter().zip(used) {
-        assert!(is_used, "no document has a command that begins with {begin:?}");
-        assert!(tests.contains(proof) || ci.contains(proof), "{begin:?} is not run by {proof:?}");
+    for (&(prefix, runner), is_used) in RUNNERS.iter().zip(used) {
+        assert!(is_used, "no document has a command that begins with {prefix:?}");
+        assert!(tests.contains(runner) || ci.contains(runner), "{prefix:?} is not run by {runner:?}");
     }
 }
 
 /// clap rejects an unknown option before it handles `--help`.
 #[test]
-fn every_option_in_a_document_exists() {
+fn documented_options_exist() {
     let mut tried = 0;
     for (document, command) in commands() {
         let Some(arguments) = command.strip_prefix("coterie ") else { continue };

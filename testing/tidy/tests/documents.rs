@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::sources::{CRATES, code_of, files_below, name_of, read, root, scripts, sources_of};
+use super::sources::{CRATES, code_of, files_below, read, relative_path, root, scripts, sources_of};
 
 /// The documents outside the manual.
 const OTHER_DOCUMENTS: [&str; 8] = [
@@ -19,7 +19,7 @@ const OTHER_DOCUMENTS: [&str; 8] = [
 
 /// Returns the pages of the manual, relative to the repository's root.
 fn manual_pages() -> Vec<String> {
-    files_below(&root().join("docs"), "md").iter().map(|path| name_of(path)).collect()
+    files_below(&root().join("docs"), "md").iter().map(|path| relative_path(path)).collect()
 }
 
 /// Returns the name and text of every document.
@@ -29,13 +29,13 @@ pub(crate) fn documents() -> Vec<(String, String)> {
 }
 
 /// Returns the inline code spans of a Markdown text, excluding fenced blocks.
-pub(crate) fn quoted(text: &str) -> Vec<String> {
+pub(crate) fn code_spans(text: &str) -> Vec<String> {
     let prose = text.split("```").step_by(2).collect::<String>();
     prose.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
 /// Returns whether a word looks like a repository path, that is, starts with a known directory and a slash.
-fn is_place(word: &str) -> bool {
+fn is_repository_path(word: &str) -> bool {
     let begins = CRATES.into_iter().chain(["testing", "docs", "docker", ".ci", "released"]);
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
     is_plain
@@ -44,18 +44,18 @@ fn is_place(word: &str) -> bool {
 
 fn exists(word: &str) -> bool {
     let word = word.trim_end_matches('/');
-    let places = [word.to_owned(), format!("{word}.rs")];
+    let candidates = [word.to_owned(), format!("{word}.rs")];
     // A path may omit the crate's `src`, as in `peer/core/failure`.
     let in_src = word.split_once('/').map(|(first, rest)| format!("{first}/src/{rest}"));
-    let places = places.into_iter().chain(in_src.iter().flat_map(|p| [p.clone(), format!("{p}.rs")]));
-    places.into_iter().any(|place| root().join(place).exists())
+    let candidates = candidates.into_iter().chain(in_src.iter().flat_map(|p| [p.clone(), format!("{p}.rs")]));
+    candidates.into_iter().any(|place| root().join(place).exists())
 }
 
 #[test]
-fn every_place_that_a_document_names_exists() {
+fn documented_paths_exist() {
     let mut missing = Vec::new();
     for (document, text) in documents() {
-        for word in quoted(&text).iter().filter(|word| is_place(word)) {
+        for word in code_spans(&text).iter().filter(|word| is_repository_path(word)) {
             if !exists(word) {
                 missing.push(format!("{document} names {word}"));
             }
@@ -65,9 +65,9 @@ fn every_place_that_a_document_names_exists() {
         let text = read(&path);
         let opening: String =
             text.lines().filter(|line| line.starts_with("//!")).collect::<Vec<_>>().join("\n");
-        for word in quoted(&opening).iter().filter(|word| is_place(word)) {
+        for word in code_spans(&opening).iter().filter(|word| is_repository_path(word)) {
             if !exists(word) {
-                missing.push(format!("{} names {word}", name_of(&path)));
+                missing.push(format!("{} names {word}", relative_path(&path)));
             }
         }
     }
@@ -122,7 +122,7 @@ fn pages_named_in_code_exist() {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/_.-".contains(c));
         let pages = words.map(|word| word.trim_end_matches('.'));
         for page in pages.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {
-            assert!(root().join(page).exists(), "{} names {page}", name_of(&path));
+            assert!(root().join(page).exists(), "{} names {page}", relative_path(&path));
             named += 1;
         }
     }
@@ -141,7 +141,7 @@ fn packages() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_command_of_a_document_names_a_package_that_exists() {
+fn documented_packages_exist() {
     let packages = packages();
     for (document, text) in documents() {
         for line in text.lines().filter(|line| line.contains("cargo ")) {
@@ -185,7 +185,7 @@ pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
 }
 
 /// Asserts that each table row selected by `is_row` names existing tests. Returns the number of rows.
-fn proven_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
+fn check_test_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
     let tests = tests();
     let table = read(&root().join(document));
     let rows = || table.lines().filter(|line| is_row(line));
@@ -201,11 +201,11 @@ fn proven_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
 }
 
 #[test]
-fn every_feature_and_every_threat_names_a_test_that_exists() {
+fn features_and_threats_name_existing_tests() {
     let is_numbered = |line: &str| line.starts_with("| ") && line.as_bytes()[2].is_ascii_digit();
-    assert_eq!(proven_rows("docs/internals/requirements.md", is_numbered), 31);
+    assert_eq!(check_test_rows("docs/internals/requirements.md", is_numbered), 31);
     let is_threat = |line: &str| line.starts_with("| ") && !line.starts_with("| Attacker |");
-    assert!(proven_rows("SECURITY.md", is_threat) > 0);
+    assert!(check_test_rows("SECURITY.md", is_threat) > 0);
 }
 
 /// Returns the names that the code in `directory` counts.

@@ -3,55 +3,55 @@
 use std::fmt;
 
 use super::generated::check_generated;
-use super::sources::{before_tests, name_of, read, root, sources_of};
+use super::sources::{before_tests, read, relative_path, root, sources_of};
 
 /// The directories that define knobs.
-const PARTS: [&str; 3] = ["common/src", "peer/src/core", "seed/src/core"];
+const KNOB_DIRECTORIES: [&str; 3] = ["common/src", "peer/src/core", "seed/src/core"];
 
 /// A knob's value, parsed from the source code.
 #[derive(Clone, Debug, PartialEq)]
-enum Amount {
+enum KnobValue {
     Time(f64),
     Count(f64),
-    Several(Vec<Amount>),
+    Several(Vec<KnobValue>),
 }
 
-impl Amount {
+impl KnobValue {
     fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let within = |begin: &str| text.strip_prefix(begin)?.strip_suffix(')').map(str::trim);
         if let Some(count) = within("Duration::from_secs(") {
-            return Some(Amount::Time(number(count)? * 1_000.0));
+            return Some(KnobValue::Time(number(count)? * 1_000.0));
         }
         if let Some(count) = within("Duration::from_millis(") {
-            return Some(Amount::Time(number(count)?));
+            return Some(KnobValue::Time(number(count)?));
         }
         if let Some(count) = within("Duration::from_micros(") {
-            return Some(Amount::Time(number(count)? / 1_000.0));
+            return Some(KnobValue::Time(number(count)? / 1_000.0));
         }
         if text == "DEFAULT" {
             // The default of `--failure-timeout`.
-            let text = read(&root().join("common/src/patience.rs"));
+            let text = read(&root().join("common/src/timeouts.rs"));
             let value = text.split("pub const DEFAULT: Duration = ").nth(1)?.split(';').next()?.to_owned();
-            return Amount::parse(&value);
+            return KnobValue::parse(&value);
         }
         if let Some(fields) = text.split_once('{').and_then(|(_, rest)| rest.strip_suffix('}')) {
             let values = fields.split(',').filter_map(|field| field.split_once(':'));
-            return Some(Amount::Several(
-                values.map(|(_, value)| Amount::parse(value)).collect::<Option<_>>()?,
+            return Some(KnobValue::Several(
+                values.map(|(_, value)| KnobValue::parse(value)).collect::<Option<_>>()?,
             ));
         }
         if let Some(parts) = within("(") {
-            return Some(Amount::Several(parts.split(", ").map(Amount::parse).collect::<Option<_>>()?));
+            return Some(KnobValue::Several(parts.split(", ").map(KnobValue::parse).collect::<Option<_>>()?));
         }
-        number(text).map(Amount::Count)
+        number(text).map(KnobValue::Count)
     }
 
-    fn times(&self, factor: f64) -> Self {
+    fn scaled(&self, factor: f64) -> Self {
         match self {
-            Amount::Time(millis) => Amount::Time(millis * factor),
-            Amount::Count(count) => Amount::Count((count * factor).floor().max(1.0)),
-            Amount::Several(all) => Amount::Several(all.iter().map(|it| it.times(factor)).collect()),
+            KnobValue::Time(millis) => KnobValue::Time(millis * factor),
+            KnobValue::Count(count) => KnobValue::Count((count * factor).floor().max(1.0)),
+            KnobValue::Several(all) => KnobValue::Several(all.iter().map(|it| it.scaled(factor)).collect()),
         }
     }
 }
@@ -66,13 +66,13 @@ fn number(text: &str) -> Option<f64> {
     }
 }
 
-impl fmt::Display for Amount {
+impl fmt::Display for KnobValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Amount::Time(millis) if *millis >= 1_000.0 => write!(f, "{} s", millis / 1_000.0),
-            Amount::Time(millis) => write!(f, "{millis} ms"),
-            Amount::Count(count) => write!(f, "{count}"),
-            Amount::Several(all) => {
+            KnobValue::Time(millis) if *millis >= 1_000.0 => write!(f, "{} s", millis / 1_000.0),
+            KnobValue::Time(millis) => write!(f, "{millis} ms"),
+            KnobValue::Count(count) => write!(f, "{count}"),
+            KnobValue::Several(all) => {
                 let texts: Vec<String> = all.iter().map(ToString::to_string).collect();
                 write!(f, "{}", texts.join(", "))
             }
@@ -86,33 +86,35 @@ fn knobs_of(path: &std::path::Path) -> Vec<(String, String)> {
     let mut rows = Vec::new();
     for declared in text.split("Knob::new( ").flat_map(|part| part.split("Knob::new(")).skip(1) {
         let statement = declared.split(';').next().unwrap_or_default();
-        let (call, least) = match statement.split_once(".at_least(") {
-            Some((call, least)) => (call, least.strip_suffix(')').and_then(Amount::parse)),
+        let (call, min) = match statement.split_once(".at_least(") {
+            Some((call, min)) => (call, min.strip_suffix(')').and_then(KnobValue::parse)),
             None => (statement, None),
         };
         let Some((name, default)) = call.trim().trim_end_matches(',').split_once(',') else { continue };
         let default = default.trim().strip_suffix(')').unwrap_or(default).trim().trim_end_matches(',');
         let name = name.trim().trim_matches('"').to_owned();
-        let Some(amount) = Amount::parse(default) else { panic!("{name} in {}: {default}", name_of(path)) };
-        let least = least.unwrap_or_else(|| amount.times(0.25));
-        let most = amount.times(4.0);
+        let Some(amount) = KnobValue::parse(default) else {
+            panic!("{name} in {}: {default}", relative_path(path))
+        };
+        let min = min.unwrap_or_else(|| amount.scaled(0.25));
+        let max = amount.scaled(4.0);
         let constant = name.rsplit('/').next().unwrap_or_default().to_owned();
-        let place = name_of(path).replace("/src/", "/").replace(".rs", "");
-        rows.push((name, format!("| {constant} | `{place}` | {amount} | {least} to {most} |\n")));
+        let module = relative_path(path).replace("/src/", "/").replace(".rs", "");
+        rows.push((name, format!("| {constant} | `{module}` | {amount} | {min} to {max} |\n")));
     }
     rows
 }
 
 #[test]
-fn the_table_of_knobs_is_that_of_the_code() {
+fn knob_table_is_current() {
     let mut knobs = Vec::new();
-    for path in sources_of(&PARTS).iter().filter(|path| !path.ends_with("knob.rs")) {
+    for path in sources_of(&KNOB_DIRECTORIES).iter().filter(|path| !path.ends_with("knob.rs")) {
         knobs.extend(knobs_of(path));
     }
     let names: std::collections::BTreeSet<&String> = knobs.iter().map(|(name, _)| name).collect();
     assert_eq!(names.len(), knobs.len(), "two knobs with one name would get the same random value");
     assert!(knobs.len() > 80, "only {} knobs", knobs.len());
-    let forced = read(&root().join("testing/simulator/src/plan/planted_bug.rs"));
+    let forced = read(&root().join("testing/simulator/src/plan/injected_bug.rs"));
     let forced =
         forced.split("forced_knobs(self)").nth(1).unwrap().split("_ => &[]").next().unwrap().to_owned();
     for name in forced.split('"').skip(1).step_by(2) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::sources::{CORES, code_of, root, sources_of};
 
 #[test]
-fn cores_know_no_clock_no_chance_and_no_io() {
+fn cores_use_no_clock_rng_or_io() {
     let banned = [
         "tokio",
         "async ",
@@ -35,8 +35,8 @@ fn cores_know_no_clock_no_chance_and_no_io() {
 }
 
 #[test]
-fn each_foreign_library_stays_in_its_room() {
-    let rooms: [(&str, &[&str]); 7] = [
+fn libraries_stay_in_their_modules() {
+    let allowed: [(&str, &[&str]); 7] = [
         ("axum::", &["integrations/src"]),
         ("prometheus_client::", &["integrations/src/http/metrics.rs", "integrations/src/metric.rs"]),
         ("minijinja::", &["integrations/src/files/template.rs"]),
@@ -54,8 +54,9 @@ fn each_foreign_library_stays_in_its_room() {
             ],
         ),
     ];
-    for (word, rooms) in rooms {
-        let is_at_home = |path: &PathBuf| rooms.iter().any(|room| path.starts_with(root().join(room)));
+    for (word, allowed) in allowed {
+        let is_allowed =
+            |path: &PathBuf| allowed.iter().any(|allowed_path| path.starts_with(root().join(allowed_path)));
         for part in [
             "common/src",
             "integrations/src",
@@ -69,11 +70,11 @@ fn each_foreign_library_stays_in_its_room() {
             "bench",
             "cli/cluster",
         ] {
-            for path in sources_of(&[part]).into_iter().filter(|path| !is_at_home(path)) {
+            for path in sources_of(&[part]).into_iter().filter(|path| !is_allowed(path)) {
                 let code = code_of(&path).replace("openraft=off", "");
                 assert!(
                     !code.contains(word),
-                    "{} contains {word:?}, which is allowed only in {rooms:?}",
+                    "{} contains {word:?}, which is allowed only in {allowed:?}",
                     path.display()
                 );
             }
@@ -83,7 +84,7 @@ fn each_foreign_library_stays_in_its_room() {
 
 /// A leader that is replaced early may still run briefly with a valid Raft lease, so a lease read could be stale.
 #[test]
-fn nothing_is_read_by_a_leaders_lease() {
+fn raft_lease_reads_are_not_used() {
     let reads = |path: &PathBuf| code_of(path).contains("LeaseRead");
     let found: Vec<PathBuf> = sources_of(&["seed/src"]).into_iter().filter(reads).collect();
     assert!(found.is_empty(), "{found:?}");
@@ -91,7 +92,7 @@ fn nothing_is_read_by_a_leaders_lease() {
 
 /// A simulated node differs from a real one only in these files.
 #[test]
-fn few_places_know_that_a_node_is_simulated() {
+fn simulation_cfg_stays_in_known_files() {
     let known = [
         "common/src/clock.rs",
         "common/src/net/icmp.rs",
@@ -106,5 +107,5 @@ fn few_places_know_that_a_node_is_simulated() {
     let mut found: Vec<PathBuf> =
         sources.filter(|path| code_of(path).contains("coterie_simulated")).collect();
     found.sort();
-    assert_eq!(found, known.map(|place| root().join(place)));
+    assert_eq!(found, known.map(|file| root().join(file)));
 }

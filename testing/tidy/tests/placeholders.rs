@@ -1,6 +1,6 @@
 //! Checks that the code has no unfinished parts and no skipped tests.
 
-use super::sources::{CRATES, name_of, read, sources_of};
+use super::sources::{CRATES, read, relative_path, sources_of};
 
 #[test]
 fn no_placeholder_or_ignored_test_remains() {
@@ -8,7 +8,7 @@ fn no_placeholder_or_ignored_test_remains() {
         let text = read(&path);
         // Each marker is split so that this file does not contain it.
         for marker in [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("#[ig", "nore")] {
-            assert!(!text.contains(marker), "{} contains {marker:?}", name_of(&path));
+            assert!(!text.contains(marker), "{} contains {marker:?}", relative_path(&path));
         }
     }
 }

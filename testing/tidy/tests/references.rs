@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::{Arg, Command, CommandFactory};
 use coterie_cli::command::Cli;
-use coterie_integrations::{Number, common_metric_catalog};
+use coterie_integrations::{Metric, common_metric_catalog};
 
 use super::generated::check_generated;
 
@@ -117,7 +117,7 @@ fn metrics_reference_is_current() {
     let mut page = String::new();
     for (title, catalog) in sections {
         writeln!(page, "## {title}\n\n| Metric | Type | Description |\n|---|---|---|").unwrap();
-        let mut metrics: Vec<_> = catalog.iter().map(Number::describe).collect();
+        let mut metrics: Vec<_> = catalog.iter().map(Metric::describe).collect();
         metrics.sort_by_key(|metric| (metric.kind == "counter", metric.kind, metric.name.clone()));
         for metric in metrics {
             let alias = metric.alias.map(|alias| format!(" Deprecated name: `{alias}`.")).unwrap_or_default();

@@ -25,7 +25,7 @@ pub(crate) fn root() -> PathBuf {
 }
 
 /// Returns a path relative to the repository's root.
-pub(crate) fn name_of(path: &Path) -> String {
+pub(crate) fn relative_path(path: &Path) -> String {
     path.strip_prefix(root()).unwrap_or(path).display().to_string()
 }
 
@@ -86,23 +86,23 @@ pub(crate) struct Block {
     /// The rest of the first line after the keyword, starting with the name.
     pub(crate) head: String,
     /// The lines between the first and the last.
-    pub(crate) inside: Vec<String>,
+    pub(crate) body: Vec<String>,
 }
 
 /// Returns the items that `keyword` declares. Relies on rustfmt, which indents a closing brace like its opening line.
 pub(crate) fn blocks(lines: &[String], keyword: &str) -> Vec<Block> {
     let mut found = Vec::new();
-    for (place, line) in lines.iter().enumerate() {
+    for (index, line) in lines.iter().enumerate() {
         let indent = line.len() - line.trim_start().len();
         let declared = strip_visibility(line.trim_start());
         let Some(head) = declared.strip_prefix(&format!("{keyword} ")) else { continue };
         let end = format!("{}}}", &line[..indent]);
-        let inside = lines[place + 1..].iter().take_while(|line| **line != end).cloned().collect();
+        let body = lines[index + 1..].iter().take_while(|line| **line != end).cloned().collect();
         if line.trim_end().ends_with('{')
             || line.trim_end().ends_with('(')
             || line.trim_end().ends_with("where")
         {
-            found.push(Block { head: head.to_owned(), inside });
+            found.push(Block { head: head.to_owned(), body });
         }
     }
     found

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use coterie_common::line::hex;
+use coterie_common::log_event::hex;
 use sha2::{Digest, Sha256};
 
 use super::documents::tests_in;
-use super::sources::{CRATES, name_of, read, root, scripts, sources_of};
+use super::sources::{CRATES, read, relative_path, root, scripts, sources_of};
 
 /// Test directories that `cargo test --workspace` does not run.
 const SLOW_TESTS: [&str; 5] = [
@@ -38,13 +38,14 @@ fn every_test_file_is_declared() {
         if !directory.join("main.rs").exists() {
             continue;
         }
-        for file in sources_of(&[&name_of(&directory)]).iter().filter(|file| !file.ends_with("main.rs")) {
+        for file in sources_of(&[&relative_path(&directory)]).iter().filter(|file| !file.ends_with("main.rs"))
+        {
             let module: &Path = if file.ends_with("mod.rs") { file.parent().unwrap() } else { file };
             let declaration = format!("mod {};", module.file_stem().unwrap().display());
             let parents = ["main.rs", "mod.rs"].map(|name| module.with_file_name(name));
             let is_declared =
                 parents.iter().any(|parent| parent.exists() && read(parent).contains(&declaration));
-            assert!(is_declared, "no parent module declares {}", name_of(file));
+            assert!(is_declared, "no parent module declares {}", relative_path(file));
         }
     }
 }
@@ -52,7 +53,7 @@ fn every_test_file_is_declared() {
 #[test]
 fn every_feature_has_a_test_in_the_quick_suite() {
     let mut files = sources_of(&CRATES);
-    files.retain(|file| !SLOW_TESTS.iter().any(|slow| name_of(file).starts_with(slow)));
+    files.retain(|file| !SLOW_TESTS.iter().any(|slow| relative_path(file).starts_with(slow)));
     let mut quick = tests_in(&files);
     quick.extend(scripts().iter().map(|path| path.file_stem().unwrap().display().to_string()));
     let table = read(&root().join("docs/internals/requirements.md"));

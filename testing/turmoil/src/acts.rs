@@ -25,7 +25,7 @@ const ENDS_WITHIN_TICKS: u64 = 3_000;
 impl NodeCluster {
     pub(super) fn act(&mut self, act: &Act) {
         self.common.seen.borrow_mut().hash(&format!("{act:?}"));
-        self.common.seen.borrow_mut().observe(&Observed::Hit { hosts: act.hosts() });
+        self.common.seen.borrow_mut().observe(&Observed::HostsAffected { hosts: act.hosts() });
         match act {
             Act::Kill(host) => self.end(*host, End::Killed),
             Act::CutPower(host) => {
@@ -79,8 +79,8 @@ impl NodeCluster {
         let seen = self.common.seen.borrow();
         let registry = seen.checker.truth().registry();
         // Before bootstrap there are no desired voters.
-        let wanted = Some(registry.voters_wanted().len()).filter(|seeds| *seeds > 0);
-        let mut sets = registry.seed_sets().iter().map(BTreeSet::len).chain(wanted);
+        let wanted = Some(registry.desired_voters().len()).filter(|seeds| *seeds > 0);
+        let mut sets = registry.voter_sets().iter().map(BTreeSet::len).chain(wanted);
         sets.all(|seeds| majority(seeds) < seeds)
     }
 

@@ -16,7 +16,7 @@ use super::run;
 /// The result that a child prints for its parent, as one line of JSON.
 #[derive(Serialize, Deserialize)]
 enum ChildOutcome {
-    Kept(RunReport),
+    Passed(RunReport),
     Violated { invariant: String, at_nanos: u64, what: String },
 }
 
@@ -32,7 +32,7 @@ pub fn run_in_child(number: u64, disks_lie: bool) -> Result<RunReport, Violation
     let output = command.stdin(Stdio::null()).output().map_err(|e| failed(e.to_string()))?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     match serde_json::from_str(stdout.lines().last().unwrap_or_default()) {
-        Ok(ChildOutcome::Kept(report)) => Ok(report),
+        Ok(ChildOutcome::Passed(report)) => Ok(report),
         Ok(ChildOutcome::Violated { invariant, at_nanos, what }) => {
             let known = invariants::all().iter().map(|known| known.name()).find(|name| *name == invariant);
             Err(Violation { invariant: known.unwrap_or("panic"), at: Instant::from_nanos(at_nanos), what })
@@ -45,8 +45,8 @@ pub fn run_in_child(number: u64, disks_lie: bool) -> Result<RunReport, Violation
 
 /// Executes run `number` in this process, and prints the result for the parent.
 pub fn run_child(number: u64, disks_lie: bool) {
-    let outcome = match run(number, disks_lie, Sink::nobody()) {
-        Ok(report) => ChildOutcome::Kept(report),
+    let outcome = match run(number, disks_lie, Sink::discard()) {
+        Ok(report) => ChildOutcome::Passed(report),
         Err(Violation { invariant, at, what }) => {
             ChildOutcome::Violated { invariant: invariant.to_owned(), at_nanos: at.as_nanos(), what }
         }

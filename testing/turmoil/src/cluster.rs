@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use coterie_common::Instant;
-use coterie_common::clock::draw_entropy_from;
+use coterie_common::clock::seed_entropy;
 use coterie_common::message::{SeedChange, SeedId};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
@@ -65,7 +65,7 @@ pub(super) struct NodeCluster {
 
 impl NodeCluster {
     pub(super) fn new(schedule: Schedule, disks_lie: bool, sink: Sink) -> Self {
-        draw_entropy_from(schedule.number);
+        seed_entropy(schedule.number);
         let mut sim = turmoil::Builder::new()
             .rng_seed(schedule.number)
             .epoch(UNIX_EPOCH + DAY)
@@ -115,7 +115,7 @@ impl NodeCluster {
         let mut acts: VecDeque<(u64, Act)> = std::mem::take(&mut self.schedule.acts).into();
         while self.ticks < self.schedule.chaos.as_millis() as u64 {
             while let Some((_, act)) = acts.pop_front_if(|(at, _)| *at <= self.ticks) {
-                self.act(&act);
+                self.execute_action(&act);
             }
             self.tick()?;
         }
@@ -199,7 +199,7 @@ impl NodeCluster {
                 let content = Bytes::from(format!("the last words of {host}"));
                 // One poll is enough, because the peer's inbox has room and nothing runs between two ticks.
                 let _ = pin!(handle.broadcast(content.clone())).poll(&mut Context::from_waker(Waker::noop()));
-                self.common.seen.borrow_mut().last_words.push((address, content));
+                self.common.seen.borrow_mut().final_broadcasts.push((address, content));
             }
         }
     }
@@ -238,7 +238,7 @@ impl NodeCluster {
             let pending = changes.front().map(|pending| &pending.change).or(self.changes_to_follow.first());
             let unsettled = match pending {
                 Some(change) => Some(("seats", format!("the seed change {change:?} is still pending"))),
-                None => self.unready_seed(&seen).or_else(|| seen.unsettled()),
+                None => self.unready_seed(&seen).or_else(|| seen.find_unconverged()),
             };
             match unsettled {
                 None => return Ok(()),

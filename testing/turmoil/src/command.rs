@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use coterie_common::net::Failure;
-use coterie_simulator::check::marks::MARKS_OF_NODES;
+use coterie_simulator::check::marks::REAL_NODE_MARKS;
 use coterie_simulator::check::report::{RunReport, Violation};
 use coterie_simulator::runner::{self, RunnerArgs, print};
 use coterie_simulator::sink::Sink;
@@ -34,7 +34,7 @@ pub fn execute(args: &SimulateNodesArgs) -> Result<(), Failure> {
     }
     let run_one = |number| run_one(args, number);
     let total = runner::run_all(&args.runner, PROGRAM, run_one, |number, what| fail(args, number, what))?;
-    total.show(&args.runner, &MARKS_OF_NODES)
+    total.show(&args.runner, &REAL_NODE_MARKS)
 }
 
 fn run_one(args: &SimulateNodesArgs, number: u64) -> Result<RunReport, Violation> {

@@ -96,7 +96,7 @@ impl Disk {
 
     /// Opens the file for a new process.
     pub(super) fn open(&self) -> impl StorageBackend + use<> {
-        File { opening: self.lock().opening, disk: self.clone() }
+        File { opening: self.lock().open_error, disk: self.clone() }
     }
 
     /// Schedules a crash after `operations` more operations.
@@ -122,7 +122,7 @@ impl Disk {
     /// Replaces the disk with an empty one.
     pub(super) fn replace(&self) {
         let state = &mut *self.lock();
-        state.opening += 1;
+        state.open_error += 1;
         state.ends = None;
         state.is_full = false;
         state.is_broken = false;
@@ -161,7 +161,7 @@ impl File {
                 state.end(end);
             }
         }
-        if state.opening == self.opening {
+        if state.open_error == self.open_error {
             Ok(state)
         } else {
             Err(io::Error::other("the process has exited"))
@@ -225,7 +225,7 @@ impl DiskState {
     }
 
     fn end(&mut self, end: End) {
-        self.opening += 1;
+        self.open_error += 1;
         if end == End::Killed {
             return;
         }
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_synced_is_sure_to_survive() {
+    fn power_loss_tears_unsynced_writes() {
         let disk = written();
         let file = disk.open();
         disk.end(End::WithoutPower);
@@ -282,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn an_ended_process_loses_nothing_that_it_wrote() {
+    fn kill_keeps_unsynced_writes() {
         let disk = written();
         disk.end(End::Killed);
         assert!(sectors(&disk)[1..].iter().all(|sector| *sector == 2));
     }
 
     #[test]
-    fn a_host_ends_in_the_middle_of_what_it_does() {
+    fn scheduled_crash_hits_chosen_operation() {
         let disk = written();
         let file = disk.open();
         disk.end_after(3, End::WithoutPower);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failed_sync_was_to_write_may_be_lost_although_the_next_one_succeeds() {
+    fn failed_sync_loses_data_despite_later_sync() {
         let disk = written();
         let file = disk.open();
         disk.set_broken(true);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_nothing_and_a_new_one_has_nothing() {
+    fn full_disk_rejects_writes_and_replacement_is_empty() {
         let disk = written();
         disk.set_full(true);
         let full = disk.open().write(0, &[1]).unwrap_err();

@@ -10,10 +10,10 @@ use coterie_common::limits::REGISTRATION_TIME_MAX;
 use coterie_common::message::{SeedChange, SeedId, SessionMessage};
 use coterie_common::net::journal::{Events, Format};
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Failure, Guard};
-use coterie_common::net::{JournalOptions, tcp};
+use coterie_common::net::{Authenticator, Failure};
+use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Patience, Why};
+use coterie_common::{Address, Timeouts, Why};
 use coterie_peer::shell as peer;
 use coterie_seed::raft::{self, Store};
 use coterie_seed::shell::{self as seed, ChangesFrom, ProbeMode};
@@ -152,8 +152,8 @@ fn list(schedule: &Schedule) -> Vec<SeedEntry> {
 }
 
 /// Returns options that disable the event log. The taps see every event.
-fn event_log_options() -> JournalOptions {
-    JournalOptions { files: Vec::new(), format: Format::Text, events: Events::None, stdout: false }
+fn event_log_options() -> EventLogOptions {
+    EventLogOptions { files: Vec::new(), format: Format::Text, events: Events::None, stdout: false }
 }
 
 async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<(), Failure> {
@@ -171,16 +171,16 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         http: None,
         data: "simulated".into(),
         journal: event_log_options(),
-        patience: Patience::default(),
+        patience: Timeouts::default(),
         lease: schedule.lease,
         raft: raft::Options { snapshot_every: schedule.snapshot_every, ..raft::Options::default() },
         probe_mode: ProbeMode::Sockets,
-        form_without: Vec::new(),
+        bootstrap_without: Vec::new(),
         force_new_cluster: None,
         changes_from: ChangesFrom::Anywhere,
-        wants_tokens: false,
+        requires_tokens: false,
         key: None,
-        guard: Guard::default(),
+        guard: Authenticator::default(),
         directories: Vec::new(),
     };
     let (_handle, running) = seed::start_on(store, tcp::bind(host.address().socket())?, options)?;
@@ -201,7 +201,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
             message_interval: Duration::from_secs(1),
             ..coterie_peer::core::Config::default()
         },
-        guard: Guard::default(),
+        guard: Authenticator::default(),
     };
     let (handle, running) = peer::start(tcp::bind(host.address().socket())?, options)?;
     common.peers.borrow_mut().insert(host, handle);
@@ -233,7 +233,7 @@ async fn operate(schedule: Schedule, common: Common) -> turmoil::Result {
 /// and `None` on any other failure.
 async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
     let mut session =
-        timeout(RETRY_INTERVAL * 5, Observer::open(&Guard::default(), seed)).await.ok()?.ok()?;
+        timeout(RETRY_INTERVAL * 5, Observer::open(&Authenticator::default(), seed)).await.ok()?.ok()?;
     session.say(SessionMessage::ChangeSeeds(change.clone()));
     let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + RETRY_INTERVAL, |message| match message {
         SessionMessage::SeedsChanged(answer) => Some(answer),

@@ -25,7 +25,7 @@ mod schedule;
 mod seen;
 
 use coterie_simulator::check::report::{RunReport, Violation};
-use coterie_simulator::run::caught;
+use coterie_simulator::run::catch_panic;
 use coterie_simulator::sink::Sink;
 
 pub use child::{run_child, run_in_child};

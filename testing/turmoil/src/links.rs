@@ -76,7 +76,7 @@ impl NodeCluster {
                 !self.holding.contains(&(*seed, peer)) && !self.slow.contains_key(seed)
             };
             let reached = seeds.iter().filter(|(seed, _)| reaches(seed)).map(|(_, id)| *id).collect();
-            seen.checker.truth_mut().reaches(
+            seen.checker.truth_mut().set_reachable(
                 seen.now,
                 peer.address(),
                 run_id.map(|run_id| (run_id, reached)),

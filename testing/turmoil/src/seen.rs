@@ -15,7 +15,7 @@ use coterie_seed::core::entry::Body;
 
 use coterie_simulator::check::checker::Checker;
 use coterie_simulator::check::marks::Marks;
-use coterie_simulator::check::observed::{Observed, is_of_ballots, is_of_doubts};
+use coterie_simulator::check::observed::{Observed, is_ballot_traffic, is_suspicion_traffic};
 use coterie_simulator::check::processes::Processes;
 use coterie_simulator::check::truth::Truth;
 use coterie_simulator::invariants;
@@ -33,7 +33,7 @@ pub(super) struct Seen {
     pub(super) digest: DefaultHasher,
     pub(super) steps: u64,
     /// The final broadcasts, which every peer must deliver.
-    pub(super) last_words: Vec<(Address, Bytes)>,
+    pub(super) final_broadcasts: Vec<(Address, Bytes)>,
     /// Whether reachability must be recomputed, because a node has started, exited or changed its identity.
     pub(super) is_truth_stale: bool,
     sink: Sink,
@@ -71,7 +71,7 @@ impl Seen {
             marks: Marks::default(),
             digest: DefaultHasher::new(),
             steps: 0,
-            last_words: Vec::new(),
+            final_broadcasts: Vec::new(),
             is_truth_stale: false,
             sink,
             max_neighbours,
@@ -138,8 +138,13 @@ impl Seen {
     }
 
     pub(super) fn unsettled(&self) -> Option<(&'static str, String)> {
-        let Seen { checker, seeds, peers, last_words, max_neighbours, .. } = self;
-        checker.unsettled(&processes(checker.truth(), (seeds, peers), last_words, *max_neighbours))
+        let Seen { checker, seeds, peers, final_broadcasts, max_neighbours, .. } = self;
+        checker.find_unconverged(&processes(
+            checker.truth(),
+            (seeds, peers),
+            final_broadcasts,
+            *max_neighbours,
+        ))
     }
 
     pub(super) fn hash(&mut self, what: &str) {
@@ -156,15 +161,15 @@ impl Seen {
         if !self.steps.is_multiple_of(CHECK_EVERY_STEPS) {
             return;
         }
-        let Seen { checker, seeds, peers, last_words, max_neighbours, now, .. } = self;
-        let processes = processes(checker.truth(), (seeds, peers), last_words, *max_neighbours);
+        let Seen { checker, seeds, peers, final_broadcasts, max_neighbours, now, .. } = self;
+        let processes = processes(checker.truth(), (seeds, peers), final_broadcasts, *max_neighbours);
         checker.look(*now, &processes);
     }
 
     /// Notifies the checker the first time in each run of a seed that its log is bootstrapped.
     fn observe_ready(&mut self, me: Address, core: &seed::Seed) {
         if !std::mem::replace(&mut self.seeds.entry(me).or_default().is_ready, true) {
-            self.observe(&Observed::TakesPart { seed: core.id(), directory_id: core.directory_id() });
+            self.observe(&Observed::Participates { seed: core.id(), directory_id: core.directory_id() });
         }
     }
 
@@ -191,7 +196,7 @@ impl Seen {
 fn processes<'a>(
     truth: &Truth,
     (seeds, peers): (&'a BTreeMap<Address, SeenSeed>, &'a BTreeMap<Address, SeenPeer>),
-    last_words: &'a [(Address, Bytes)],
+    final_broadcasts: &'a [(Address, Bytes)],
     max_neighbours: usize,
 ) -> Processes<'a> {
     let listed = |seed: &&seed::Seed| truth.registry().seeds().contains_key(&seed.id());
@@ -199,7 +204,7 @@ fn processes<'a>(
     Processes {
         peers: peers.iter().map(|(address, peer)| (*address, peer.core.as_ref())).collect(),
         seeds: running.filter(listed).map(|core| (core.id(), core)).collect(),
-        last_words,
+        final_broadcasts,
         max_neighbours,
     }
 }
@@ -222,7 +227,7 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
                     }
                     let index = commit.index;
                     let payload = &commit.payload;
-                    seen.observe(&Observed::HandedOver { seed: core.id(), index, payload });
+                    seen.observe(&Observed::EntryDelivered { seed: core.id(), index, payload });
                 }
             }
             seed::Input::IdAssigned { .. } => seen.marks.hit("seats_taken"),
@@ -268,20 +273,20 @@ impl Seen {
     /// Counts `frames` sent frames, if they belong to a suspicion or a ballot.
     fn observe_suspicion_frames(&mut self, is_suspicion_traffic: bool, frames: usize) {
         if is_suspicion_traffic {
-            (0..frames).for_each(|_| self.observe(&Observed::Doubting));
+            (0..frames).for_each(|_| self.observe(&Observed::SuspicionFrameSent));
         }
     }
 
     /// Records a probe. It counts every connection that the probe may open, because the actual number is not visible
     /// here.
     fn observe_probe(&mut self, by: Host, order: &ProbeOrder) {
-        self.observe(&Observed::Probing { by, connections: order.opens_at().len() });
+        self.observe(&Observed::Probing { by, connections: order.connect_schedule().len() });
     }
 
     fn observe_seed_effect(&mut self, (host, me): (Host, Address), effect: &seed::Effect) {
         match effect {
             seed::Effect::Send { to, message } => {
-                self.observe_suspicion_frames(is_of_doubts(message), 1);
+                self.observe_suspicion_frames(is_suspicion_traffic(message), 1);
                 let address = self.seeds.get(&me).and_then(|seed| seed.sessions.get(to)).copied();
                 match (message, address) {
                     (
@@ -295,13 +300,13 @@ impl Seen {
                         self.observe(&Observed::Answered { member });
                     }
                     (Message::Session(SessionMessage::Dial(target)), Some(peer)) => {
-                        self.observe(&Observed::Mends { peer, target: *target });
+                        self.observe(&Observed::RepairRequested { peer, target: *target });
                     }
                     _ => {}
                 }
             }
             seed::Effect::ToSeed { message, .. } => {
-                self.observe_suspicion_frames(is_of_ballots(message), 1);
+                self.observe_suspicion_frames(is_ballot_traffic(message), 1);
                 if let MeshMessage::DeathProposal(proposal) = message
                     && self.seeds.entry(me).or_default().ballots.insert(proposal.ballot)
                 {
@@ -313,13 +318,13 @@ impl Seen {
             seed::Effect::Log(line) => self.observe_log_line(host, line),
             seed::Effect::Warn(text) => self.observe(&Observed::Warned { by: host, text }),
             seed::Effect::Push { .. }
-            | seed::Effect::Promise { .. }
+            | seed::Effect::Grant { .. }
             | seed::Effect::Close { .. }
             | seed::Effect::Seeds { .. }
             | seed::Effect::ChangeVoters(_)
             | seed::Effect::ReadIndex(_)
-            | seed::Effect::PassOver(_)
-            | seed::Effect::Stand(_)
+            | seed::Effect::IgnoreLeader(_)
+            | seed::Effect::StartElection(_)
             | seed::Effect::Reply { .. } => {}
         }
     }
@@ -343,7 +348,13 @@ impl coterie_peer::shell::tap::Tap for PeerTap {
         let from = before.as_ref().map(|core| core.view().epoch).unwrap_or_default();
         seen.is_truth_stale |= before.is_none_or(|before| before.life() != core.life());
         if core.view().epoch != from {
-            seen.observe(&Observed::Viewed { peer: me, start, from, view: core.view(), told_by: None });
+            seen.observe(&Observed::ViewChanged {
+                peer: me,
+                start,
+                from,
+                view: core.view(),
+                source_cluster: None,
+            });
         }
         for effect in effects {
             seen.observe_peer_effect(host, effect, core, was);
@@ -362,14 +373,16 @@ impl Seen {
     ) {
         let me = host.address();
         match effect {
-            peer::Effect::Send { message, .. } => self.observe_suspicion_frames(is_of_doubts(message), 1),
+            peer::Effect::Send { message, .. } => {
+                self.observe_suspicion_frames(is_suspicion_traffic(message), 1)
+            }
             // Every such request is a vote request.
             peer::Effect::Ask { .. } => self.observe_suspicion_frames(true, 1),
             peer::Effect::SendMany { to, message } => {
-                self.observe_suspicion_frames(is_of_doubts(message), to.len())
+                self.observe_suspicion_frames(is_suspicion_traffic(message), to.len())
             }
-            peer::Effect::Tell { message, .. } => {
-                self.observe_suspicion_frames(is_of_doubts(message), 1);
+            peer::Effect::SendToSeed { message, .. } => {
+                self.observe_suspicion_frames(is_suspicion_traffic(message), 1);
                 if let Message::Session(SessionMessage::Register(_)) = message {
                     self.observe(&Observed::Registering { peer: me });
                 }
@@ -380,7 +393,7 @@ impl Seen {
             }
             peer::Effect::Exit(_) => {
                 if let Some(member) = was {
-                    self.observe(&Observed::LeftInOrder { member });
+                    self.observe(&Observed::LeftGracefully { member });
                 }
             }
             peer::Effect::Active(activity) => {
@@ -395,7 +408,7 @@ impl Seen {
             | peer::Effect::Changed { .. }
             | peer::Effect::ChangesSkipped
             | peer::Effect::EpochsReset
-            | peer::Effect::TagsRefused { .. }
+            | peer::Effect::TagsRejected { .. }
             | peer::Effect::OpenSession { .. }
             | peer::Effect::CloseSession(_)
             | peer::Effect::CancelProbe(_)

@@ -15,7 +15,7 @@ use std::time::Duration;
 use coterie::testing::SimulatedCluster;
 use coterie::{Join, View};
 
-const SOON: Duration = Duration::from_secs(20);
+const EXIT_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Each member's view, by host name.
 type Seen = Rc<RefCell<BTreeMap<&'static str, View>>>;
@@ -38,7 +38,7 @@ fn cluster(number: u64) -> (SimulatedCluster, Seen) {
             }
         });
     }
-    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
+    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 3));
     (cluster, seen)
 }
 
@@ -54,33 +54,33 @@ fn incarnation_of(seen: &Seen, name: &str, by: &str) -> Option<u64> {
 }
 
 #[test]
-fn who_is_killed_is_missed_at_once_and_back_when_started() {
+fn killed_member_is_removed_and_rejoins() {
     let (mut cluster, seen) = cluster(1);
     let before = incarnation_of(&seen, "three", "one");
     cluster.kill("three");
-    let took = cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
+    let took = cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two"], 2));
     assert!(took < Duration::from_secs(1), "{took:?}");
     cluster.start("three");
-    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
+    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 3));
     assert!(incarnation_of(&seen, "three", "one") > before, "the restarted member has a higher incarnation");
 }
 
 #[test]
-fn who_stood_still_learns_that_it_was_removed_and_comes_back() {
+fn paused_member_is_removed_and_rejoins() {
     let (mut cluster, seen) = cluster(2);
     let before = incarnation_of(&seen, "three", "one");
     cluster.pause("three");
-    cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
-    cluster.run_for(SOON);
+    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two"], 2));
+    cluster.run_for(EXIT_TIME_MAX);
     assert!(all_see(&seen, &["three"], 3), "the paused member still has its old view");
     cluster.resume("three");
-    cluster.run_until(SOON, || {
+    cluster.run_until(EXIT_TIME_MAX, || {
         all_see(&seen, &["one", "two", "three"], 3) && incarnation_of(&seen, "three", "one") > before
     });
 }
 
 #[test]
-fn without_a_majority_of_the_seeds_nobody_is_removed() {
+fn no_removal_without_seed_quorum() {
     let (mut cluster, seen) = cluster(3);
     cluster.cut("seed1", "seed2");
     cluster.cut("seed1", "seed3");
@@ -93,7 +93,7 @@ fn without_a_majority_of_the_seeds_nobody_is_removed() {
 }
 
 #[test]
-fn a_seed_that_was_killed_has_kept_its_log() {
+fn restarted_seeds_keep_their_logs() {
     let (mut cluster, seen) = cluster(4);
     let seeds = ["seed1", "seed2", "seed3"];
     seeds.iter().for_each(|seed| cluster.kill(seed));
@@ -103,7 +103,7 @@ fn a_seed_that_was_killed_has_kept_its_log() {
 }
 
 #[test]
-fn a_member_that_is_dropped_is_missed() {
+fn dropped_member_is_removed() {
     let (mut cluster, seen) = cluster(5);
     cluster.add("short", |join| async move {
         let member = join.tag("name", "short").await?;
@@ -111,23 +111,23 @@ fn a_member_that_is_dropped_is_missed() {
         drop(member);
         Ok(())
     });
-    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 4));
-    cluster.run_until(SOON + SOON, || all_see(&seen, &["one", "two", "three"], 3));
+    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 4));
+    cluster.run_until(EXIT_TIME_MAX + EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 3));
 }
 
 #[test]
-fn the_same_number_is_the_same_run() {
+fn simulated_cluster_is_deterministic() {
     let run = || {
         let (mut cluster, seen) = cluster(6);
         cluster.kill("two");
-        cluster.run_until(SOON, || all_see(&seen, &["one", "three"], 2))
+        cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "three"], 2))
     };
     assert_eq!(run(), run());
 }
 
 /// The example from the library's README.
 #[test]
-fn who_was_paused_comes_back() {
+fn readme_pause_example_works() {
     let mut cluster = SimulatedCluster::new(1, 3); // the run's number, and how many seeds
     let members = Rc::new(RefCell::new(Vec::new()));
     for name in ["ada", "bob"] {
@@ -142,9 +142,9 @@ fn who_was_paused_comes_back() {
         });
     }
     let seen = || members.borrow().iter().map(|member| member.view().len()).collect::<Vec<_>>();
-    cluster.run_until(SOON, || seen() == [2, 2]);
+    cluster.run_until(EXIT_TIME_MAX, || seen() == [2, 2]);
     cluster.pause("ada");
-    cluster.run_until(SOON, || seen().contains(&1));
+    cluster.run_until(EXIT_TIME_MAX, || seen().contains(&1));
     cluster.resume("ada");
-    cluster.run_until(SOON, || seen() == [2, 2]);
+    cluster.run_until(EXIT_TIME_MAX, || seen() == [2, 2]);
 }

@@ -26,18 +26,18 @@ fn assert_invariants_hold(from: u64, count: u64) {
 }
 
 #[test]
-fn runs_0_to_39_keep_every_promise() {
+fn runs_0_to_39_keep_invariants() {
     assert_invariants_hold(0, 40);
 }
 
 #[test]
-fn runs_40_to_79_keep_every_promise() {
+fn runs_40_to_79_keep_invariants() {
     assert_invariants_hold(40, 40);
 }
 
 /// In this run, Raft's stream of results for a batch ends before every entry has a result.
 #[test]
-fn a_batch_that_gets_no_answer_is_lost_without_a_panic() {
+fn unanswered_batch_does_not_panic() {
     assert_invariants_hold(99_776_933, 1);
 }
 
@@ -51,7 +51,7 @@ fn trace(number: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_run_is_determined_by_its_number() {
+fn rng_seed_determines_the_run() {
     for number in 5..10 {
         let one = trace(number);
         let other = trace(number);
@@ -64,7 +64,7 @@ fn a_run_is_determined_by_its_number() {
 
 /// A disk that loses synced data breaks Raft's guarantees. Detecting that shows that the invariants see the real logs.
 #[test]
-fn disks_that_lie_about_what_they_have_synced_are_found() {
+fn lying_disks_violate_invariants() {
     let output = simulate(&["--lying-disks", "--from", "0", "--runs", "200"]);
     assert!(!output.status.success(), "one of 200 runs must expose the lying disks");
     let output_text = text(&output);

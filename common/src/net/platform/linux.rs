@@ -12,7 +12,7 @@ const TCP_RTO_MAX_MS: libc::c_int = 44;
 ///
 /// By default the timeout doubles each time. A connection then stays idle for 6 s after a 6 s outage, and sometimes for
 /// 20 s at 20% packet loss. Coterie's connections carry little data, and all of it is time-critical.
-pub(super) fn repeat_every_second(socket: &Socket) {
+pub(super) fn cap_retransmission_timeout(socket: &Socket) {
     // This is the lowest value that the kernel accepts.
     let millis: libc::c_int = 1_000;
     // SAFETY: the borrow keeps the socket open, and the pointer and length describe `millis`, which outlives the call.

@@ -43,21 +43,21 @@ pub fn limit_segments(socket: &SockRef<'_>, bytes: u32) {
 /// Makes the kernel retransmit quickly, and close a connection whose data stays unacknowledged for `after`.
 ///
 /// Only Linux supports this. Other systems rely on TCP keepalive and Coterie's pings.
-pub fn give_up_unacknowledged(socket: &SockRef<'_>, after: Duration) {
+pub fn set_ack_timeout(socket: &SockRef<'_>, after: Duration) {
     #[cfg(target_os = "linux")]
     {
         // The socket works without these options. It only detects a dead connection and recovers from loss later.
         let _ = socket.set_tcp_user_timeout(Some(after));
         // The first option helps only with few packets in flight. The second always helps, but needs Linux 6.15.
         let _ = socket.set_tcp_thin_linear_timeouts(true);
-        linux::repeat_every_second(socket);
+        linux::cap_retransmission_timeout(socket);
     }
     #[cfg(not(target_os = "linux"))]
     let _ = (socket, after);
 }
 
 /// Lowers the CPU priority of this thread and of the processes that it starts. Only Linux has per-thread priorities.
-pub fn give_way() {
+pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     {
         // Lowering the priority needs no privilege.

@@ -11,27 +11,27 @@ use coterie_common::knob::Knob;
 
 /// How long a peer probes alone after its connection to the suspect broke. It also limits a deferral once the peer has
 /// found the suspect dead. A guess: both take a few milliseconds if the process is gone.
-const LOOKS_FIRST: Knob<Duration> = Knob::new("LOOKS_FIRST", Duration::from_millis(20));
+const OWN_PROBE_FIRST: Knob<Duration> = Knob::new("LOOKS_FIRST", Duration::from_millis(20));
 
 /// How long only neighbours serve as jurors, because other jurors need a new connection. A guess: longer than a refused
 /// probe takes, and short compared with a timeout.
-const NEIGHBOURS_JUDGE: Knob<Duration> = Knob::new("NEIGHBOURS_JUDGE", Duration::from_millis(20));
+const NEIGHBOURS_FIRST: Knob<Duration> = Knob::new("NEIGHBOURS_JUDGE", Duration::from_millis(20));
 
 /// The timing of one peer's vote requests about one suspect.
 #[derive(Clone, Debug)]
-pub(super) struct Asking {
+pub(super) struct JurySchedule {
     noticed: Instant,
     /// When the vote requests began. The seeds get their hint at the same time.
     since: Option<Instant>,
     /// The start and end of the deferral to another reporter. It is set once, so that repeated requests cannot postpone
     /// this peer's jury forever.
-    left_to_another: Option<(Instant, Instant)>,
+    deferred: Option<(Instant, Instant)>,
 }
 
-impl Asking {
+impl JurySchedule {
     /// Creates the schedule for a suspicion raised or escalated at `noticed`.
     pub(super) fn new(noticed: Instant) -> Self {
-        Asking { noticed, since: None, left_to_another: None }
+        JurySchedule { noticed, since: None, deferred: None }
     }
 
     /// Records that vote requests have begun. Returns whether this is the first call.
@@ -51,26 +51,26 @@ impl Asking {
     }
 
     /// Returns when non-neighbours may become jurors, or [`Instant::NEVER`] before the first vote request.
-    pub(super) fn strangers_from(&self) -> Instant {
-        self.since.map_or(Instant::NEVER, |since| since + NEIGHBOURS_JUDGE.get())
+    pub(super) fn non_neighbours_from(&self) -> Instant {
+        self.since.map_or(Instant::NEVER, |since| since + NEIGHBOURS_FIRST.get())
     }
 
     /// Defers to another reporter, which has until `until` to reach a result.
-    pub(super) fn leave_to_another(&mut self, now: Instant, until: Instant) {
+    pub(super) fn defer(&mut self, now: Instant, until: Instant) {
         assert!(until > now, "the deferral has no duration");
-        self.left_to_another.get_or_insert((now, until));
+        self.deferred.get_or_insert((now, until));
     }
 
     /// Returns until when this peer waits for its own probe before it sends vote requests.
-    pub(super) fn look_ends(&self) -> Instant {
-        if self.has_begun() { Instant::START } else { self.noticed + LOOKS_FIRST.get() }
+    pub(super) fn own_probe_deadline(&self) -> Instant {
+        if self.has_begun() { Instant::START } else { self.noticed + OWN_PROBE_FIRST.get() }
     }
 
     /// Returns the end of the deferral. It ends soon after this peer `found` the suspect dead behind a broken
     /// connection, because the other reporter may be dead, cut off from the seeds or lying.
-    pub(super) fn left_until(&self, found: Option<Instant>) -> Instant {
-        match (self.left_to_another, found) {
-            (Some((from, until)), Some(found)) => until.min(from.max(found) + LOOKS_FIRST.get()),
+    pub(super) fn deferred_until(&self, found: Option<Instant>) -> Instant {
+        match (self.deferred, found) {
+            (Some((from, until)), Some(found)) => until.min(from.max(found) + OWN_PROBE_FIRST.get()),
             (Some((_, until)), None) => until,
             (None, _) => Instant::START,
         }

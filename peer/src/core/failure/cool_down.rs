@@ -21,66 +21,67 @@ const MOST: Knob<Duration> = Knob::new("peer/cool_down/MOST", Duration::from_sec
 /// Each period of this length without a new cool-down halves the next one.
 const HALVED_AFTER: Knob<Duration> = Knob::new("HALVED_AFTER", Duration::from_secs(60));
 /// The minimum time between two probes of a cooling-down member whose connection broke (a guess).
-const ASKED_AGAIN_AFTER: Knob<Duration> = Knob::new("ASKED_AGAIN_AFTER", Duration::from_secs(1));
+const RECHECK_INTERVAL: Knob<Duration> = Knob::new("ASKED_AGAIN_AFTER", Duration::from_secs(1));
 
 /// The cool-downs of members that were found alive.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CoolDown {
     /// An entry outlives its cool-down, so that the next one can be longer.
-    lives: BTreeMap<MemberId, Acquitted>,
+    members: BTreeMap<MemberId, FoundAlive>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Acquitted {
+struct FoundAlive {
     until: Instant,
-    lasts: Duration,
+    duration: Duration,
     /// When a broken connection last triggered a probe.
-    asked: Option<Instant>,
+    rechecked_at: Option<Instant>,
 }
 
 impl CoolDown {
     /// Starts a cool-down for a member that the jury or the seeds found alive. It lasts twice as long as the previous
     /// one.
-    pub(super) fn begin(&mut self, now: Instant, life: MemberId) {
-        let lasts = self.lives.get(&life).map_or(FIRST.get(), |before| {
+    pub(super) fn begin(&mut self, now: Instant, member: MemberId) {
+        let duration = self.members.get(&member).map_or(FIRST.get(), |before| {
             let quiet = now.since(before.until).as_nanos() / HALVED_AFTER.get().as_nanos();
-            let halved = before.lasts / 2_u32.pow(u32::try_from(quiet).unwrap_or(u32::MAX).min(31));
+            let halved = before.duration / 2_u32.pow(u32::try_from(quiet).unwrap_or(u32::MAX).min(31));
             (halved * 2).clamp(FIRST.get(), MOST.get())
         });
-        self.lives.insert(life, Acquitted { until: now + lasts, lasts, asked: None });
+        self.members.insert(member, FoundAlive { until: now + duration, duration, rechecked_at: None });
     }
 
     /// Forgets a member that has ended.
-    pub(super) fn forget(&mut self, life: MemberId) {
-        self.lives.remove(&life);
+    pub(super) fn forget(&mut self, member: MemberId) {
+        self.members.remove(&member);
     }
 
     /// Ends the cool-down of a member that was proved dead. Keeps the entry, so the next cool-down is longer if others
     /// still reach it.
-    pub(super) fn end(&mut self, now: Instant, life: MemberId) {
-        if let Some(life) = self.lives.get_mut(&life) {
-            life.until = life.until.min(now);
+    pub(super) fn end(&mut self, now: Instant, member: MemberId) {
+        if let Some(member) = self.members.get_mut(&member) {
+            member.until = member.until.min(now);
         }
     }
 
     /// Returns when the next running cool-down ends.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
-        self.lives.values().map(|life| life.until).filter(|until| *until > now).min()
+        self.members.values().map(|member| member.until).filter(|until| *until > now).min()
     }
 
     /// Returns whether `member` is cooling down.
-    pub(super) fn covers(&self, now: Instant, life: MemberId) -> bool {
-        self.lives.get(&life).is_some_and(|life| now < life.until)
+    pub(super) fn covers(&self, now: Instant, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(|member| now < member.until)
     }
 
     /// Returns whether a broken connection may trigger a probe now, and if so records the probe.
-    pub(super) fn may_ask(&mut self, now: Instant, life: MemberId) -> bool {
-        let Some(life) = self.lives.get_mut(&life) else { return true };
-        let may = life.asked.is_none_or(|asked| now.since(asked) >= ASKED_AGAIN_AFTER.get());
-        if may {
-            life.asked = Some(now);
+    pub(super) fn try_recheck(&mut self, now: Instant, member: MemberId) -> bool {
+        let Some(member) = self.members.get_mut(&member) else { return true };
+        let is_allowed =
+            member.rechecked_at.is_none_or(|rechecked_at| now.since(rechecked_at) >= RECHECK_INTERVAL.get());
+        if is_allowed {
+            member.rechecked_at = Some(now);
         }
-        may
+        is_allowed
     }
 }
 
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
     use coterie_common::Incarnation;
 
-    fn life() -> MemberId {
+    fn member() -> MemberId {
         MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(4) }
     }
 
@@ -98,31 +99,31 @@ mod tests {
     }
 
     #[test]
-    fn each_acquittal_doubles_the_peace_and_quiet_minutes_halve_it() {
+    fn cool_down_doubles_and_decays() {
         let mut cool_down = CoolDown::default();
-        cool_down.begin(at(0), life());
-        assert!(cool_down.covers(at(999), life()) && !cool_down.covers(at(1000), life()));
-        cool_down.begin(at(1000), life());
-        assert!(cool_down.covers(at(2999), life()) && !cool_down.covers(at(3000), life()));
+        cool_down.begin(at(0), member());
+        assert!(cool_down.covers(at(999), member()) && !cool_down.covers(at(1000), member()));
+        cool_down.begin(at(1000), member());
+        assert!(cool_down.covers(at(2999), member()) && !cool_down.covers(at(3000), member()));
         assert_eq!((cool_down.deadline(at(1000)), cool_down.deadline(at(3000))), (Some(at(3000)), None));
-        cool_down.begin(at(3000), life());
+        cool_down.begin(at(3000), member());
         assert_eq!(cool_down.deadline(at(3000)), Some(at(7000)));
-        cool_down.begin(at(127_000), life());
+        cool_down.begin(at(127_000), member());
         assert_eq!(
             cool_down.deadline(at(127_000)),
             Some(at(129_000)),
             "two idle minutes reduce 4 s to 1 s, which then doubles"
         );
-        cool_down.forget(life());
-        assert!(!cool_down.covers(at(127_500), life()));
+        cool_down.forget(member());
+        assert!(!cool_down.covers(at(127_500), member()));
     }
 
     #[test]
-    fn whose_connection_breaks_in_that_time_is_asked_once_a_second() {
+    fn recheck_is_limited_to_once_per_second() {
         let mut cool_down = CoolDown::default();
-        cool_down.begin(at(0), life());
-        assert!(cool_down.may_ask(at(100), life()));
-        assert!(!cool_down.may_ask(at(1_099), life()));
-        assert!(cool_down.may_ask(at(1_100), life()));
+        cool_down.begin(at(0), member());
+        assert!(cool_down.try_recheck(at(100), member()));
+        assert!(!cool_down.try_recheck(at(1_099), member()));
+        assert!(cool_down.try_recheck(at(1_100), member()));
     }
 }

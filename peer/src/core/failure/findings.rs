@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::PROBE_SERVES_FOR;
+use coterie_common::limits::PROBE_REUSE_TIME;
 use coterie_common::{Finding, Instant, MemberId};
 
 /// The latest finding and its time, per member. Silence is not cached, because it may have ended.
@@ -16,10 +16,10 @@ pub(super) struct Findings {
 
 impl Findings {
     /// Caches a conclusive finding made at `at`, unless a newer one exists.
-    pub(super) fn note(&mut self, at: Instant, life: MemberId, finding: Finding) {
+    pub(super) fn record(&mut self, at: Instant, member: MemberId, finding: Finding) {
         match finding {
             Finding::Alive | Finding::Refused | Finding::OtherLife(_) => {
-                let found = self.found.entry(life).or_insert((at, finding));
+                let found = self.found.entry(member).or_insert((at, finding));
                 if at >= found.0 {
                     *found = (at, finding);
                 }
@@ -29,24 +29,24 @@ impl Findings {
     }
 
     /// Returns the member's finding if it has not expired.
-    pub(super) fn of(&self, now: Instant, life: MemberId) -> Option<Finding> {
-        let found = self.found.get(&life).filter(|(at, _)| now.since(*at) <= PROBE_SERVES_FOR.get());
+    pub(super) fn get(&self, now: Instant, member: MemberId) -> Option<Finding> {
+        let found = self.found.get(&member).filter(|(at, _)| now.since(*at) <= PROBE_REUSE_TIME.get());
         found.map(|(_, finding)| *finding)
     }
 
     /// Drops a cached "alive", which is stale once the member's connection has broken.
-    pub(super) fn broke(&mut self, life: MemberId) {
-        self.found.retain(|of, (_, finding)| *of != life || *finding != Finding::Alive);
+    pub(super) fn handle_break(&mut self, member: MemberId) {
+        self.found.retain(|id, (_, finding)| *id != member || *finding != Finding::Alive);
     }
 
     /// Drops the finding of a member that reconnected or ended.
-    pub(super) fn forget(&mut self, life: MemberId) {
-        self.found.remove(&life);
+    pub(super) fn forget(&mut self, member: MemberId) {
+        self.found.remove(&member);
     }
 
     /// Drops the expired findings.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.found.retain(|_, (at, _)| now.since(*at) <= PROBE_SERVES_FOR.get());
+        self.found.retain(|_, (at, _)| now.since(*at) <= PROBE_REUSE_TIME.get());
     }
 }
 
@@ -57,26 +57,26 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_was_found_serves_for_half_a_second_and_not_after_a_break() {
-        let life = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(4) };
+    fn alive_finding_ends_on_expiry_or_break() {
+        let member = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(4) };
         let mut findings = Findings::default();
-        findings.note(Instant::START, life, Finding::Alive);
-        let later = Instant::START + PROBE_SERVES_FOR.get();
-        findings.note(later, life, Finding::Silent);
+        findings.record(Instant::START, member, Finding::Alive);
+        let later = Instant::START + PROBE_REUSE_TIME.get();
+        findings.record(later, member, Finding::Silent);
         findings.expire(later);
-        assert_eq!(findings.of(later, life), Some(Finding::Alive), "silence is not cached");
-        assert_eq!(findings.of(later + Duration::from_nanos(1), life), None);
-        findings.note(later, life, Finding::Refused);
-        findings.note(Instant::START, life, Finding::Alive);
+        assert_eq!(findings.get(later, member), Some(Finding::Alive), "silence is not cached");
+        assert_eq!(findings.get(later + Duration::from_nanos(1), member), None);
+        findings.record(later, member, Finding::Refused);
+        findings.record(Instant::START, member, Finding::Alive);
         assert_eq!(
-            findings.of(later, life),
+            findings.get(later, member),
             Some(Finding::Refused),
             "the newest finding wins, whatever the insertion order"
         );
-        findings.broke(life);
-        assert_eq!(findings.of(later, life), Some(Finding::Refused), "a break keeps a dead finding");
-        findings.note(later, life, Finding::Alive);
-        findings.broke(life);
-        assert_eq!(findings.of(later, life), None);
+        findings.handle_break(member);
+        assert_eq!(findings.get(later, member), Some(Finding::Refused), "a break keeps a dead finding");
+        findings.record(later, member, Finding::Alive);
+        findings.handle_break(member);
+        assert_eq!(findings.get(later, member), None);
     }
 }

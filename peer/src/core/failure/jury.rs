@@ -22,16 +22,16 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{JURY_MAX, JURY_TIME_MAX};
 use coterie_common::message::{Cause, JurorVote};
-use coterie_common::{Address, Backoff, Instant, MemberId, Patience, Timestamp, Wire, majority};
+use coterie_common::{Address, Backoff, Instant, MemberId, Timeouts, Timestamp, Wire, majority};
 use rand::Rng;
 
-use super::asking::Asking;
-use super::reporting::Reporting;
+use super::asking::JurySchedule;
+use super::reporting::ReportRetry;
 use crate::core::context::Context;
 
 /// The initial and maximum backoff between inconclusive probes. Half of it is jitter, so that peers that failed
 /// together do not retry together.
-const UNDECIDED_PAUSE: Knob<(Duration, Duration)> =
+const PROBE_RETRY: Knob<(Duration, Duration)> =
     Knob::new("UNDECIDED_PAUSE", (Duration::from_millis(150), Duration::from_secs(2)));
 
 /// The outcome of a jury.
@@ -58,7 +58,7 @@ struct Juror {
     /// The vote: `true` for dead.
     vote: Option<bool>,
     /// When the vote arrived. Meaningless while `vote` is `None`.
-    voted: Instant,
+    voted_at: Instant,
     /// Whether the juror answered that it is undecided.
     is_undecided: bool,
     /// Whether the juror's slot was released. A late vote still counts.
@@ -96,14 +96,14 @@ pub(super) struct Suspicion {
     pub(super) jury: usize,
     own: OwnVote,
     /// The backoff between this peer's inconclusive probes.
-    pause: Backoff,
+    probe_backoff: Backoff,
     jurors: BTreeMap<Address, Juror>,
-    asking: Asking,
+    schedule: JurySchedule,
     /// When the jury must decide with the votes it has.
-    ends: Instant,
+    decide_by: Instant,
     /// Whether every eligible member was asked.
     is_exhausted: bool,
-    report: Option<Reporting>,
+    report: Option<ReportRetry>,
 }
 
 impl Suspicion {
@@ -113,7 +113,7 @@ impl Suspicion {
         suspect: MemberId,
         cause: Cause,
         others: usize,
-        patience: Patience,
+        timeouts: Timeouts,
     ) -> Self {
         Suspicion {
             suspect,
@@ -121,10 +121,10 @@ impl Suspicion {
             since: now,
             jury: others.clamp(1, JURY_MAX.get()),
             own: OwnVote::Probing,
-            pause: Backoff::new(UNDECIDED_PAUSE.get().0, UNDECIDED_PAUSE.get().1),
+            probe_backoff: Backoff::new(PROBE_RETRY.get().0, PROBE_RETRY.get().1),
             jurors: BTreeMap::new(),
-            asking: Asking::new(now),
-            ends: now + patience.scale(JURY_TIME_MAX.get()),
+            schedule: JurySchedule::new(now),
+            decide_by: now + timeouts.scale(JURY_TIME_MAX.get()),
             is_exhausted: false,
             report: None,
         }
@@ -132,13 +132,13 @@ impl Suspicion {
 
     /// Returns the number of dead votes that a report needs. It is a majority of the jury's size, not of the votes
     /// received.
-    pub(super) fn needed(&self) -> usize {
+    pub(super) fn votes_needed(&self) -> usize {
         majority(self.jury)
     }
 
     /// Releases the slots of timed-out jurors, and returns how many more jurors to ask. Returns 0 after a report, or
     /// once the replacements are used up.
-    pub(super) fn wants(&mut self, now: Instant) -> usize {
+    pub(super) fn poll_open_slots(&mut self, now: Instant) -> usize {
         for juror in self.jurors.values_mut() {
             juror.replaced |= juror.vote.is_none() && now >= juror.until;
         }
@@ -146,84 +146,89 @@ impl Suspicion {
             return 0;
         }
         let asked = self.jurors.len();
-        assert!(asked <= 2 * self.seats(), "{asked} jurors were asked for {} slots", self.seats());
-        self.free_seats()
+        assert!(asked <= 2 * self.slots(), "{asked} jurors were asked for {} slots", self.slots());
+        self.free_slots()
     }
 
     /// Returns how many more jurors may be asked now.
-    fn free_seats(&self) -> usize {
-        let seated = self.jurors.values().filter(|juror| !juror.replaced).count();
-        self.seats().saturating_sub(seated).min(self.may_still_ask())
+    fn free_slots(&self) -> usize {
+        let filled = self.jurors.values().filter(|juror| !juror.replaced).count();
+        self.slots().saturating_sub(filled).min(self.requests_left())
     }
 
     /// Returns whether the jury is still restricted to neighbours, if there are any.
-    pub(super) fn is_for_neighbours(&self, now: Instant) -> bool {
-        now < self.asking.strangers_from()
+    pub(super) fn is_neighbours_only(&self, now: Instant) -> bool {
+        now < self.schedule.non_neighbours_from()
     }
 
     /// Defers to another reporter that is already running a jury on this suspect. If both have begun, the lower address
     /// continues.
-    pub(super) fn is_shared(&mut self, cx: &Context, with: Address) {
-        if !self.asking.has_begun() || with < cx.me {
-            let borne = cx.config.patience;
-            let decided = borne.for_opening(self.cause.is_break(), 0.0, false) + borne.juror_grace();
-            self.asking.leave_to_another(cx.now, cx.now + decided);
+    pub(super) fn defer_to_reporter(&mut self, cx: &Context, with: Address) {
+        if !self.schedule.has_begun() || with < cx.me {
+            let timeouts = cx.config.timeouts();
+            let decided =
+                timeouts.connect_timeout(self.cause.is_break(), 0.0, false) + timeouts.juror_grace();
+            self.schedule.defer(cx.now, cx.now + decided);
         }
     }
 
     /// Returns until when this peer holds back its vote requests.
-    fn rests_until(&self) -> Instant {
+    fn deferred_until(&self) -> Instant {
         match self.own {
             OwnVote::Probing if self.cause.is_break() => {
-                self.asking.left_until(None).max(self.asking.look_ends())
+                self.schedule.deferred_until(None).max(self.schedule.own_probe_deadline())
             }
-            OwnVote::Voted(_, true, found) if self.cause.is_break() => self.asking.left_until(Some(found)),
-            OwnVote::Probing | OwnVote::Undecided(_) | OwnVote::Voted(..) => self.asking.left_until(None),
+            OwnVote::Voted(_, true, found) if self.cause.is_break() => {
+                self.schedule.deferred_until(Some(found))
+            }
+            OwnVote::Probing | OwnVote::Undecided(_) | OwnVote::Voted(..) => {
+                self.schedule.deferred_until(None)
+            }
         }
     }
 
     /// Returns whether this peer is holding back its vote requests.
-    pub(super) fn rests(&self, now: Instant) -> bool {
-        now < self.rests_until()
+    pub(super) fn is_deferred(&self, now: Instant) -> bool {
+        now < self.deferred_until()
     }
 
     /// Records that vote requests have begun. Returns true the first time, when the caller must send the seeds a hint.
-    pub(super) fn begins_to_ask(&mut self, now: Instant) -> bool {
-        self.asking.begin(now)
+    pub(super) fn begin_vote_requests(&mut self, now: Instant) -> bool {
+        self.schedule.begin(now)
     }
 
     /// Returns how many more dead votes a report needs.
-    pub(super) fn lacks(&self) -> usize {
-        self.needed().saturating_sub(self.dead_votes())
+    pub(super) fn votes_missing(&self) -> usize {
+        self.votes_needed().saturating_sub(self.dead_votes())
     }
 
     /// Returns whether any juror's answer is still awaited.
-    pub(super) fn has_votes_to_come(&self) -> bool {
+    pub(super) fn has_pending_votes(&self) -> bool {
         self.jurors.values().any(Juror::is_awaited)
     }
 
     /// Returns the number of jury slots for other members.
-    fn seats(&self) -> usize {
+    fn slots(&self) -> usize {
         self.jury - 1
     }
 
-    fn may_still_ask(&self) -> usize {
-        if self.is_exhausted { 0 } else { (2 * self.seats()).saturating_sub(self.jurors.len()) }
+    fn requests_left(&self) -> usize {
+        if self.is_exhausted { 0 } else { (2 * self.slots()).saturating_sub(self.jurors.len()) }
     }
 
     /// Records a vote request to a juror, which has until `until` to answer.
-    pub(super) fn asked(&mut self, id: MemberId, wire: Wire, until: Instant) {
+    pub(super) fn add_juror(&mut self, id: MemberId, wire: Wire, until: Instant) {
         assert_ne!(id, self.suspect, "the suspect cannot be a juror");
         let vote = None;
-        let voted = Instant::START;
-        let juror = Juror { id, wire, until, vote, voted, is_undecided: false, replaced: false };
+        let voted_at = Instant::START;
+        let juror = Juror { id, wire, until, vote, voted_at, is_undecided: false, replaced: false };
         let before = self.jurors.insert(id.address, juror);
         assert!(before.is_none(), "{id} is asked twice about {}", self.suspect);
     }
 
     /// Returns whether a replacement juror was asked.
     pub(super) fn has_replaced(&self) -> bool {
-        self.jurors.len() > self.seats()
+        self.jurors.len() > self.slots()
     }
 
     /// Returns the juror at `address`, if there is one.
@@ -232,24 +237,24 @@ impl Suspicion {
     }
 
     /// Records that every eligible member was asked.
-    pub(super) fn nobody_left(&mut self) {
+    pub(super) fn mark_exhausted(&mut self) {
         self.is_exhausted = true;
     }
 
     /// Records the result of this peer's own probe, replacing any earlier one.
-    pub(super) fn own_vote(&mut self, now: Instant, me: MemberId, dead: bool) {
+    pub(super) fn record_own_vote(&mut self, now: Instant, me: MemberId, dead: bool) {
         self.own = OwnVote::Voted(me, dead, now);
     }
 
     /// Schedules a retry after this peer's probe was inconclusive or could not start.
-    pub(super) fn own_undecided(&mut self, now: Instant, chance: f64) {
+    pub(super) fn record_own_undecided(&mut self, now: Instant, jitter: f64) {
         if !matches!(self.own, OwnVote::Voted(..)) {
-            self.own = OwnVote::Undecided(now + self.pause.pause_with_jitter(chance));
+            self.own = OwnVote::Undecided(now + self.probe_backoff.next_delay_with_jitter(jitter));
         }
     }
 
     /// Returns whether this peer's probe is due for a retry, and if so marks it as running.
-    pub(super) fn probe_is_due(&mut self, now: Instant) -> bool {
+    pub(super) fn poll_probe(&mut self, now: Instant) -> bool {
         let is_due = !self.is_reported() && matches!(self.own, OwnVote::Undecided(again) if now >= again);
         if is_due {
             self.own = OwnVote::Probing;
@@ -259,12 +264,12 @@ impl Suspicion {
 
     /// Escalates the suspicion if a silent suspect's connection broke or was refused. Earlier alive votes are then
     /// stale and are discarded. Returns whether it escalated.
-    pub(super) fn breaks(&mut self, now: Instant, cause: Cause) -> bool {
+    pub(super) fn escalate(&mut self, now: Instant, cause: Cause) -> bool {
         if !cause.is_break() || self.cause.is_break() {
             return false;
         }
         self.cause = cause;
-        self.asking = Asking::new(self.since);
+        self.schedule = JurySchedule::new(self.since);
         self.own = OwnVote::Probing;
         for juror in self.jurors.values_mut().filter(|juror| juror.vote == Some(false)) {
             juror.vote = None;
@@ -275,20 +280,20 @@ impl Suspicion {
     }
 
     /// Records that a juror is undecided. It is replaced at `replace_at`, unless it votes first.
-    pub(super) fn cannot_tell(&mut self, juror: Address, ask_another: Instant) {
+    pub(super) fn record_undecided(&mut self, juror: Address, replace_at: Instant) {
         if let Some(juror) = self.jurors.get_mut(&juror).filter(|juror| juror.is_awaited()) {
             juror.is_undecided = true;
-            juror.until = ask_another;
+            juror.until = replace_at;
         }
     }
 
     /// Records a vote and returns whether it counts. Only the first vote of a requested juror counts, so that
     /// unsolicited votes cannot decide the jury.
-    pub(super) fn vote(&mut self, now: Instant, juror: Address, dead: bool) -> bool {
+    pub(super) fn record_vote(&mut self, now: Instant, juror: Address, dead: bool) -> bool {
         match self.jurors.get_mut(&juror) {
             Some(juror) if juror.vote.is_none() => {
                 juror.vote = Some(dead);
-                juror.voted = now;
+                juror.voted_at = now;
                 // The juror takes its slot back, which avoids a needless replacement.
                 juror.replaced = false;
                 true
@@ -308,12 +313,12 @@ impl Suspicion {
             OwnVote::Voted(me, dead, at) => Some((me, dead, at)),
             OwnVote::Probing | OwnVote::Undecided(_) => None,
         };
-        let others = self.jurors.values().filter_map(|juror| Some((juror.id, juror.vote?, juror.voted)));
+        let others = self.jurors.values().filter_map(|juror| Some((juror.id, juror.vote?, juror.voted_at)));
         own.into_iter().chain(others)
     }
 
     /// Returns the votes with wall-clock times. If there are more than the jury's size, alive votes are dropped first.
-    pub(super) fn record(&self, wall: impl Fn(Instant) -> Timestamp) -> Vec<JurorVote> {
+    pub(super) fn votes_for_report(&self, wall: impl Fn(Instant) -> Timestamp) -> Vec<JurorVote> {
         let vote = |(juror, dead, at)| JurorVote { juror, dead, at: wall(at) };
         let mut votes: Vec<JurorVote> = self.votes().map(vote).collect();
         votes.sort_by_key(|vote| !vote.dead);
@@ -335,13 +340,13 @@ impl Suspicion {
     /// Returns the outcome at `now`. Dead takes precedence, because both thresholds can be met if late jurors and their
     /// replacements all vote.
     pub(super) fn result(&self, now: Instant) -> JuryResult {
-        let unasked = self.may_still_ask() > 0 && self.has_empty_seat();
+        let unasked = self.requests_left() > 0 && self.has_empty_slot();
         let waiting = unasked || self.own == OwnVote::Probing || self.jurors.values().any(Juror::is_awaited);
-        if self.dead_votes() >= self.needed() {
+        if self.dead_votes() >= self.votes_needed() {
             JuryResult::Dead
-        } else if self.alive_votes() > self.jury - self.needed() {
+        } else if self.alive_votes() > self.jury - self.votes_needed() {
             JuryResult::Alive
-        } else if now >= self.ends || !waiting {
+        } else if now >= self.decide_by || !waiting {
             JuryResult::Undecided
         } else {
             JuryResult::Pending
@@ -349,9 +354,9 @@ impl Suspicion {
     }
 
     /// Returns whether a slot is vacant or held by an undecided juror.
-    fn has_empty_seat(&self) -> bool {
-        let seated = self.jurors.values().filter(|juror| !juror.replaced && !juror.is_undecided);
-        seated.count() < self.seats()
+    fn has_empty_slot(&self) -> bool {
+        let filled = self.jurors.values().filter(|juror| !juror.replaced && !juror.is_undecided);
+        filled.count() < self.slots()
     }
 
     /// Returns whether the suspect has been reported.
@@ -360,24 +365,24 @@ impl Suspicion {
     }
 
     /// Returns whether a first or repeated report is due, and if so schedules the next.
-    pub(super) fn report_is_due(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
-        self.report.get_or_insert_with(|| Reporting::new(now)).is_due(now, rng)
+    pub(super) fn poll_report(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
+        self.report.get_or_insert_with(|| ReportRetry::new(now)).poll(now, rng)
     }
 
     /// If the suspect was reported, repeats the report by `at` and resets its backoff.
     pub(super) fn report_again(&mut self, at: Instant) {
         if let Some(report) = &mut self.report {
-            report.again(at);
+            report.retry_by(at);
         }
     }
 
     /// Returns the number of reports sent.
     pub(super) fn reports(&self) -> usize {
-        self.report.as_ref().map_or(0, Reporting::made)
+        self.report.as_ref().map_or(0, ReportRetry::sent)
     }
 
     /// Returns the jurors whose answers are awaited. A JSON juror may answer nothing else while it probes.
-    pub(super) fn owing(&self) -> impl Iterator<Item = Address> + '_ {
+    pub(super) fn awaited_jurors(&self) -> impl Iterator<Item = Address> + '_ {
         self.jurors.iter().filter(|(_, juror)| juror.is_awaited()).map(|(address, _)| *address)
     }
 
@@ -392,14 +397,14 @@ impl Suspicion {
         };
         let waiting = self.jurors.values().filter(|juror| juror.vote.is_none() && !juror.replaced);
         let replaced = waiting.map(|juror| juror.until).min().unwrap_or(Instant::NEVER);
-        let others = match self.free_seats() {
+        let others = match self.free_slots() {
             // The hint to the seeds is still due.
-            0 if self.own == OwnVote::Probing && !self.asking.has_begun() => self.rests_until(),
+            0 if self.own == OwnVote::Probing && !self.schedule.has_begun() => self.deferred_until(),
             0 => Instant::NEVER,
-            _ if !self.asking.has_begun() => self.rests_until(),
-            _ => self.rests_until().max(self.asking.strangers_from()),
+            _ if !self.schedule.has_begun() => self.deferred_until(),
+            _ => self.deferred_until().max(self.schedule.non_neighbours_from()),
         };
-        self.ends.min(probes).min(replaced).min(others)
+        self.decide_by.min(probes).min(replaced).min(others)
     }
 }
 
@@ -422,74 +427,77 @@ mod tests {
     }
 
     fn suspicion(others: usize, wire: Wire) -> Suspicion {
-        let mut suspicion = Suspicion::new(at(0), id(9), Cause::ConnectionLost, others, Patience::default());
-        for port in 1..=suspicion.wants(at(0)) as u16 {
-            suspicion.asked(id(port), wire, at(400));
+        let mut suspicion = Suspicion::new(at(0), id(9), Cause::ConnectionLost, others, Timeouts::default());
+        for port in 1..=suspicion.poll_open_slots(at(0)) as u16 {
+            suspicion.add_juror(id(port), wire, at(400));
         }
         suspicion
     }
 
     #[test]
-    fn more_than_half_of_the_jury_make_a_report() {
+    fn dead_majority_decides_jury() {
         let mut suspicion = suspicion(8, Wire::Native);
-        assert_eq!((suspicion.jury, suspicion.needed()), (7, 4));
-        suspicion.own_vote(at(0), id(100), true);
-        assert!(suspicion.vote(at(0), id(1).address, true) && !suspicion.vote(at(0), id(1).address, true));
-        assert!(!suspicion.vote(at(0), id(77).address, true), "77 is not a juror");
-        suspicion.vote(at(0), id(2).address, true);
+        assert_eq!((suspicion.jury, suspicion.votes_needed()), (7, 4));
+        suspicion.record_own_vote(at(0), id(100), true);
+        assert!(
+            suspicion.record_vote(at(0), id(1).address, true)
+                && !suspicion.record_vote(at(0), id(1).address, true)
+        );
+        assert!(!suspicion.record_vote(at(0), id(77).address, true), "77 is not a juror");
+        suspicion.record_vote(at(0), id(2).address, true);
         assert_eq!(suspicion.result(at(1)), JuryResult::Pending);
-        suspicion.vote(at(0), id(3).address, true);
+        suspicion.record_vote(at(0), id(3).address, true);
         assert_eq!(suspicion.result(at(1)), JuryResult::Dead);
     }
 
     #[test]
-    fn those_who_owe_their_vote_are_told_and_whether_one_was_replaced() {
+    fn tracks_awaited_and_replaced_jurors() {
         let mut suspicion = suspicion(8, Wire::Native);
-        assert_eq!(suspicion.owing().count(), 6);
-        assert!(suspicion.vote(at(0), id(1).address, false));
-        assert!(suspicion.owing().all(|address| address != id(1).address));
+        assert_eq!(suspicion.awaited_jurors().count(), 6);
+        assert!(suspicion.record_vote(at(0), id(1).address, false));
+        assert!(suspicion.awaited_jurors().all(|address| address != id(1).address));
         assert!(!suspicion.has_replaced());
-        suspicion.asked(id(50), Wire::Native, at(900));
+        suspicion.add_juror(id(50), Wire::Native, at(900));
         assert!(suspicion.has_replaced());
     }
 
     #[test]
-    fn with_two_members_the_survivor_is_the_jury() {
+    fn sole_survivor_decides_alone() {
         let mut suspicion = suspicion(1, Wire::Native);
-        suspicion.own_vote(at(0), id(100), true);
+        suspicion.record_own_vote(at(0), id(100), true);
         assert_eq!(suspicion.result(at(0)), JuryResult::Dead);
     }
 
     #[test]
-    fn enough_alive_drop_it_unless_json_programs_say_so() {
+    fn only_native_alive_votes_drop_suspicion() {
         for (wire, expected) in [(Wire::Native, JuryResult::Alive), (Wire::Json, JuryResult::Undecided)] {
             let mut suspicion = suspicion(3, wire);
-            suspicion.own_vote(at(0), id(100), true);
-            suspicion.nobody_left();
-            suspicion.vote(at(0), id(1).address, false);
-            suspicion.vote(at(0), id(2).address, false);
+            suspicion.record_own_vote(at(0), id(100), true);
+            suspicion.mark_exhausted();
+            suspicion.record_vote(at(0), id(1).address, false);
+            suspicion.record_vote(at(0), id(2).address, false);
             assert_eq!(suspicion.result(at(1)), expected, "{wire:?}");
         }
     }
 
     #[test]
-    fn a_silent_juror_is_replaced_and_time_ends_the_jury() {
+    fn silent_jurors_are_replaced_until_timeout() {
         let mut suspicion = suspicion(4, Wire::Native);
-        suspicion.own_vote(at(0), id(100), true);
-        assert_eq!(suspicion.wants(at(399)), 0);
-        assert_eq!(suspicion.wants(at(400)), 3);
+        suspicion.record_own_vote(at(0), id(100), true);
+        assert_eq!(suspicion.poll_open_slots(at(399)), 0);
+        assert_eq!(suspicion.poll_open_slots(at(400)), 3);
         assert_eq!(suspicion.result(at(1999)), JuryResult::Pending);
         assert_eq!(suspicion.result(at(2000)), JuryResult::Undecided);
     }
 
     #[test]
-    fn a_report_is_repeated_less_and_less_often() {
+    fn report_retries_back_off() {
         let mut suspicion = suspicion(1, Wire::Native);
         let mut rng = ChaCha8Rng::seed_from_u64(7);
         let mut due = Vec::new();
         let mut now = at(0);
         while due.len() < 5 {
-            if suspicion.report_is_due(now, &mut rng) {
+            if suspicion.poll_report(now, &mut rng) {
                 due.push(now);
             }
             now = suspicion.deadline();

@@ -7,34 +7,34 @@ use rand::{Rng, RngExt};
 
 /// The retry state of an unanswered report. A report can be lost with its session or with the leader.
 #[derive(Clone, Debug)]
-pub(super) struct Reporting {
+pub(super) struct ReportRetry {
     next: Instant,
     backoff: Backoff,
-    made: usize,
+    sent: usize,
 }
 
-impl Reporting {
+impl ReportRetry {
     /// Creates a schedule whose first report is due at `now`.
     pub(super) fn new(now: Instant) -> Self {
         // The first retry leaves the seeds time for a ballot on a healthy network (a guess).
         let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
-        Reporting { next: now, backoff, made: 0 }
+        ReportRetry { next: now, backoff, sent: 0 }
     }
 
     /// Returns whether a report is due, and if so counts it and schedules the next. The delay has jitter, because many
     /// peers report the same death.
-    pub(super) fn is_due(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
+    pub(super) fn poll(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
         let due = now >= self.next;
         if due {
-            self.next = now + self.backoff.pause_with_jitter(rng.random());
-            self.made += 1;
+            self.next = now + self.backoff.next_delay_with_jitter(rng.random());
+            self.sent += 1;
             assert!(self.next > now, "the report backoff is zero");
         }
         due
     }
 
     /// Makes the next report due by `at`, and resets the backoff.
-    pub(super) fn again(&mut self, at: Instant) {
+    pub(super) fn retry_by(&mut self, at: Instant) {
         self.next = self.next.min(at);
         self.backoff.reset();
     }
@@ -45,7 +45,7 @@ impl Reporting {
     }
 
     /// Returns the number of reports sent.
-    pub(super) fn made(&self) -> usize {
-        self.made
+    pub(super) fn sent(&self) -> usize {
+        self.sent
     }
 }

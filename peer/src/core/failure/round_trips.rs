@@ -13,20 +13,21 @@ use coterie_common::Wire;
 use coterie_common::knob::Knob;
 
 /// The minimum timeout on native links. Below 20 ms, a busy scheduler looks like packet loss (a guess).
-const LEAST: Knob<Duration> = Knob::new("peer/round_trips/LEAST", Duration::from_millis(20));
+const TIMEOUT_MIN: Knob<Duration> = Knob::new("peer/round_trips/LEAST", Duration::from_millis(20));
 
 /// The allowed lateness of an idle neighbour's timer (a guess). If it is later, the only cost is a redundant ping.
-const TIMER_LATE: Duration = Duration::from_millis(5);
+const TIMER_SLACK: Duration = Duration::from_millis(5);
 
 /// The range of the sum of all ping timeouts before a suspicion, on native links.
 ///
 /// The minimum applies if packets are lost or this peer is late. TCP retransmits after 200 ms, and one loss must not
 /// raise a suspicion. The maximum bounds the time to suspect a silent peer.
-const TOGETHER: Knob<(Duration, Duration)> =
+const TOTAL_TIMEOUT: Knob<(Duration, Duration)> =
     Knob::new("peer/round_trips/TOGETHER", (Duration::from_millis(300), Duration::from_secs(2)));
 
 /// The maximum sum of the ping timeouts while this peer is degraded.
-const TOGETHER_UNWELL: Knob<Duration> = Knob::new("peer/round_trips/TOGETHER_UNWELL", Duration::from_secs(4));
+const TOTAL_TIMEOUT_DEGRADED: Knob<Duration> =
+    Knob::new("peer/round_trips/TOGETHER_UNWELL", Duration::from_secs(4));
 
 /// The timeout range on JSON links, where a member may block for a second on its own probe. These timeouts do not
 /// double.
@@ -40,16 +41,16 @@ const SAMPLE_MAX: Knob<Duration> = Knob::new("peer/round_trips/SAMPLE_MAX", Dura
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bounds {
     /// The factor applied to each timeout.
-    pub(super) stretch: f64,
+    pub(super) multiplier: f64,
     /// The minimum of each timeout.
-    pub(super) least: Duration,
+    pub(super) min_timeout: Duration,
     /// A lower minimum for the sum of the timeouts while this peer is healthy; otherwise `Duration::MAX`.
-    pub(super) together: Duration,
+    pub(super) min_total: Duration,
 }
 
 impl Default for Bounds {
     fn default() -> Self {
-        Bounds { stretch: 1.0, least: Duration::ZERO, together: Duration::MAX }
+        Bounds { multiplier: 1.0, min_timeout: Duration::ZERO, min_total: Duration::MAX }
     }
 }
 
@@ -73,7 +74,7 @@ impl RoundTrips {
     }
 
     /// Adds a sample. The initial values and the weights 1/8 and 1/4 are those of RFC 6298.
-    pub(super) fn learn(&mut self, sample: Duration) {
+    pub(super) fn add_sample(&mut self, sample: Duration) {
         let sample = sample.min(SAMPLE_MAX.get());
         match self.smoothed {
             None => {
@@ -95,11 +96,12 @@ impl RoundTrips {
 
     /// Returns how long to wait for the other end's overdue ping.
     pub(super) fn grace(&self, bounds: Bounds) -> Duration {
-        let usual = self.learnt().map_or(Duration::MAX, |learnt| learnt + bounds.least + TIMER_LATE);
+        let usual =
+            self.estimate().map_or(Duration::MAX, |estimate| estimate + bounds.min_timeout + TIMER_SLACK);
         usual.min(self.timeout(0, bounds))
     }
 
-    fn learnt(&self) -> Option<Duration> {
+    fn estimate(&self) -> Option<Duration> {
         self.smoothed.map(|smoothed| smoothed + self.deviation * 4)
     }
 
@@ -108,23 +110,23 @@ impl RoundTrips {
     /// The timeouts double if their sum then fits the limit. Otherwise they are all equal, because doubling would start
     /// below the round trip and expire before any answer.
     pub(super) fn timeout(&self, unanswered: u32, bounds: Bounds) -> Duration {
-        let learnt = self.learnt();
+        let estimate = self.estimate();
         if self.wire == Wire::Json {
             let (least, most) = JSON.get();
-            let first = learnt.unwrap_or(most).clamp(least, most);
+            let first = estimate.unwrap_or(most).clamp(least, most);
             return first
-                .mul_f64(bounds.stretch)
+                .mul_f64(bounds.multiplier)
                 .min(most)
-                .min((TOGETHER_UNWELL.get() / self.pings).max(first));
+                .min((TOTAL_TIMEOUT_DEGRADED.get() / self.pings).max(first));
         }
-        let (least, most) = TOGETHER.get();
+        let (least, most) = TOTAL_TIMEOUT.get();
         let doubled = 2_u32.pow(self.pings.min(16)) - 1;
-        let least = least.min(bounds.together);
-        let first = learnt.unwrap_or(most / doubled).max(LEAST.get()).max(bounds.least);
+        let least = least.min(bounds.min_total);
+        let first = estimate.unwrap_or(most / doubled).max(TIMEOUT_MIN.get()).max(bounds.min_timeout);
         let is_doubled = first.max(least / doubled) <= most / doubled;
         let parts = if is_doubled { doubled } else { self.pings };
         let first = first.clamp(least / parts, most / parts);
-        let first = first.mul_f64(bounds.stretch).min(TOGETHER_UNWELL.get() / parts);
+        let first = first.mul_f64(bounds.multiplier).min(TOTAL_TIMEOUT_DEGRADED.get() / parts);
         if is_doubled { first * 2_u32.pow(unanswered.min(16)) } else { first }
     }
 }
@@ -141,67 +143,69 @@ mod tests {
     }
 
     #[test]
-    fn the_time_outs_follow_the_link_and_are_together_what_one_silence_may_take() {
+    fn timeouts_follow_round_trip_within_limits() {
         let mut loopback = RoundTrips::new(Wire::Native, 3);
         assert_eq!(timeouts(&loopback, Bounds::default()).as_millis(), 1999);
-        loopback.learn(MS / 20);
+        loopback.add_sample(MS / 20);
         assert_eq!(
             timeouts(&loopback, Bounds::default()).as_millis(),
             299,
             "long enough for one TCP retransmission"
         );
-        let well = Bounds { together: 150 * MS, ..Bounds::default() };
-        assert_eq!(timeouts(&loopback, well).as_millis(), 149, "shorter on a lossless network");
+        let healthy = Bounds { min_total: 150 * MS, ..Bounds::default() };
+        assert_eq!(timeouts(&loopback, healthy).as_millis(), 149, "shorter on a lossless network");
         let mut far = RoundTrips::new(Wire::Native, 3);
-        (0..50).for_each(|_| far.learn(100 * MS));
+        (0..50).for_each(|_| far.add_sample(100 * MS));
         let first = far.timeout(0, Bounds::default());
         assert!(first >= 100 * MS && first < 110 * MS, "{first:?}");
-        far.learn(4000 * MS);
+        far.add_sample(4000 * MS);
         assert_eq!(timeouts(&far, Bounds::default()).as_millis(), 1999, "three equal timeouts");
     }
 
     /// With five or more pings, doubling timeouts would start below the round trip.
     #[test]
-    fn no_time_out_is_shorter_than_the_round_trip_however_many_pings_are_sent() {
+    fn timeout_never_undercuts_round_trip() {
         for pings in 1..=20 {
             let mut round_trips = RoundTrips::new(Wire::Native, pings);
-            (0..50).for_each(|_| round_trips.learn(80 * MS));
+            (0..50).for_each(|_| round_trips.add_sample(80 * MS));
             let first = round_trips.timeout(0, Bounds::default());
             assert!(first >= 80 * MS, "{pings} pings, {first:?}");
         }
     }
 
     #[test]
-    fn they_are_longer_where_this_peer_is_late_or_unwell_but_not_for_ever() {
+    fn degraded_peer_stretches_timeouts_to_cap() {
         let mut loopback = RoundTrips::new(Wire::Native, 3);
-        loopback.learn(MS / 20);
-        assert_eq!(loopback.timeout(0, Bounds { least: 120 * MS, ..Bounds::default() }), 120 * MS);
-        assert_eq!(timeouts(&loopback, Bounds { stretch: 2.0, ..Bounds::default() }).as_millis(), 599);
+        loopback.add_sample(MS / 20);
+        assert_eq!(loopback.timeout(0, Bounds { min_timeout: 120 * MS, ..Bounds::default() }), 120 * MS);
+        assert_eq!(timeouts(&loopback, Bounds { multiplier: 2.0, ..Bounds::default() }).as_millis(), 599);
         assert_eq!(
-            timeouts(&loopback, Bounds { stretch: 8.0, least: 500 * MS, ..Bounds::default() }).as_millis(),
+            timeouts(&loopback, Bounds { multiplier: 8.0, min_timeout: 500 * MS, ..Bounds::default() })
+                .as_millis(),
             3999
         );
         assert_eq!(
-            timeouts(&loopback, Bounds { stretch: 8.0, least: 200 * MS, ..Bounds::default() }).as_millis(),
+            timeouts(&loopback, Bounds { multiplier: 8.0, min_timeout: 200 * MS, ..Bounds::default() })
+                .as_millis(),
             3999
         );
     }
 
     #[test]
-    fn a_json_program_is_given_a_second_at_least_and_two_at_most() {
+    fn json_timeout_is_one_to_two_seconds() {
         let mut json = RoundTrips::new(Wire::Json, 3);
-        json.learn(MS);
+        json.add_sample(MS);
         assert_eq!(json.timeout(2, Bounds::default()), 1000 * MS);
-        let unwell = Bounds { stretch: 8.0, ..Bounds::default() };
-        assert_eq!(json.timeout(0, unwell).as_millis(), 1333, "three timeouts total four seconds");
+        let degraded = Bounds { multiplier: 8.0, ..Bounds::default() };
+        assert_eq!(json.timeout(0, degraded).as_millis(), 1333, "three timeouts total four seconds");
     }
 
     /// Probes space their connections by the smoothed value, so one stall must not delay them by seconds.
     #[test]
-    fn a_pause_is_no_round_trip() {
+    fn long_pause_sample_is_capped() {
         let mut paused = RoundTrips::new(Wire::Native, 3);
-        paused.learn(MS);
-        paused.learn(Duration::from_secs(60));
+        paused.add_sample(MS);
+        paused.add_sample(Duration::from_secs(60));
         assert!(paused.smoothed().is_some_and(|smoothed| smoothed < 130 * MS), "{paused:?}");
     }
 }

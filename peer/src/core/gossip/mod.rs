@@ -7,19 +7,19 @@
 //! This module reads the context, membership and the overlay. It does not depend on failure detection: it forwards on
 //! every open link.
 
-mod numbers;
 mod rumors;
+mod sequences;
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use coterie_common::limits::{
-    CONTENT_BYTES_MAX, EARLY_RUMORS_MAX, HELD_BYTES_MAX, HELLO_WAITS, VIA_BYTES_MAX,
+    CONTENT_BYTES_MAX, EARLY_RUMORS_MAX, HELD_BYTES_MAX, HELLO_WAIT_MAX, VIA_BYTES_MAX,
 };
 use coterie_common::message::{LinkMessage, Rumor, RumorId};
-use coterie_common::{Address, Instant, Life, Line, MemberId, Message, Wire};
+use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
 
-use rumors::{Heard, Rumors};
+use rumors::{Receipt, Rumors};
 
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -43,27 +43,27 @@ pub(crate) struct Gossip {
 impl Gossip {
     /// Restarts the sequence numbers for a new incarnation. Drops the early rumors, because their links are closed and
     /// new neighbours offer them again.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn reset_sequence(&mut self) {
         self.sequence = self.sequence_base;
         self.early.clear();
     }
 
     /// Forgets all rumors when this peer moves to another cluster, so that none leaks into it.
-    pub(crate) fn forget_everything(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Gossip::default();
     }
 
     /// Forgets the rumors of a discarded history. This peer may get an incarnation that its address had before, and
     /// others may remember that incarnation's sequence numbers. So the new numbers start from a base derived from
     /// `run_id`.
-    pub(crate) fn reset_epochs(&mut self, life: Life) {
-        let base = (1 << 40) + (life.0 >> 24);
+    pub(crate) fn reset_epochs(&mut self, run_id: RunId) {
+        let base = (1 << 40) + (run_id.0 >> 24);
         *self = Gossip { sequence: base, sequence_base: base, ..Gossip::default() };
     }
 
     /// Broadcasts `content` to all other members, on behalf of an observer if `via` names one. A message that cannot be
     /// sent is dropped, with a warning or a counter.
-    pub(crate) fn say(
+    pub(crate) fn broadcast(
         &mut self,
         cx: &mut Context,
         members: &Membership,
@@ -91,15 +91,15 @@ impl Gossip {
         let id = RumorId::of(origin, incarnation, sequence, &content);
         let rumor = Rumor { id, origin, incarnation, sequence, via, content, proof: None };
         let rumor = if cx.config.signs { rumor.signed(members.key()) } else { rumor };
-        let line = Line::new("GOSSIP_SENT").content(&rumor.content);
+        let line = EventLine::new("GOSSIP_SENT").content(&rumor.content);
         cx.log(with_via(line.with("origin", origin).with("from", origin), &rumor));
         // If another peer forged this sequence number, the rumor counts as a replay and is not forwarded.
-        self.rumors.hear(cx.now, &rumor, None);
-        self.pass_on(cx, overlay, rumor);
+        self.rumors.insert(cx.now, &rumor, None);
+        self.forward(cx, overlay, rumor);
     }
 
     /// Handles a rumor received on a link. If it is valid and new, delivers and forwards it.
-    pub(crate) fn heard(
+    pub(crate) fn handle_rumor(
         &mut self,
         cx: &mut Context,
         (members, overlay): (&Membership, &Overlay),
@@ -107,52 +107,52 @@ impl Gossip {
         (from, link): (Address, LinkNumber),
     ) {
         // Most rumors are duplicates, and a lookup is cheaper than hashing the content.
-        if self.rumors.is_known(cx.now, &rumor, link) {
+        if self.rumors.mark_if_known(cx.now, &rumor, link) {
             return cx.count("gossip_duplicates");
         }
-        if !rumor.is_sound() || !rumor.fits() {
+        if !rumor.has_valid_id() || !rumor.fits() {
             // A rumor whose ID does not match its content could displace the real one.
             return cx.count("gossip_unsound");
         }
         if cx.config.signs {
             let origin = MemberId { address: rumor.origin, incarnation: rumor.incarnation };
-            let known = members.life_of(origin);
+            let known = members.run_id_of(origin);
             if known.is_none() && origin.incarnation.0 > members.view().epoch.0 {
-                return self.keep_early(cx, rumor, (from, link));
+                return self.hold_early(cx, rumor, (from, link));
             }
             // If the origin ended before this peer joined, its signature cannot be verified.
-            if known.is_none() || rumor.teller() != known {
+            if known.is_none() || rumor.signer() != known {
                 return cx.count("gossip_forged");
             }
         }
-        match self.rumors.hear(cx.now, &rumor, Some(link)) {
-            Heard::Duplicate => return cx.count("gossip_duplicates"),
-            Heard::Replay => return cx.count("gossip_replays"),
-            Heard::New => cx.count("gossip_heard"),
+        match self.rumors.insert(cx.now, &rumor, Some(link)) {
+            Receipt::Duplicate => return cx.count("gossip_duplicates"),
+            Receipt::Replay => return cx.count("gossip_replays"),
+            Receipt::New => cx.count("gossip_heard"),
         }
-        let line = Line::new("GOSSIP").content(&rumor.content);
+        let line = EventLine::new("GOSSIP").content(&rumor.content);
         cx.log(with_via(line.with("origin", rumor.origin).with("from", from), &rumor));
-        cx.want(Effect::Deliver(rumor.clone()));
-        self.pass_on(cx, overlay, rumor);
+        cx.emit(Effect::Deliver(rumor.clone()));
+        self.forward(cx, overlay, rumor);
     }
 
     /// Holds a signed rumor whose origin is not in the view yet. Time and space per neighbour are bounded, because the
     /// origin may never appear.
-    fn keep_early(&mut self, cx: &mut Context, rumor: Rumor, (from, link): (Address, LinkNumber)) {
-        self.early.retain(|(at, ..)| cx.now.since(*at) < HELLO_WAITS.get());
+    fn hold_early(&mut self, cx: &mut Context, rumor: Rumor, (from, link): (Address, LinkNumber)) {
+        self.early.retain(|(at, ..)| cx.now.since(*at) < HELLO_WAIT_MAX.get());
         let of_neighbour = self.early.iter().filter(|(.., (neighbour, _))| *neighbour == from).count();
         let bytes: usize = self.early.iter().map(|(_, rumor, _)| rumor.bytes()).sum();
         let is_too_much = self.early.len() >= EARLY_RUMORS_MAX || of_neighbour >= EARLY_RUMORS_MAX / 8;
-        if is_too_much || bytes + rumor.bytes() > HELD_BYTES_MAX.get() || rumor.teller().is_none() {
+        if is_too_much || bytes + rumor.bytes() > HELD_BYTES_MAX.get() || rumor.signer().is_none() {
             return cx.count("gossip_early_over_limit");
         }
         self.early.push_back((cx.now, rumor, (from, link)));
     }
 
     /// Retries the early rumors after the view changed.
-    pub(crate) fn look_again(&mut self, cx: &mut Context, rooms: (&Membership, &Overlay)) {
+    pub(crate) fn retry_early(&mut self, cx: &mut Context, modules: (&Membership, &Overlay)) {
         for (_, rumor, from) in std::mem::take(&mut self.early) {
-            self.heard(cx, rooms, rumor, from);
+            self.handle_rumor(cx, modules, rumor, from);
         }
     }
 
@@ -160,30 +160,30 @@ impl Gossip {
     ///
     /// A rumor counts as crossed when it is sent. If the connection loses it, the next link has a new number and
     /// repairs the loss.
-    fn pass_on(&mut self, cx: &mut Context, overlay: &Overlay, rumor: Rumor) {
+    fn forward(&mut self, cx: &mut Context, overlay: &Overlay, rumor: Rumor) {
         let is_text = || std::str::from_utf8(&rumor.content).is_ok();
         let mut to: Vec<ConnectionId> = Vec::new();
         for link in overlay.links() {
-            if (link.wire == Wire::Native || is_text()) && self.rumors.cross(rumor.id, link.number) {
+            if (link.wire == Wire::Native || is_text()) && self.rumors.mark_crossed(rumor.id, link.number) {
                 to.push(link.connection);
             }
         }
         if !to.is_empty() {
-            cx.want(Effect::SendMany { to, message: Message::Link(LinkMessage::Gossip(rumor)) });
+            cx.emit(Effect::SendMany { to, message: Message::Link(LinkMessage::Gossip(rumor)) });
         }
     }
 
     // ---- repair ----
 
     /// Sends a neighbour the IDs of the recent rumors. Both ends of a new link do this.
-    pub(crate) fn tell_recent(&mut self, cx: &mut Context, to: ConnectionId) {
+    pub(crate) fn send_recent(&mut self, cx: &mut Context, to: ConnectionId) {
         let recent = self.rumors.recent(cx.now);
         cx.send(to, Message::Link(LinkMessage::Recent(recent)));
     }
 
     /// Requests the rumors in a neighbour's list that this peer lacks. A forgotten rumor is requested once more, and
     /// its sequence number then marks it as a replay.
-    pub(crate) fn recent(&self, cx: &mut Context, ids: Vec<RumorId>, to: ConnectionId) {
+    pub(crate) fn handle_recent(&self, cx: &mut Context, ids: Vec<RumorId>, to: ConnectionId) {
         let missing = self.rumors.missing(ids);
         if !missing.is_empty() {
             cx.send(to, Message::Link(LinkMessage::Want(missing)));
@@ -191,7 +191,7 @@ impl Gossip {
     }
 
     /// Sends the rumors that a neighbour requested, except those that have crossed the link since.
-    pub(crate) fn want(
+    pub(crate) fn handle_want(
         &mut self,
         cx: &mut Context,
         ids: Vec<RumorId>,
@@ -200,7 +200,7 @@ impl Gossip {
         for id in ids {
             // The rumor may have been evicted since it was offered.
             let Some(rumor) = self.rumors.get(cx.now, id).cloned() else { continue };
-            if self.rumors.cross(id, link) {
+            if self.rumors.mark_crossed(id, link) {
                 cx.count("gossip_repaired");
                 cx.send(to, Message::Link(LinkMessage::Gossip(rumor)));
             }
@@ -219,7 +219,7 @@ impl Gossip {
 }
 
 /// Adds the observer's name to a log line, if the rumor has one.
-fn with_via(line: Line, rumor: &Rumor) -> Line {
+fn with_via(line: EventLine, rumor: &Rumor) -> EventLine {
     match &rumor.via {
         Some(via) => line.with("via", via.as_str()),
         None => line,

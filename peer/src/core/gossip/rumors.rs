@@ -15,20 +15,20 @@ use coterie_common::limits::{ORIGINS_MAX, RECENT_MAX, RUMOR_AGE_MAX, RUMOR_BYTES
 use coterie_common::message::{Rumor, RumorId};
 use coterie_common::{Address, Incarnation, Instant};
 
-use super::numbers::Numbers;
+use super::sequences::SequenceSet;
 use crate::core::overlay::LinkNumber;
 
 /// Returns how long an unnumbered rumor is offered to new neighbours.
 ///
 /// Only the cache detects its duplicates, so it must not reach a peer that has evicted it. A late receiver offers it
 /// later too, so this is a fraction of the cache's age limit.
-fn unnumbered_are_told_for() -> Duration {
+fn unnumbered_offer_time() -> Duration {
     RUMOR_AGE_MAX.get() / 8
 }
 
 /// The classification of a received rumor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum Receipt {
     /// The rumor was not seen before.
     New,
     /// The rumor, or its twin with or without a sequence number, is in the cache.
@@ -41,7 +41,7 @@ pub(super) enum Heard {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rumors {
     /// The rumors by ID. A rumor has the same ID at every peer.
-    known: BTreeMap<RumorId, Known>,
+    known: BTreeMap<RumorId, CachedRumor>,
     /// The cached rumors in order of arrival, which is the order of eviction.
     order: VecDeque<(Instant, RumorId)>,
     /// The total size of the cached rumors, including their `via` names.
@@ -51,17 +51,17 @@ pub(super) struct Rumors {
     /// The unnumbered rumors that no numbered twin has claimed.
     unnumbered: BTreeSet<(Address, RumorId)>,
     /// The sequence numbers seen per origin. They outlive the cached rumors.
-    heard: BTreeMap<(Address, Incarnation), Numbers>,
+    sequences: BTreeMap<(Address, Incarnation), SequenceSet>,
     /// The origins in order of their first rumor, which is the order of eviction.
     origins: VecDeque<(Address, Incarnation)>,
     /// The IDs of recent replays. They keep this peer from requesting the same old rumor on every new link.
     replays: BTreeSet<RumorId>,
-    replayed: VecDeque<RumorId>,
+    replay_order: VecDeque<RumorId>,
 }
 
 /// A rumor and the links that it has crossed in either direction.
 #[derive(Clone, Debug)]
-struct Known {
+struct CachedRumor {
     rumor: Rumor,
     crossed: BTreeSet<LinkNumber>,
 }
@@ -69,23 +69,24 @@ struct Known {
 impl Rumors {
     /// Classifies and caches a rumor from a link or from this peer. The ID is checked before the sequence number,
     /// because a duplicate would otherwise look like a replay.
-    pub(super) fn hear(&mut self, now: Instant, rumor: &Rumor, from: Option<LinkNumber>) -> Heard {
-        self.forget_old(now);
+    pub(super) fn insert(&mut self, now: Instant, rumor: &Rumor, from: Option<LinkNumber>) -> Receipt {
+        self.evict_expired(now);
         if rumor.sequence == 0
             && let Some(id) = self.numbered_twin(rumor)
         {
             if let Some(known) = self.known.get_mut(&id) {
                 known.crossed.extend(from);
             }
-            return Heard::Duplicate;
+            return Receipt::Duplicate;
         }
         if let Some(known) = self.known.get_mut(&rumor.id) {
             known.crossed.extend(from);
-            return Heard::Duplicate;
+            return Receipt::Duplicate;
         }
-        if rumor.sequence != 0 && !self.numbers((rumor.origin, rumor.incarnation)).take(rumor.sequence) {
-            self.note_replay(rumor.id);
-            return Heard::Replay;
+        if rumor.sequence != 0 && !self.sequences_of((rumor.origin, rumor.incarnation)).insert(rumor.sequence)
+        {
+            self.record_replay(rumor.id);
+            return Receipt::Replay;
         }
         let twin = rumor.sequence != 0 && self.claim_unnumbered_twin(rumor);
         if rumor.sequence == 0 {
@@ -95,16 +96,17 @@ impl Rumors {
         }
         self.bytes += rumor.bytes();
         self.order.push_back((now, rumor.id));
-        self.known.insert(rumor.id, Known { rumor: rumor.clone(), crossed: from.into_iter().collect() });
+        self.known
+            .insert(rumor.id, CachedRumor { rumor: rumor.clone(), crossed: from.into_iter().collect() });
         // Evict after inserting, so that the limits cover the new rumor.
-        self.forget_overflow();
-        if twin { Heard::Duplicate } else { Heard::New }
+        self.evict_overflow();
+        if twin { Receipt::Duplicate } else { Receipt::New }
     }
 
     /// Returns whether the rumor is cached, and if so records that it crossed `from`.
     #[must_use]
-    pub(super) fn is_known(&mut self, now: Instant, rumor: &Rumor, from: LinkNumber) -> bool {
-        self.forget_old(now);
+    pub(super) fn mark_if_known(&mut self, now: Instant, rumor: &Rumor, from: LinkNumber) -> bool {
+        self.evict_expired(now);
         // Compare the content too, because the ID may be forged.
         let known = self.known.get_mut(&rumor.id).filter(|known| known.rumor.content == rumor.content);
         known.is_some_and(|known| {
@@ -118,10 +120,10 @@ impl Rumors {
     fn numbered_twin(&self, rumor: &Rumor) -> Option<RumorId> {
         let first = (rumor.origin, rumor.content.clone(), RumorId([0; 32]));
         let next = self.numbered.range(first..).next();
-        let is_it = |(origin, content, _): &&(Address, Bytes, RumorId)| {
+        let is_twin = |(origin, content, _): &&(Address, Bytes, RumorId)| {
             (*origin, content) == (rumor.origin, &rumor.content)
         };
-        next.filter(is_it).map(|(.., id)| *id)
+        next.filter(is_twin).map(|(.., id)| *id)
     }
 
     /// Pairs a numbered rumor with its unnumbered twin, and returns whether there was one. A twin is claimed only once,
@@ -133,18 +135,18 @@ impl Rumors {
     }
 
     /// Records that a rumor crosses `link`. Returns false if it already has, or is not cached.
-    pub(super) fn cross(&mut self, id: RumorId, link: LinkNumber) -> bool {
+    pub(super) fn mark_crossed(&mut self, id: RumorId, link: LinkNumber) -> bool {
         self.known.get_mut(&id).is_some_and(|known| known.crossed.insert(link))
     }
 
     /// Returns the IDs of the rumors to offer to a new neighbour, newest last.
     pub(super) fn recent(&mut self, now: Instant) -> Vec<RumorId> {
-        self.forget_old(now);
+        self.evict_expired(now);
         let has_number = |id: &RumorId| self.known.get(id).is_some_and(|known| known.rumor.sequence != 0);
-        let is_told =
-            |(at, id): &&(Instant, RumorId)| now.since(*at) <= unnumbered_are_told_for() || has_number(id);
+        let is_offered =
+            |(at, id): &&(Instant, RumorId)| now.since(*at) <= unnumbered_offer_time() || has_number(id);
         let skip = self.order.len().saturating_sub(RECENT_MAX.get());
-        self.order.iter().skip(skip).filter(is_told).map(|(_, id)| *id).collect()
+        self.order.iter().skip(skip).filter(is_offered).map(|(_, id)| *id).collect()
     }
 
     /// Returns those of `ids` that this peer has not seen. Ignores entries beyond `RECENT_MAX`.
@@ -155,30 +157,30 @@ impl Rumors {
 
     /// Returns a cached rumor.
     pub(super) fn get(&mut self, now: Instant, id: RumorId) -> Option<&Rumor> {
-        self.forget_old(now);
+        self.evict_expired(now);
         self.known.get(&id).map(|known| &known.rumor)
     }
 
     /// Returns an origin's sequence numbers, adding the origin if it is new. That may evict the oldest origin, whose
     /// duplicates only the cache then detects.
-    fn numbers(&mut self, origin: (Address, Incarnation)) -> &mut Numbers {
-        if !self.heard.contains_key(&origin) {
+    fn sequences_of(&mut self, origin: (Address, Incarnation)) -> &mut SequenceSet {
+        if !self.sequences.contains_key(&origin) {
             self.origins.push_back(origin);
             if self.origins.len() > ORIGINS_MAX.get()
                 && let Some(oldest) = self.origins.pop_front()
             {
-                self.heard.remove(&oldest);
+                self.sequences.remove(&oldest);
             }
         }
-        self.heard.entry(origin).or_default()
+        self.sequences.entry(origin).or_default()
     }
 
-    fn note_replay(&mut self, id: RumorId) {
+    fn record_replay(&mut self, id: RumorId) {
         if self.replays.insert(id) {
-            self.replayed.push_back(id);
+            self.replay_order.push_back(id);
         }
-        if self.replayed.len() > RECENT_MAX.get()
-            && let Some(oldest) = self.replayed.pop_front()
+        if self.replay_order.len() > RECENT_MAX.get()
+            && let Some(oldest) = self.replay_order.pop_front()
         {
             self.replays.remove(&oldest);
         }
@@ -191,32 +193,36 @@ impl Rumors {
     pub(super) fn verify(&self) {
         assert_eq!(self.order.len(), self.known.len(), "the eviction order must list each cached rumor once");
         // A wrong sum stays wrong, so a large cache needs only occasional checks.
-        let is_looked_at = |(_, RumorId(id)): &(Instant, RumorId)| self.order.len() < 64 || id[0] < 4;
-        if self.order.back().is_none_or(is_looked_at) {
+        let is_sampled = |(_, RumorId(id)): &(Instant, RumorId)| self.order.len() < 64 || id[0] < 4;
+        if self.order.back().is_none_or(is_sampled) {
             let bytes: usize = self.known.values().map(|known| known.rumor.bytes()).sum();
             assert_eq!(self.bytes, bytes, "the byte count must match the cached rumors");
         }
         assert!(self.numbered.len() <= self.known.len(), "the numbered index is larger than the cache");
-        assert_eq!(self.origins.len(), self.heard.len(), "the eviction order must list each origin once");
-        assert_eq!(self.replayed.len(), self.replays.len(), "the eviction order must list each replay once");
+        assert_eq!(self.origins.len(), self.sequences.len(), "the eviction order must list each origin once");
+        assert_eq!(
+            self.replay_order.len(),
+            self.replays.len(),
+            "the eviction order must list each replay once"
+        );
     }
 
     /// Evicts the expired rumors. It runs on every access, so it needs no deadline.
-    fn forget_old(&mut self, now: Instant) {
+    fn evict_expired(&mut self, now: Instant) {
         while self.order.front().is_some_and(|(at, _)| now.since(*at) > RUMOR_AGE_MAX.get()) {
-            self.forget_first();
+            self.evict_oldest();
         }
     }
 
     /// Evicts the oldest rumors until the count and byte limits hold.
-    fn forget_overflow(&mut self) {
+    fn evict_overflow(&mut self) {
         while self.order.len() > RUMORS_MAX.get() || self.bytes > RUMOR_BYTES_MAX.get() {
-            self.forget_first();
+            self.evict_oldest();
         }
     }
 
     /// Evicts the oldest rumor but keeps its sequence number.
-    fn forget_first(&mut self) {
+    fn evict_oldest(&mut self) {
         let Some((_, id)) = self.order.pop_front() else { panic!("cannot evict from an empty cache") };
         let known = self.known.remove(&id);
         let Some(known) = known else { panic!("{id:?} is in the eviction order but not in the cache") };
@@ -241,26 +247,26 @@ mod tests {
     }
 
     #[test]
-    fn the_same_words_said_twice_are_two_messages() {
+    fn repeated_content_is_a_new_rumor() {
         let mut rumors = Rumors::default();
-        assert_eq!(rumors.hear(Instant::START, &rumor(1, 5), None), Heard::New);
-        assert_eq!(rumors.hear(Instant::START, &rumor(2, 5), None), Heard::New);
-        assert_eq!(rumors.hear(Instant::START, &rumor(1, 5), None), Heard::Duplicate);
+        assert_eq!(rumors.insert(Instant::START, &rumor(1, 5), None), Receipt::New);
+        assert_eq!(rumors.insert(Instant::START, &rumor(2, 5), None), Receipt::New);
+        assert_eq!(rumors.insert(Instant::START, &rumor(1, 5), None), Receipt::Duplicate);
     }
 
     #[test]
-    fn a_message_crosses_a_link_once_in_each_direction() {
+    fn rumor_crosses_each_link_once() {
         let mut rumors = Rumors::default();
         let from = LinkNumber(1);
         let to = LinkNumber(2);
-        rumors.hear(Instant::START, &rumor(1, 5), Some(from));
-        assert!(!rumors.cross(rumor(1, 5).id, from), "the rumor arrived on this link");
-        assert!(rumors.cross(rumor(1, 5).id, to));
-        assert!(!rumors.cross(rumor(1, 5).id, to));
+        rumors.insert(Instant::START, &rumor(1, 5), Some(from));
+        assert!(!rumors.mark_crossed(rumor(1, 5).id, from), "the rumor arrived on this link");
+        assert!(rumors.mark_crossed(rumor(1, 5).id, to));
+        assert!(!rumors.mark_crossed(rumor(1, 5).id, to));
     }
 
     #[test]
-    fn words_that_come_back_without_their_number_are_no_second_message() {
+    fn unnumbered_copy_is_a_duplicate() {
         let stripped = |rumor: Rumor| Rumor {
             id: RumorId::of_content(&rumor.content),
             incarnation: Incarnation::NONE,
@@ -268,44 +274,44 @@ mod tests {
             ..rumor
         };
         let mut numbered_first = Rumors::default();
-        assert_eq!(numbered_first.hear(Instant::START, &rumor(1, 5), None), Heard::New);
-        assert_eq!(numbered_first.hear(Instant::START, &stripped(rumor(1, 5)), None), Heard::Duplicate);
+        assert_eq!(numbered_first.insert(Instant::START, &rumor(1, 5), None), Receipt::New);
+        assert_eq!(numbered_first.insert(Instant::START, &stripped(rumor(1, 5)), None), Receipt::Duplicate);
         let mut stripped_first = Rumors::default();
-        assert_eq!(stripped_first.hear(Instant::START, &stripped(rumor(1, 5)), None), Heard::New);
-        assert_eq!(stripped_first.hear(Instant::START, &rumor(1, 5), None), Heard::Duplicate);
+        assert_eq!(stripped_first.insert(Instant::START, &stripped(rumor(1, 5)), None), Receipt::New);
+        assert_eq!(stripped_first.insert(Instant::START, &rumor(1, 5), None), Receipt::Duplicate);
         assert_eq!(
-            stripped_first.hear(Instant::START, &rumor(1, 5), None),
-            Heard::Duplicate,
+            stripped_first.insert(Instant::START, &rumor(1, 5), None),
+            Receipt::Duplicate,
             "a second numbered copy"
         );
         assert_eq!(
-            stripped_first.hear(Instant::START, &rumor(2, 5), None),
-            Heard::New,
+            stripped_first.insert(Instant::START, &rumor(2, 5), None),
+            Receipt::New,
             "the same content with a new number"
         );
     }
 
     #[test]
-    fn a_replay_of_what_was_forgotten_is_told_by_its_number() {
+    fn sequence_number_detects_evicted_replay() {
         let mut rumors = Rumors::default();
-        rumors.hear(Instant::START, &rumor(1, 5), None);
+        rumors.insert(Instant::START, &rumor(1, 5), None);
         let later = Instant::START + RUMOR_AGE_MAX.get() + Duration::from_secs(1);
-        assert_eq!(rumors.hear(later, &rumor(2, 5), None), Heard::New);
+        assert_eq!(rumors.insert(later, &rumor(2, 5), None), Receipt::New);
         assert!(rumors.get(later, rumor(1, 5).id).is_none(), "the rumor has expired");
         assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 1, "its ID was evicted");
-        assert_eq!(rumors.hear(later, &rumor(1, 5), None), Heard::Replay);
+        assert_eq!(rumors.insert(later, &rumor(1, 5), None), Receipt::Replay);
         assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 0, "a replay is not requested again");
     }
 
     /// In an idle cluster, a new member must not receive old rumors as new, or spread an unnumbered one a second time.
     #[test]
-    fn nobody_is_told_of_what_is_old() {
+    fn old_rumors_are_not_offered() {
         let mut rumors = Rumors::default();
         let words = Bytes::from_static(b"hi");
         let id = RumorId::of_content(&words);
         let bare = Rumor { id, incarnation: Incarnation::NONE, sequence: 0, content: words, ..rumor(1, 5) };
-        rumors.hear(Instant::START, &bare, None);
-        rumors.hear(Instant::START, &rumor(1, 5), None);
+        rumors.insert(Instant::START, &bare, None);
+        rumors.insert(Instant::START, &rumor(1, 5), None);
         let at = |part| Instant::START + RUMOR_AGE_MAX.get() / 8 * part + Duration::from_nanos(1);
         assert_eq!(rumors.recent(Instant::START), [bare.id, rumor(1, 5).id]);
         assert_eq!(rumors.recent(at(1)), [rumor(1, 5).id]);
@@ -317,32 +323,32 @@ mod tests {
     fn memory_is_bounded_by_count_and_bytes() {
         let mut rumors = Rumors::default();
         for sequence in 1..=(RUMORS_MAX.get() as u64 + 5) {
-            rumors.hear(Instant::START, &rumor(sequence, 1), None);
+            rumors.insert(Instant::START, &rumor(sequence, 1), None);
         }
         assert_eq!(rumors.known.len(), RUMORS_MAX.get());
         let mut rumors = Rumors::default();
         for sequence in 1..=20 {
-            rumors.hear(Instant::START, &rumor(sequence, 1 << 20), None);
+            rumors.insert(Instant::START, &rumor(sequence, 1 << 20), None);
         }
         assert_eq!((rumors.known.len(), rumors.bytes), (16, RUMOR_BYTES_MAX.get()));
     }
 
     #[test]
-    fn no_more_origins_and_no_more_recent_messages_are_told_of_than_the_limits_say() {
+    fn origins_and_recent_list_are_bounded() {
         let mut rumors = Rumors::default();
         for incarnation in 1..=ORIGINS_MAX.get() as u64 + 5 {
             let incarnation = Incarnation(incarnation);
             let id = RumorId::of(rumor(1, 1).origin, incarnation, 1, b"x");
             assert_eq!(
-                rumors.hear(Instant::START, &Rumor { id, incarnation, ..rumor(1, 1) }, None),
-                Heard::New
+                rumors.insert(Instant::START, &Rumor { id, incarnation, ..rumor(1, 1) }, None),
+                Receipt::New
             );
         }
-        assert_eq!((rumors.heard.len(), rumors.origins.len()), (ORIGINS_MAX.get(), ORIGINS_MAX.get()));
+        assert_eq!((rumors.sequences.len(), rumors.origins.len()), (ORIGINS_MAX.get(), ORIGINS_MAX.get()));
         let recent = rumors.recent(Instant::START);
         assert_eq!(recent.len(), RECENT_MAX.get());
         assert_eq!(recent.last(), rumors.order.back().map(|(_, id)| id), "the newest rumors are offered");
-        let asked = (0..=RECENT_MAX.get() as u64).map(|n| rumor(n, 7).id).collect();
-        assert_eq!(Rumors::default().missing(asked).len(), RECENT_MAX.get());
+        let offered = (0..=RECENT_MAX.get() as u64).map(|n| rumor(n, 7).id).collect();
+        assert_eq!(Rumors::default().missing(offered).len(), RECENT_MAX.get());
     }
 }

@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use coterie_common::limits::FORMER_LIVES_KEPT;
-use coterie_common::{Change, Life, MemberId, View};
+use coterie_common::limits::FORMER_MEMBERS_KEPT;
+use coterie_common::{Change, MemberId, RunId, View};
 
-use super::{Membership, News};
+use super::{Membership, ViewDelta};
 
 /// The run IDs of the members most recently affected by a change. Some may still be members.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FormerLives(VecDeque<(MemberId, Life)>);
+pub(super) struct FormerMembers(VecDeque<(MemberId, RunId)>);
 
-impl FormerLives {
+impl FormerMembers {
     /// Records and returns the members of `view` that `changes` affect. Call it before applying them.
     pub(super) fn remember(&mut self, view: &View, changes: &[Change]) -> BTreeSet<MemberId> {
-        let known = News::known(view, changes);
+        let known = ViewDelta::known(view, changes);
         self.0.extend(known.iter().filter_map(|id| Some((*id, view.get(*id)?.life))));
-        let forgotten = self.0.len().saturating_sub(FORMER_LIVES_KEPT);
+        let forgotten = self.0.len().saturating_sub(FORMER_MEMBERS_KEPT);
         self.0.drain(..forgotten);
         known
     }
@@ -24,8 +24,9 @@ impl FormerLives {
 
 impl Membership {
     /// Returns the run ID of a current or recently removed member.
-    pub(crate) fn life_of(&self, id: MemberId) -> Option<Life> {
-        let former = || self.former.0.iter().rev().find(|(former, _)| *former == id).map(|(_, life)| *life);
+    pub(crate) fn run_id_of(&self, id: MemberId) -> Option<RunId> {
+        let former =
+            || self.former.0.iter().rev().find(|(former, _)| *former == id).map(|(_, run_id)| *run_id);
         self.view().get(id).map(|member| member.life).or_else(former)
     }
 }

@@ -6,11 +6,11 @@
 //! It reads only the context and sends no messages. It logs `JOINED`, `VIEW`, `DEAD_CONFIRMED`, `LEFT` and
 //! `DECLARED_DEAD`.
 
+mod delta;
+mod desired_tags;
 mod former;
-mod news;
-mod own_life;
+mod identity;
 mod phase;
-mod wished_tags;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,46 +18,46 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::message::{Candidate, ClusterId, Roster, TagUpdate};
 use coterie_common::{
-    Address, Change, Ended, Epoch, Event, Incarnation, Instant, Life, Line, MemberId, Message, SecretKey,
-    Tags, Tally, View, Wire,
+    Address, Change, Ended, Epoch, Event, EventLine, Incarnation, Instant, MemberId, Message, RunId,
+    SecretKey, Tags, Tally, View, Wire,
 };
 use rand::RngExt;
 
-pub(crate) use news::{News, begun_by, ended_by};
-pub(crate) use phase::LeaveDue;
+pub(crate) use delta::{ViewDelta, ended_member, joined_member};
+pub(crate) use phase::LeaveAction;
 
-use former::FormerLives;
-use own_life::OwnLife;
-use phase::{Phase, Removals};
-use wished_tags::WishedTags;
+use desired_tags::DesiredTags;
+use former::FormerMembers;
+use identity::Identity;
+use phase::{Phase, RejoinBackoff};
 
 use crate::core::context::Context;
 use crate::core::effect::Effect;
 
 /// The interval between warnings while the peer cannot join.
-const WAITING_SAID_EVERY: Knob<Duration> = Knob::new("WAITING_SAID_EVERY", Duration::from_secs(10));
+const JOIN_WARNING_INTERVAL: Knob<Duration> = Knob::new("WAITING_SAID_EVERY", Duration::from_secs(10));
 
 /// This peer's membership state and its view of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Membership {
     me: Address,
     /// Replaced after each removal.
-    own: OwnLife,
+    identity: Identity,
     /// Holds the incarnation, so only a member has one.
     phase: Phase,
     /// The cluster that admitted this peer. It survives a removal, because the peer rejoins the same cluster.
     cluster: Option<ClusterId>,
     /// The latest view. It survives a removal, so that the peer can report the changes that it missed.
     view: View,
-    former: FormerLives,
+    former: FormerMembers,
     /// Each member's link count in the last whole view. It may be stale, and only guides the choice of neighbours.
     degrees: BTreeMap<Address, u32>,
     /// The rejoin backoff, which spans incarnations.
-    removals: Removals,
+    removals: RejoinBackoff,
     /// The tags to publish. The peer requests them until the view shows them.
-    tags: WishedTags,
+    tags: DesiredTags,
     /// When the peer last warned that it is waiting for the seeds.
-    said_waiting: Instant,
+    last_join_warning: Instant,
     /// Whether the peer was ever a member. `--join-timeout` applies only to the first join.
     ever_joined: bool,
 }
@@ -67,15 +67,15 @@ impl Membership {
     pub(crate) fn new(me: Address, key: SecretKey, tags: Tags) -> Self {
         Membership {
             me,
-            own: OwnLife::new(key, me),
+            identity: Identity::new(key, me),
             phase: Phase::Joining,
             cluster: None,
             view: View::default(),
-            former: FormerLives::default(),
+            former: FormerMembers::default(),
             degrees: BTreeMap::new(),
-            removals: Removals::none(),
-            tags: WishedTags::new(tags),
-            said_waiting: Instant::START,
+            removals: RejoinBackoff::new(),
+            tags: DesiredTags::new(tags),
+            last_join_warning: Instant::START,
             ever_joined: false,
         }
     }
@@ -101,13 +101,13 @@ impl Membership {
     }
 
     /// Returns whether `cluster` differs from this peer's. JSON members name no cluster, so `None` counts as the same.
-    pub(crate) fn is_of_another(&self, cluster: Option<ClusterId>) -> bool {
+    pub(crate) fn is_other_cluster(&self, cluster: Option<ClusterId>) -> bool {
         self.cluster.zip(cluster).is_some_and(|(own, theirs)| own != theirs)
     }
 
     /// Returns the current run ID.
-    pub(crate) fn life(&self) -> Life {
-        self.own.life()
+    pub(crate) fn run_id(&self) -> RunId {
+        self.identity.run_id()
     }
 
     /// Returns the incarnation while this peer is a member, including while it leaves.
@@ -152,7 +152,7 @@ impl Membership {
     }
 
     /// Returns the admission time, if `JOINED` has not been logged yet.
-    pub(crate) fn to_be_announced(&self) -> Option<Instant> {
+    pub(crate) fn unannounced_since(&self) -> Option<Instant> {
         match self.phase {
             Phase::Member { since, announced: false, .. } => Some(since),
             Phase::Member { .. } | Phase::Joining | Phase::Leaving { .. } | Phase::Stopped => None,
@@ -160,7 +160,7 @@ impl Membership {
     }
 
     /// Looks up `id` in the view. An ID without an incarnation matches the current member at its address.
-    pub(crate) fn member_named(&self, id: MemberId) -> Option<MemberId> {
+    pub(crate) fn resolve_member(&self, id: MemberId) -> Option<MemberId> {
         match id.incarnation {
             Incarnation::NONE => self.view.at(id.address).map(|m| m.id),
             _ => self.view.get(id).map(|m| m.id),
@@ -179,35 +179,35 @@ impl Membership {
 
     /// Returns the key from which the run ID derives.
     pub(crate) fn key(&self) -> &SecretKey {
-        self.own.key()
+        self.identity.key()
     }
 
     /// Builds the answer to a ping. The run ID shows the prober which process it reached. The peer is `ready` only if
     /// it is a member, is not leaving, and `seeds_ready` is true.
-    pub(crate) fn pong(&self, nonce: u64, seeds_decide: bool) -> Message {
+    pub(crate) fn pong(&self, nonce: u64, seeds_ready: bool) -> Message {
         Message::Pong {
             nonce,
             address: self.me,
-            life: Some(self.own.life()),
+            run_id: Some(self.identity.run_id()),
             incarnation: self.incarnation(),
-            ready: self.is_member() && seeds_decide,
+            ready: self.is_member() && seeds_ready,
         }
     }
 
     // ---- joining ----
 
     /// Returns the join timeout if it has expired before the first join.
-    pub(crate) fn gives_up_joining(&self, cx: &Context) -> Option<Duration> {
+    pub(crate) fn expired_join_timeout(&self, cx: &Context) -> Option<Duration> {
         let limit = cx.config.join_timeout.filter(|_| !self.ever_joined)?;
         (cx.now >= Instant::START + limit).then_some(limit)
     }
 
     /// Returns whether a warning about the pending join is due, and if so restarts the interval.
     #[must_use]
-    pub(crate) fn says_waiting(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.said_waiting + WAITING_SAID_EVERY.get();
+    pub(crate) fn poll_join_warning(&mut self, now: Instant) -> bool {
+        let is_due = now >= self.last_join_warning + JOIN_WARNING_INTERVAL.get();
         if is_due {
-            self.said_waiting = now;
+            self.last_join_warning = now;
         }
         is_due
     }
@@ -215,16 +215,16 @@ impl Membership {
     /// Builds this peer's registration.
     pub(crate) fn candidate(&self, cx: &Context) -> Candidate {
         let token = cx.config.token.clone().map(Box::new);
-        Candidate { tags: self.tags.get().clone(), token, ..Candidate::new(self.me, self.own.life()) }
+        Candidate { tags: self.tags.get().clone(), token, ..Candidate::new(self.me, self.identity.run_id()) }
     }
 
     /// Generates a new key and run ID. An ended run ID can never join again.
-    pub(crate) fn take_another_life(&mut self, cx: &mut Context) {
-        self.own = OwnLife::new(cx.draw_key(), self.me);
+    pub(crate) fn renew_identity(&mut self, cx: &mut Context) {
+        self.identity = Identity::new(cx.generate_key(), self.me);
     }
 
     /// Records the admission. The caller must apply the view in the same step, so that the member is in its own view.
-    pub(crate) fn admitted(&mut self, now: Instant, cluster: ClusterId, incarnation: Incarnation) {
+    pub(crate) fn handle_admission(&mut self, now: Instant, cluster: ClusterId, incarnation: Incarnation) {
         let is_its_own = self.cluster.is_none_or(|own| own == cluster);
         assert!(is_its_own, "{incarnation} admitted by cluster {cluster}, but belongs to {:?}", self.cluster);
         self.phase.become_member(now, incarnation);
@@ -234,7 +234,7 @@ impl Membership {
 
     /// Logs `JOINED`. `seeds` is the number of sessions that know this member.
     pub(crate) fn announce(&mut self, cx: &mut Context, seeds: usize) {
-        let line = Line::new("JOINED").with("incarnation", self.phase.announce());
+        let line = EventLine::new("JOINED").with("incarnation", self.phase.announce());
         let line = line.with("epoch", self.view.epoch).with("members", self.view.len());
         cx.log(line.with("seeds", seeds));
     }
@@ -243,55 +243,62 @@ impl Membership {
 
     /// Applies the changes that are newer than the view, and returns them.
     #[must_use]
-    pub(crate) fn take_changes(&mut self, epoch: Epoch, changes: Vec<Change>) -> News {
+    pub(crate) fn apply_changes(&mut self, epoch: Epoch, changes: Vec<Change>) -> ViewDelta {
         let before = self.view.epoch;
         let known = self.former.remember(&self.view, &changes);
-        let news = self.view.apply(epoch, changes);
+        let delta = self.view.apply(epoch, changes);
         assert!(self.view.epoch >= before, "the view went back from {before} to {}", self.view.epoch);
-        News::new(news, known)
+        ViewDelta::new(delta, known)
     }
 
     /// Applies a whole view from the seed named `from`, unless it is older. Returns the difference if the view was
     /// replaced.
     #[must_use]
-    pub(crate) fn take_whole(
+    pub(crate) fn apply_whole_view(
         &mut self,
         cx: &mut Context,
         from: &str,
         roster: Roster,
         ended: &[Ended],
-    ) -> Option<News> {
+    ) -> Option<ViewDelta> {
         // A view that lacks this member came from a faulty seed, so replace it whatever its epoch.
-        let is_misled = self.id().is_some_and(|me| self.view.get(me).is_none());
-        if roster.epoch < self.view.epoch && !is_misled {
+        let lacks_self = self.id().is_some_and(|me| self.view.get(me).is_none());
+        if roster.epoch < self.view.epoch && !lacks_self {
             // The seed is lagging. Its view would bring back dead members.
             return None;
         }
-        let line = Line::new("PEER_LIST").with("epoch", roster.epoch).with("members", roster.members.len());
+        let line =
+            EventLine::new("PEER_LIST").with("epoch", roster.epoch).with("members", roster.members.len());
         cx.log(line.with("from", from));
         // Degrees are not part of the view, so they may be newer even at the same epoch.
         self.degrees = roster.members.iter().map(|(m, degree)| (m.id.address, *degree)).collect();
-        if roster.epoch == self.view.epoch && !self.view.is_empty() && !is_misled {
+        if roster.epoch == self.view.epoch && !self.view.is_empty() && !lacks_self {
             return None;
         }
         let next = View::new(roster.epoch, roster.members.into_iter().map(|(m, _)| m));
-        let news = self.view.difference(&next, ended);
-        let known = self.former.remember(&self.view, &news);
+        let delta = self.view.difference(&next, ended);
+        let known = self.former.remember(&self.view, &delta);
         self.view = next;
-        Some(News::new(news, known))
+        Some(ViewDelta::new(delta, known))
     }
 
     /// Logs the end of a known member and forgets its degree. Call it after updating the view, so that a successor at
     /// the same address keeps the degree.
-    pub(crate) fn life_ended(&mut self, cx: &mut Context, id: MemberId, change: &Change, news: &News) {
-        let said = match &change.event {
+    pub(crate) fn handle_member_ended(
+        &mut self,
+        cx: &mut Context,
+        id: MemberId,
+        change: &Change,
+        delta: &ViewDelta,
+    ) {
+        let log_entry = match &change.event {
             // A replacement has no line of its own. `VIEW` counts it.
             Event::Joined(_) | Event::Replaced { .. } | Event::Updated(_) => None,
             Event::Died(..) => Some(("DEAD_CONFIRMED", "dead")),
             Event::Left(_) => Some(("LEFT", "peer")),
         };
-        if let (Some((event, key)), true) = (said, news.was_known(id)) {
-            let line = Line::new(event).with(key, id.address).with("incarnation", id.incarnation);
+        if let (Some((event, key)), true) = (log_entry, delta.was_known(id)) {
+            let line = EventLine::new(event).with(key, id.address).with("incarnation", id.incarnation);
             cx.log(line.with("epoch", change.epoch));
         }
         if self.view.at(id.address).is_none() {
@@ -300,74 +307,74 @@ impl Membership {
     }
 
     /// Logs `VIEW` with the counts of the changes. Call it after logging the ended members.
-    pub(crate) fn say_view(&self, cx: &mut Context, news: &News) {
-        cx.log(self.view.line(Tally::of(news.changes())));
+    pub(crate) fn log_view(&self, cx: &mut Context, delta: &ViewDelta) {
+        cx.log(self.view.line(Tally::of(delta.changes())));
     }
 
     // ---- tags ----
 
     /// Replaces the desired tags.
-    pub(crate) fn carry(&mut self, now: Instant, tags: Tags) {
-        self.tags.wish(now, tags);
+    pub(crate) fn set_tags(&mut self, now: Instant, tags: Tags) {
+        self.tags.set(now, tags);
     }
 
     /// Handles the seeds' rejection of `tags`. Returns whether they are still desired.
-    pub(crate) fn tags_refused(&mut self, now: Instant, tags: &Tags) -> bool {
-        self.tags.refused(now, tags)
+    pub(crate) fn handle_tags_rejected(&mut self, now: Instant, tags: &Tags) -> bool {
+        self.tags.handle_rejected(now, tags)
     }
 
     /// Returns whether the view shows the desired tags.
-    pub(crate) fn carries_its_tags(&self) -> bool {
+    pub(crate) fn has_desired_tags(&self) -> bool {
         self.id().and_then(|id| self.view.get(id)).is_some_and(|own| own.tags == *self.tags.get())
     }
 
     /// Returns the attempt number and the tag update, if one is due. The attempt number selects the seed.
     #[must_use]
-    pub(crate) fn update_due(&mut self, now: Instant) -> Option<(usize, TagUpdate)> {
+    pub(crate) fn poll_tag_update(&mut self, now: Instant) -> Option<(usize, TagUpdate)> {
         let own = self.id().filter(|_| self.is_member()).and_then(|id| self.view.get(id))?;
-        self.tags.due(now, own)
+        self.tags.poll_update(now, own)
     }
 
     // ---- removal and leaving ----
 
     /// Logs `DECLARED_DEAD`: the seeds removed this member while it was running.
-    pub(crate) fn say_declared_dead(&self, cx: &mut Context, incarnation: Incarnation, epoch: Epoch) {
-        cx.log(Line::new("DECLARED_DEAD").with("incarnation", incarnation).with("epoch", epoch));
+    pub(crate) fn log_declared_dead(&self, cx: &mut Context, incarnation: Incarnation, epoch: Epoch) {
+        cx.log(EventLine::new("DECLARED_DEAD").with("incarnation", incarnation).with("epoch", epoch));
     }
 
     /// Returns to joining with a new run ID, and returns the rejoin delay. `removed_count` is the number of members
     /// removed at once.
     #[must_use]
-    pub(crate) fn begin_anew(&mut self, cx: &mut Context, together: usize) -> Duration {
-        self.take_another_life(cx);
-        self.said_waiting = cx.now;
+    pub(crate) fn begin_rejoin(&mut self, cx: &mut Context, removed_count: usize) -> Duration {
+        self.renew_identity(cx);
+        self.last_join_warning = cx.now;
         let membership = self.phase.become_removed(cx.now);
-        self.removals.another(membership, together, cx.rng.random())
+        self.removals.next_delay(membership, removed_count, cx.rng.random())
     }
 
     /// Moves to a newly bootstrapped cluster, discarding the view and the run ID. The peer must be joining.
-    pub(crate) fn follow(&mut self, cx: &mut Context, cluster: ClusterId) {
+    pub(crate) fn follow_cluster(&mut self, cx: &mut Context, cluster: ClusterId) {
         assert!(self.is_joining(), "cannot follow cluster {cluster} in phase {:?}", self.phase);
-        self.go_on_in(cx, cluster);
+        self.switch_cluster(cx, cluster);
         self.forget_view(cx);
-        self.take_another_life(cx);
+        self.renew_identity(cx);
     }
 
     /// Discards the view, because the seeds have another history. The peer must not be a member.
     pub(crate) fn forget_view(&mut self, cx: &mut Context) {
         self.view = View::default();
         self.degrees = BTreeMap::new();
-        self.former = FormerLives::default();
-        cx.want(Effect::EpochsReset);
+        self.former = FormerMembers::default();
+        cx.emit(Effect::EpochsReset);
     }
 
     /// Changes the cluster ID and logs `CLUSTER_CHANGED`. It keeps the view, because a successor cluster continues the
     /// epochs.
-    pub(crate) fn go_on_in(&mut self, cx: &mut Context, cluster: ClusterId) {
+    pub(crate) fn switch_cluster(&mut self, cx: &mut Context, cluster: ClusterId) {
         let former = self.cluster.replace(cluster);
         let Some(former) = former else { panic!("a peer without a cluster switches to {cluster}") };
         assert_ne!(former, cluster, "the peer already belongs to this cluster");
-        cx.log(Line::new("CLUSTER_CHANGED").show("from", former).show("to", cluster));
+        cx.log(EventLine::new("CLUSTER_CHANGED").show("from", former).show("to", cluster));
     }
 
     /// Starts leaving. Returns whether the peer can exit immediately.
@@ -378,8 +385,8 @@ impl Membership {
 
     /// Returns the due step of a leave.
     #[must_use]
-    pub(crate) fn leave_due(&mut self, now: Instant) -> LeaveDue {
-        self.phase.leave_due(now)
+    pub(crate) fn poll_leave(&mut self, now: Instant) -> LeaveAction {
+        self.phase.poll_leave(now)
     }
 
     /// Stops the peer, from any phase.
@@ -397,6 +404,6 @@ impl Membership {
         // This must agree with `expired_join_timeout`, or the shell would spin on a deadline that does nothing.
         let limit = cx.config.join_timeout.filter(|_| !self.ever_joined);
         let given_up = limit.map_or(Instant::NEVER, |limit| Instant::START + limit);
-        given_up.min(self.said_waiting + WAITING_SAID_EVERY.get())
+        given_up.min(self.last_join_warning + JOIN_WARNING_INTERVAL.get())
     }
 }

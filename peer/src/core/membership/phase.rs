@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{JOIN_SETTLES, LEAVE_TIME_MAX};
+use coterie_common::limits::{JOIN_WAIT_MAX, LEAVE_TIME_MAX};
 use coterie_common::{Backoff, Incarnation, Instant};
 
 /// The initial and maximum rejoin backoff. The first rejoin has none. The backoff keeps a flapping peer from
@@ -16,18 +16,18 @@ const REJOIN: Knob<(Duration, Duration)> =
 
 /// The maximum jitter added to [`REJOIN`]. The second value applies if more than [`MASS_REMOVAL`] members ended
 /// together, so that they do not all rejoin at once.
-const RETURN_SPREAD: Knob<(Duration, Duration)> =
+const REJOIN_JITTER: Knob<(Duration, Duration)> =
     Knob::new("RETURN_SPREAD", (Duration::from_millis(200), Duration::from_secs(2)));
 
 /// The largest number of simultaneous removals that uses the short jitter (a guess).
-const CROWD: usize = 20;
+const MASS_REMOVAL: usize = 20;
 
 /// A membership of this length resets the rejoin backoff (a guess).
 const REJOIN_RESET: Knob<Duration> = Knob::new("REJOIN_RESET", Duration::from_secs(300));
 
 /// The time after which an uncommitted leave is resent to another seed. Four attempts fit into `LEAVE_TIME_MAX` (a
 /// guess).
-const LEAVE_AGAIN: Knob<Duration> = Knob::new("LEAVE_AGAIN", Duration::from_millis(500));
+const LEAVE_RETRY: Knob<Duration> = Knob::new("LEAVE_AGAIN", Duration::from_millis(500));
 
 /// The lifecycle of a peer.
 ///
@@ -44,18 +44,18 @@ pub(super) enum Phase {
     /// neighbours.
     Member { incarnation: Incarnation, since: Instant, announced: bool },
     /// The peer waits for its leave to commit.
-    Leaving { incarnation: Incarnation, until: Instant, again: Instant, tries: usize },
+    Leaving { incarnation: Incarnation, until: Instant, retry_at: Instant, tries: usize },
     /// The peer has left or failed permanently.
     Stopped,
 }
 
 /// The next step of a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeaveDue {
+pub(crate) enum LeaveAction {
     Nothing,
     /// Send the leave request. The attempt number selects the seed.
-    Ask {
-        turn: usize,
+    Send {
+        attempt: usize,
     },
     /// The leave did not commit in time. The peer exits anyway and will be declared dead.
     GiveUp,
@@ -89,8 +89,12 @@ impl Phase {
     pub(super) fn leave(&mut self, now: Instant) -> bool {
         match *self {
             Phase::Member { incarnation, .. } => {
-                *self =
-                    Phase::Leaving { incarnation, until: now + LEAVE_TIME_MAX.get(), again: now, tries: 0 };
+                *self = Phase::Leaving {
+                    incarnation,
+                    until: now + LEAVE_TIME_MAX.get(),
+                    retry_at: now,
+                    tries: 0,
+                };
                 false
             }
             // There is no membership to remove.
@@ -100,18 +104,18 @@ impl Phase {
     }
 
     /// Returns the due step of a leave, and schedules the next attempt.
-    pub(super) fn leave_due(&mut self, now: Instant) -> LeaveDue {
+    pub(super) fn poll_leave(&mut self, now: Instant) -> LeaveAction {
         match self {
             // The timeout takes precedence over a retry.
-            Phase::Leaving { until, .. } if now >= *until => LeaveDue::GiveUp,
-            Phase::Leaving { again, tries, .. } if now >= *again => {
-                let turn = *tries;
-                *again = now + LEAVE_AGAIN.get();
-                *tries = turn + 1;
-                LeaveDue::Ask { turn }
+            Phase::Leaving { until, .. } if now >= *until => LeaveAction::GiveUp,
+            Phase::Leaving { retry_at, tries, .. } if now >= *retry_at => {
+                let attempt = *tries;
+                *retry_at = now + LEAVE_RETRY.get();
+                *tries = attempt + 1;
+                LeaveAction::Send { attempt }
             }
             Phase::Leaving { .. } | Phase::Joining | Phase::Member { .. } | Phase::Stopped => {
-                LeaveDue::Nothing
+                LeaveAction::Nothing
             }
         }
     }
@@ -127,8 +131,8 @@ impl Phase {
     /// Returns the phase's next deadline.
     pub(super) fn deadline(&self) -> Instant {
         match self {
-            Phase::Member { since, announced: false, .. } => *since + JOIN_SETTLES.get(),
-            Phase::Leaving { until, again, .. } => *until.min(again),
+            Phase::Member { since, announced: false, .. } => *since + JOIN_WAIT_MAX.get(),
+            Phase::Leaving { until, retry_at, .. } => *until.min(retry_at),
             Phase::Joining | Phase::Member { .. } | Phase::Stopped => Instant::NEVER,
         }
     }
@@ -136,30 +140,30 @@ impl Phase {
 
 /// The delay before a rejoin, which grows with repeated removals.
 #[derive(Clone, Debug)]
-pub(super) struct Removals {
+pub(super) struct RejoinBackoff {
     /// Whether the peer was removed since its last long membership. The first rejoin has no backoff.
-    any: bool,
+    was_removed: bool,
     /// The backoff for later rejoins.
     backoff: Backoff,
 }
 
-impl Removals {
+impl RejoinBackoff {
     /// Creates the state of a peer that was never removed.
-    pub(super) fn none() -> Self {
-        Removals { any: false, backoff: Backoff::new(REJOIN.get().0, REJOIN.get().1) }
+    pub(super) fn new() -> Self {
+        RejoinBackoff { was_removed: false, backoff: Backoff::new(REJOIN.get().0, REJOIN.get().1) }
     }
 
     /// Records a removal and returns the rejoin delay. `membership` is the length of the ended membership, and `jitter`
     /// is between 0 and 1.
-    pub(super) fn another(&mut self, membership: Duration, together: usize, chance: f64) -> Duration {
+    pub(super) fn next_delay(&mut self, membership: Duration, removed_count: usize, jitter: f64) -> Duration {
         if membership >= REJOIN_RESET.get() {
-            self.any = false;
+            self.was_removed = false;
             self.backoff.reset();
         }
-        let is_repeat = std::mem::replace(&mut self.any, true);
-        let pause = if is_repeat { self.backoff.pause() } else { Duration::ZERO };
-        let (few, many) = RETURN_SPREAD.get();
-        pause + if together > CROWD { many } else { few }.mul_f64(chance)
+        let is_repeat = std::mem::replace(&mut self.was_removed, true);
+        let pause = if is_repeat { self.backoff.next_delay() } else { Duration::ZERO };
+        let (few, many) = REJOIN_JITTER.get();
+        pause + if removed_count > MASS_REMOVAL { many } else { few }.mul_f64(jitter)
     }
 }
 
@@ -168,36 +172,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_return_has_no_pause_and_each_further_one_waits_longer_until_a_long_membership() {
-        let mut removals = Removals::none();
+    fn rejoin_delay_doubles_until_long_membership() {
+        let mut removals = RejoinBackoff::new();
         let short = Duration::from_secs(10);
-        assert_eq!(removals.another(short, 1, 0.0), Duration::ZERO);
-        assert_eq!(removals.another(short, 1, 0.0), Duration::from_secs(1));
-        assert_eq!(removals.another(short, 1, 0.0), Duration::from_secs(2));
-        assert_eq!(removals.another(REJOIN_RESET.get(), 1, 0.0), Duration::ZERO);
+        assert_eq!(removals.next_delay(short, 1, 0.0), Duration::ZERO);
+        assert_eq!(removals.next_delay(short, 1, 0.0), Duration::from_secs(1));
+        assert_eq!(removals.next_delay(short, 1, 0.0), Duration::from_secs(2));
+        assert_eq!(removals.next_delay(REJOIN_RESET.get(), 1, 0.0), Duration::ZERO);
     }
 
     #[test]
-    fn those_that_were_removed_together_come_back_one_after_the_other() {
-        let back = |together, chance| Removals::none().another(Duration::ZERO, together, chance);
-        assert_eq!(back(CROWD, 1.0), Duration::from_millis(200));
-        assert_eq!(back(CROWD + 1, 1.0), Duration::from_secs(2));
-        assert_eq!(back(CROWD + 1, 0.5), Duration::from_secs(1));
-        let mut removals = Removals::none();
-        removals.another(Duration::ZERO, 1, 0.0);
-        assert_eq!(removals.another(Duration::ZERO, 1, 1.0), Duration::from_millis(1_200));
+    fn mass_removal_widens_rejoin_jitter() {
+        let back =
+            |removed_count, jitter| RejoinBackoff::new().next_delay(Duration::ZERO, removed_count, jitter);
+        assert_eq!(back(MASS_REMOVAL, 1.0), Duration::from_millis(200));
+        assert_eq!(back(MASS_REMOVAL + 1, 1.0), Duration::from_secs(2));
+        assert_eq!(back(MASS_REMOVAL + 1, 0.5), Duration::from_secs(1));
+        let mut removals = RejoinBackoff::new();
+        removals.next_delay(Duration::ZERO, 1, 0.0);
+        assert_eq!(removals.next_delay(Duration::ZERO, 1, 1.0), Duration::from_millis(1_200));
     }
 
     #[test]
-    fn a_leave_is_asked_of_one_seed_after_the_other_until_its_time_is_over() {
+    fn leave_retries_until_timeout() {
         let at = |ms| Instant::START + Duration::from_millis(ms);
         let mut phase = Phase::Joining;
         phase.become_member(at(0), Incarnation(5));
         assert!(!phase.leave(at(0)));
-        assert_eq!(phase.leave_due(at(0)), LeaveDue::Ask { turn: 0 });
-        assert_eq!(phase.leave_due(at(499)), LeaveDue::Nothing);
-        assert_eq!(phase.leave_due(at(500)), LeaveDue::Ask { turn: 1 });
-        assert_eq!(phase.leave_due(Instant::START + LEAVE_TIME_MAX.get()), LeaveDue::GiveUp);
+        assert_eq!(phase.poll_leave(at(0)), LeaveAction::Send { attempt: 0 });
+        assert_eq!(phase.poll_leave(at(499)), LeaveAction::Nothing);
+        assert_eq!(phase.poll_leave(at(500)), LeaveAction::Send { attempt: 1 });
+        assert_eq!(phase.poll_leave(Instant::START + LEAVE_TIME_MAX.get()), LeaveAction::GiveUp);
         assert!(Phase::Joining.leave(at(0)), "a joining peer exits immediately");
     }
 }

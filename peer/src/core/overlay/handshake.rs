@@ -15,10 +15,10 @@
 
 use coterie_common::limits::LINKS_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, Rumor};
-use coterie_common::{Address, Instant, Life, Line, MemberId, Message, Wire};
+use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
 
-use super::greeters::HeldHello;
 use super::link::{Hello, Link, LinkNumber, Purpose};
+use super::pending_hellos::HeldHello;
 use super::{Linked, Overlay};
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -26,18 +26,18 @@ use crate::core::membership::Membership;
 
 /// The result of checking a `HELLO` against the view.
 #[derive(Debug, PartialEq)]
-enum Judgement {
+enum HelloVerdict {
     /// The sender is a member. The `Hello` carries its identity from the view.
-    Welcome(Hello),
+    Accept(Hello),
     /// The view does not have the sender yet, but the next changes may add it.
-    NotYet,
+    Hold,
     /// The sender is rejected, and waiting would not change that.
-    Refused(CloseReason),
+    Reject(CloseReason),
 }
 
 /// The outcome of a held `HELLO` that passed its recheck.
 #[derive(Debug)]
-pub(crate) struct Released {
+pub(crate) struct ReleasedHello {
     /// The resulting link, if any.
     pub(crate) linked: Option<Linked>,
     /// The rumors buffered during the wait, in order. The caller must handle them now.
@@ -47,7 +47,7 @@ pub(crate) struct Released {
 impl Overlay {
     /// Sends `HELLO` on a dialled connection. A link with a JSON member is up immediately, because it sends no answer.
     #[must_use]
-    pub(crate) fn dialled(
+    pub(crate) fn handle_dialled(
         &mut self,
         cx: &mut Context,
         members: &Membership,
@@ -56,22 +56,22 @@ impl Overlay {
     ) -> Option<Linked> {
         let is_repair = self.dials.is_repair(address);
         let member = members.view().at(address).cloned();
-        let (Some(member), Some(me), true) = (member, members.id(), self.dials.is_under_way(address)) else {
+        let (Some(member), Some(me), true) = (member, members.id(), self.dials.is_in_flight(address)) else {
             // The member or this peer has ended since the dial began, or the dial timed out.
             self.dials.end(address);
-            cx.want(Effect::Close(to));
+            cx.emit(Effect::Close(to));
             return None;
         };
         cx.send(to, hello(members, me, is_repair));
         match member.wire {
             Wire::Native => {
-                self.open_for(to, Purpose::Greeting(member.id, cx.now));
+                self.register_connection(to, Purpose::Handshake(member.id, cx.now));
                 None
             }
             Wire::Json => {
                 let id = member.id;
-                let life = member.life;
-                let hello = Hello { id, life, wire: Wire::Json, is_repair, cluster: None };
+                let run_id = member.life;
+                let hello = Hello { id, run_id, wire: Wire::Json, is_repair, cluster: None };
                 self.link_up(cx, hello, to, true)
             }
         }
@@ -79,7 +79,7 @@ impl Overlay {
 
     /// Handles a `HELLO`, which either answers this peer's or opens an inbound handshake.
     #[must_use]
-    pub(crate) fn hello(
+    pub(crate) fn handle_hello(
         &mut self,
         cx: &mut Context,
         members: &Membership,
@@ -87,22 +87,22 @@ impl Overlay {
         hello: Hello,
     ) -> Option<Linked> {
         match self.connections.get(&connection) {
-            Some(Purpose::Greeting(id, greeted)) => {
+            Some(Purpose::Handshake(id, hello_sent_at)) => {
                 let id = *id;
-                let greeted = *greeted;
-                self.hello_answered(cx, members, connection, (id, greeted), hello)
+                let hello_sent_at = *hello_sent_at;
+                self.handle_hello_answer(cx, members, connection, (id, hello_sent_at), hello)
             }
             Some(Purpose::Link(_)) => hello_out_of_place(cx),
-            None if self.greeters.get(connection).is_some() => hello_out_of_place(cx),
+            None if self.pending_hellos.get(connection).is_some() => hello_out_of_place(cx),
             None => {
-                self.asked_on.remove(&connection);
-                match judge(members, hello, cx.me) {
-                    Judgement::Welcome(hello) => self.accept(cx, members, connection, hello),
-                    Judgement::NotYet => {
+                self.request_connections.remove(&connection);
+                match check_hello(members, hello, cx.me) {
+                    HelloVerdict::Accept(hello) => self.accept(cx, members, connection, hello),
+                    HelloVerdict::Hold => {
                         self.hold_hello(cx, connection, hello);
                         None
                     }
-                    Judgement::Refused(reason) => {
+                    HelloVerdict::Reject(reason) => {
                         self.close(cx, connection, reason);
                         None
                     }
@@ -112,31 +112,32 @@ impl Overlay {
     }
 
     /// Records that a connection without another purpose carries requests.
-    pub(crate) fn note_question(&mut self, connection: ConnectionId) {
+    pub(crate) fn mark_request_connection(&mut self, connection: ConnectionId) {
         if self.is_new(connection) {
-            self.asked_on.insert(connection);
+            self.request_connections.insert(connection);
         }
     }
 
     /// Records the purpose of a dialled connection.
-    fn open_for(&mut self, connection: ConnectionId, purpose: Purpose) {
+    fn register_connection(&mut self, connection: ConnectionId, purpose: Purpose) {
         let before = self.connections.insert(connection, purpose);
         assert!(before.is_none(), "the shell reused {connection:?}, whose purpose was {before:?}");
     }
 
     /// Returns whether a connection has no known purpose yet.
     fn is_new(&self, connection: ConnectionId) -> bool {
-        let is_known = self.connections.contains_key(&connection) || self.asked_on.contains(&connection);
-        !is_known && self.greeters.get(connection).is_none()
+        let is_known =
+            self.connections.contains_key(&connection) || self.request_connections.contains(&connection);
+        !is_known && self.pending_hellos.get(connection).is_none()
     }
 
     /// Handles the answer to the `HELLO` that this peer sent to `id`.
-    fn hello_answered(
+    fn handle_hello_answer(
         &mut self,
         cx: &mut Context,
         members: &Membership,
         connection: ConnectionId,
-        (id, greeted): (MemberId, Instant),
+        (id, hello_sent_at): (MemberId, Instant),
         hello: Hello,
     ) -> Option<Linked> {
         let is_repair = self.dials.is_repair(id.address);
@@ -145,21 +146,21 @@ impl Overlay {
         if members.view().get(id).is_none() {
             // The member ended while its answer was in flight.
             self.close(cx, connection, CloseReason::Ended(epoch));
-        } else if members.is_of_another(hello.cluster) {
+        } else if members.is_other_cluster(hello.cluster) {
             // The seeds bootstrapped again, and the other peer followed them first.
-            self.dials.refused(cx.now, id.address);
+            self.dials.block(cx.now, id.address);
             self.close(cx, connection, other_cluster(members));
         } else if id != hello.id {
             // One of the two views is stale, so an immediate redial would get the same answer.
             cx.count("dials_met_another_life");
-            self.dials.refused(cx.now, id.address);
+            self.dials.block(cx.now, id.address);
             let is_newer = hello.id.incarnation.0 > epoch.0;
             self.close(
                 cx,
                 connection,
                 if is_newer { CloseReason::Unknown } else { CloseReason::Ended(epoch) },
             );
-        } else if !is_repair && !self.has_room_for(cx, id.address) {
+        } else if !is_repair && !self.has_capacity_for(cx, id.address) {
             // Inbound links filled the capacity during the dial.
             cx.count("dials_superfluous");
             self.close(cx, connection, CloseReason::Full);
@@ -167,7 +168,7 @@ impl Overlay {
             // A repair may exceed `max_neighbours`, because rejecting it would leave the overlay split.
             let linked = self.link_up(cx, hello, connection, true)?;
             // The handshake is the link's first round-trip sample.
-            return Some(Linked { greeted: Some(greeted), is_answered: true, ..linked });
+            return Some(Linked { hello_sent_at: Some(hello_sent_at), is_answered: true, ..linked });
         }
         None
     }
@@ -188,11 +189,11 @@ impl Overlay {
         let is_linked = self.links.contains_key(&hello.id.address);
         // JSON members dial freely and repairs must not fail, so only `LINKS_MAX` limits them. Another connection of an
         // existing link needs no capacity.
-        let is_welcome = match hello.wire {
-            Wire::Native if !hello.is_repair => self.has_room_for(cx, hello.id.address),
+        let has_capacity = match hello.wire {
+            Wire::Native if !hello.is_repair => self.has_capacity_for(cx, hello.id.address),
             Wire::Native | Wire::Json => is_linked || !self.is_full(),
         };
-        if !is_welcome {
+        if !has_capacity {
             cx.count("links_refused_full");
             self.close(cx, connection, CloseReason::Full);
             return None;
@@ -204,7 +205,7 @@ impl Overlay {
         }
         let linked = self.link_up(cx, hello, connection, false)?;
         // The other end answers this `HELLO` with its recent rumor IDs.
-        Some(Linked { greeted: is_native.then_some(cx.now), ..linked })
+        Some(Linked { hello_sent_at: is_native.then_some(cx.now), ..linked })
     }
 
     /// Returns whether the hard limit on links of any kind is reached.
@@ -214,7 +215,7 @@ impl Overlay {
 
     /// Returns whether `address` is already linked or fits within `max_neighbours`. This bounds the links that others
     /// can impose on a peer.
-    fn has_room_for(&self, cx: &Context, address: Address) -> bool {
+    fn has_capacity_for(&self, cx: &Context, address: Address) -> bool {
         self.links.contains_key(&address) || self.links.len() < cx.config.max_neighbours
     }
 
@@ -227,9 +228,9 @@ impl Overlay {
         connection: ConnectionId,
         dialled_by_us: bool,
     ) -> Option<Linked> {
-        let Hello { id, life, wire, .. } = hello;
+        let Hello { id, run_id, wire, .. } = hello;
         self.dials.end(id.address);
-        let linked = Linked { id, wire, connection, is_new: false, greeted: None, is_answered: false };
+        let linked = Linked { id, wire, connection, is_new: false, hello_sent_at: None, is_answered: false };
         let Some(old) = self.links.get_mut(&id.address) else {
             // Check the hard limit here too, because inbound links may have arrived during a dial.
             if self.is_full() {
@@ -239,11 +240,11 @@ impl Overlay {
             }
             self.links_made += 1;
             let number = LinkNumber(self.links_made);
-            let link = Link { id, life, wire, number, connection, older: Vec::new(), dialled_by_us };
+            let link = Link { id, run_id, wire, number, connection, older: Vec::new(), dialled_by_us };
             self.links.insert(id.address, link);
-            self.dials.welcomed();
+            self.dials.reset_backoff();
             self.connections.insert(connection, Purpose::Link(id.address));
-            cx.log(Line::new("LINK_UP").with("peer", id.address));
+            cx.log(EventLine::new("LINK_UP").with("peer", id.address));
             return Some(Linked { is_new: true, ..linked });
         };
         // A JSON member would not know which connection to close, so keep all of them.
@@ -276,46 +277,46 @@ impl Overlay {
     /// Holds a `HELLO` without answering it. The timeout and the connection limit bound the number of held `HELLO`s.
     fn hold_hello(&mut self, cx: &mut Context, connection: ConnectionId, hello: Hello) {
         cx.count("hellos_waited");
-        self.greeters.add(cx.now, connection, hello);
+        self.pending_hellos.add(cx.now, connection, hello);
     }
 
     /// Buffers a rumor from a held handshake until its sender becomes a neighbour.
     pub(crate) fn hold_rumor(&mut self, cx: &mut Context, connection: ConnectionId, rumor: Rumor) {
-        if let Err(counted_as) = self.greeters.hear(connection, rumor) {
-            cx.count(counted_as);
+        if let Err(counter) = self.pending_hellos.hold_rumor(connection, rumor) {
+            cx.count(counter);
         }
     }
 
     /// Returns the connections whose held `HELLO` needs a recheck.
-    pub(crate) fn hellos_to_judge(&mut self, now: Instant, members: &Membership) -> Vec<ConnectionId> {
-        self.greeters.judge_again(now, (members.cluster(), members.view().epoch, members.id()))
+    pub(crate) fn poll_hello_rechecks(&mut self, now: Instant, members: &Membership) -> Vec<ConnectionId> {
+        self.pending_hellos.poll_rechecks(now, (members.cluster(), members.view().epoch, members.id()))
     }
 
     /// Rechecks a held `HELLO`, and accepts it, rejects it or keeps holding it.
     #[must_use]
-    pub(crate) fn settle_hello(
+    pub(crate) fn recheck_hello(
         &mut self,
         cx: &mut Context,
         members: &Membership,
         connection: ConnectionId,
-    ) -> Option<Released> {
+    ) -> Option<ReleasedHello> {
         // Accepting another connection of the same neighbour may have closed this one.
-        let held = self.greeters.get(connection)?;
+        let held = self.pending_hellos.get(connection)?;
         let hello = held.hello;
         let until = held.until();
-        match judge(members, hello, cx.me) {
-            Judgement::Welcome(hello) if members.id().is_some() => {
-                let HeldHello { rumors, .. } = self.greeters.remove(connection)?;
+        match check_hello(members, hello, cx.me) {
+            HelloVerdict::Accept(hello) if members.id().is_some() => {
+                let HeldHello { rumors, .. } = self.pending_hellos.remove(connection)?;
                 let linked = self.accept(cx, members, connection, hello);
-                Some(Released { linked, rumors })
+                Some(ReleasedHello { linked, rumors })
             }
             // Keep waiting for the view, or for this peer's own admission.
-            Judgement::Welcome(_) | Judgement::NotYet if cx.now < until => None,
-            Judgement::Welcome(_) | Judgement::NotYet => {
+            HelloVerdict::Accept(_) | HelloVerdict::Hold if cx.now < until => None,
+            HelloVerdict::Accept(_) | HelloVerdict::Hold => {
                 self.close(cx, connection, CloseReason::Unknown);
                 None
             }
-            Judgement::Refused(reason) => {
+            HelloVerdict::Reject(reason) => {
                 self.close(cx, connection, reason);
                 None
             }
@@ -323,14 +324,14 @@ impl Overlay {
     }
 
     /// Records another peer's claim that this member has ended.
-    pub(crate) fn said_to_have_ended(&mut self) {
-        self.greeters.said_to_have_ended();
+    pub(crate) fn record_own_end_claim(&mut self) {
+        self.pending_hellos.record_own_end_claim();
     }
 
     /// Returns whether a request for changes is due, and if so records it.
     #[must_use]
-    pub(crate) fn asks_for_news(&mut self, now: Instant) -> bool {
-        self.greeters.ask_for_news(now)
+    pub(crate) fn poll_changes_request(&mut self, now: Instant) -> bool {
+        self.pending_hellos.poll_changes_request(now)
     }
 }
 
@@ -342,43 +343,43 @@ fn hello_out_of_place(cx: &mut Context) -> Option<Linked> {
 
 /// Checks a `HELLO` against the view. Incarnations and epochs are both Raft log indexes. So an unknown incarnation
 /// above the view's epoch may be new, and any other has ended.
-fn judge(members: &Membership, hello: Hello, me: Address) -> Judgement {
+fn check_hello(members: &Membership, hello: Hello, me: Address) -> HelloVerdict {
     let view = members.view();
     let present = members.view().at(hello.id.address);
-    let protocol = |what: &str| Judgement::Refused(CloseReason::Protocol(what.to_owned()));
+    let protocol = |text: &str| HelloVerdict::Reject(CloseReason::Protocol(text.to_owned()));
     match hello.wire {
-        _ if members.is_of_another(hello.cluster) => Judgement::Refused(other_cluster(members)),
+        _ if members.is_other_cluster(hello.cluster) => HelloVerdict::Reject(other_cluster(members)),
         _ if hello.id.address == me => protocol("HELLO names the receiver's own address"),
         Wire::Json => match present {
             // In a secure cluster, the run ID comes from the connection's key.
-            Some(member) if hello.life != Life::NONE && hello.life != member.life => {
+            Some(member) if hello.run_id != RunId::NONE && hello.run_id != member.life => {
                 protocol("HELLO names a member with another run ID")
             }
             // A JSON `HELLO` has no incarnation and may lack a run ID, so take both from the view.
             Some(member) if member.wire == Wire::Json => {
-                Judgement::Welcome(Hello { id: member.id, life: member.life, ..hello })
+                HelloVerdict::Accept(Hello { id: member.id, run_id: member.life, ..hello })
             }
             Some(_) => protocol("that member registered with the binary protocol"),
-            None => Judgement::NotYet,
+            None => HelloVerdict::Hold,
         },
-        Wire::Native if present.is_some_and(|m| m.id == hello.id && m.life != hello.life) => {
+        Wire::Native if present.is_some_and(|m| m.id == hello.id && m.life != hello.run_id) => {
             protocol("HELLO names a member with another run ID")
         }
         Wire::Native if present.is_some_and(|m| m.id == hello.id && m.wire == Wire::Json) => {
             protocol("that member registered with the JSON protocol")
         }
-        Wire::Native if present.is_some_and(|m| m.id == hello.id) => Judgement::Welcome(hello),
-        Wire::Native if hello.id.incarnation.0 > view.epoch.0 => Judgement::NotYet,
-        Wire::Native => Judgement::Refused(CloseReason::Ended(view.epoch)),
+        Wire::Native if present.is_some_and(|m| m.id == hello.id) => HelloVerdict::Accept(hello),
+        Wire::Native if hello.id.incarnation.0 > view.epoch.0 => HelloVerdict::Hold,
+        Wire::Native => HelloVerdict::Reject(CloseReason::Ended(view.epoch)),
     }
 }
 
 /// Builds this peer's `HELLO`. `is_repair` is true if the seeds ordered the dial.
-fn hello(members: &Membership, me: MemberId, mending: bool) -> Message {
+fn hello(members: &Membership, me: MemberId, is_repair: bool) -> Message {
     let MemberId { address, incarnation } = me;
-    let life = members.life();
+    let run_id = members.run_id();
     let cluster = members.cluster();
-    Message::Link(LinkMessage::Hello { address, life, incarnation, mending, cluster })
+    Message::Link(LinkMessage::Hello { address, run_id, incarnation, is_repair, cluster })
 }
 
 /// Returns the close reason for a peer of another cluster.
@@ -395,28 +396,29 @@ mod tests {
 
     /// Thousands of clients may probe this peer and disconnect.
     #[test]
-    fn nothing_is_kept_of_a_stranger_that_has_gone() {
+    fn closed_non_member_leaves_no_state() {
         let address = |port| Address::new([127, 0, 0, 1].into(), port);
         let mut cx = Context::new(address(1), Config::default(), [1; 32]);
         let mut overlay = Overlay::default();
-        let members = Membership::new(address(1), cx.draw_key(), Tags::new());
+        let members = Membership::new(address(1), cx.generate_key(), Tags::new());
         let id = MemberId { address: address(2), incarnation: Incarnation(9) };
-        let hello = Hello { id, life: Life(1), wire: Wire::Native, is_repair: false, cluster: None };
-        overlay.note_question(ConnectionId(1));
-        overlay.note_question(ConnectionId(2));
+        let hello = Hello { id, run_id: RunId(1), wire: Wire::Native, is_repair: false, cluster: None };
+        overlay.mark_request_connection(ConnectionId(1));
+        overlay.mark_request_connection(ConnectionId(2));
         for connection in [2, 3, 3] {
-            assert!(overlay.hello(&mut cx, &members, ConnectionId(connection), hello).is_none());
+            assert!(overlay.handle_hello(&mut cx, &members, ConnectionId(connection), hello).is_none());
         }
-        assert_eq!(overlay.greeters.connections().count(), 2, "a HELLO may follow a request");
+        assert_eq!(overlay.pending_hellos.connections().count(), 2, "a HELLO may follow a request");
         assert_eq!(cx.counters.get("hellos_out_of_place"), Some(&1), "a second HELLO is ignored");
         overlay.verify();
         for connection in [ConnectionId(1), ConnectionId(3)] {
-            assert_eq!(overlay.connection_ended(&mut cx, connection), None);
+            assert_eq!(overlay.handle_connection_ended(&mut cx, connection), None);
         }
-        let refused = CloseReason::Full;
-        assert_eq!(overlay.connection_closed(&mut cx, ConnectionId(2), &refused), None);
-        let is_kept =
-            overlay.asked_on.len() + overlay.connections.len() + overlay.greeters.connections().count();
+        let reason = CloseReason::Full;
+        assert_eq!(overlay.handle_connection_closed(&mut cx, ConnectionId(2), &reason), None);
+        let is_kept = overlay.request_connections.len()
+            + overlay.connections.len()
+            + overlay.pending_hellos.connections().count();
         assert_eq!(is_kept, 0);
     }
 }

@@ -4,7 +4,7 @@
 //! state for an inbound connection until its first frame.
 
 use coterie_common::message::ClusterId;
-use coterie_common::{Address, Instant, Life, MemberId, Wire};
+use coterie_common::{Address, Instant, MemberId, RunId, Wire};
 
 use crate::core::effect::ConnectionId;
 
@@ -22,7 +22,7 @@ pub(crate) struct Link {
     /// The neighbour.
     pub(crate) id: MemberId,
     /// The neighbour's run ID. A `PONG` with another run ID does not answer a probe.
-    pub(crate) life: Life,
+    pub(crate) run_id: RunId,
     /// The neighbour's encoding.
     pub(crate) wire: Wire,
     /// The link's number.
@@ -45,7 +45,7 @@ impl Link {
     }
 
     /// Removes an ended connection, and returns whether the link has another one.
-    pub(super) fn has_other_than(&mut self, ended: ConnectionId) -> bool {
+    pub(super) fn remove_connection(&mut self, ended: ConnectionId) -> bool {
         self.older.retain(|older| *older != ended);
         if self.connection == ended {
             match self.older.pop() {
@@ -66,7 +66,7 @@ impl Link {
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
     /// This peer dialled the member, sent `HELLO` at this time, and awaits the answer.
-    Greeting(MemberId, Instant),
+    Handshake(MemberId, Instant),
     /// The connection belongs to the link with this neighbour.
     Link(Address),
 }
@@ -77,7 +77,7 @@ pub(crate) struct Hello {
     /// The sender. For a JSON member, the view supplies the incarnation.
     pub(crate) id: MemberId,
     /// The sender's run ID.
-    pub(crate) life: Life,
+    pub(crate) run_id: RunId,
     /// The sender's encoding.
     pub(crate) wire: Wire,
     /// Whether the seeds ordered the dial. If so, `max_neighbours` does not apply.

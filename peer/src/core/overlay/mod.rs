@@ -5,24 +5,24 @@
 //! that must not be dialled.
 
 mod dials;
-mod greeters;
 mod handshake;
 mod link;
-mod told;
+mod link_report;
+mod pending_hellos;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::LINKS_MAX;
 use coterie_common::message::{CloseReason, Links};
-use coterie_common::{Address, Epoch, Instant, Line, MemberId, Wire};
+use coterie_common::{Address, Epoch, EventLine, Instant, MemberId, Wire};
 
 pub(crate) use link::{Hello, Link, LinkNumber};
 
 use dials::Dials;
-use greeters::Greeters;
 use link::Purpose;
-use told::LinksTold;
+use link_report::LinkReports;
+use pending_hellos::PendingHellos;
 
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -38,13 +38,13 @@ pub(crate) struct Overlay {
     /// Invariant: the `Purpose::Link` entries are exactly the connections of all links.
     connections: BTreeMap<ConnectionId, Purpose>,
     /// The inbound handshakes that wait for the view.
-    greeters: Greeters,
+    pending_hellos: PendingHellos,
     /// The connections that have carried only requests. There may be thousands, so no routine step scans them.
-    asked_on: BTreeSet<ConnectionId>,
+    request_connections: BTreeSet<ConnectionId>,
     dials: Dials,
     /// The last link number assigned.
     links_made: u64,
-    told: LinksTold,
+    link_reports: LinkReports,
 }
 
 /// The result of attaching a connection to a link.
@@ -58,7 +58,7 @@ pub(crate) struct Linked {
     /// Whether the link is new, as opposed to a changed connection.
     pub(crate) is_new: bool,
     /// When this peer sent its `HELLO`, if the other end's `HELLO` or next frame answers it.
-    pub(crate) greeted: Option<Instant>,
+    pub(crate) hello_sent_at: Option<Instant>,
     /// Whether that answer has just arrived.
     pub(crate) is_answered: bool,
 }
@@ -77,10 +77,10 @@ impl Overlay {
     }
 
     /// Sets or clears the health warning that this peer has no links.
-    pub(crate) fn note_troubles(&self, cx: &mut Context, members: &Membership) {
+    pub(crate) fn update_warnings(&self, cx: &mut Context, members: &Membership) {
         let others = members.view().len() > 1 && self.links.is_empty();
-        let why = others.then(|| format!("the view has {} members", members.view().len()));
-        cx.trouble("no link to any other peer", why);
+        let reason = others.then(|| format!("the view has {} members", members.view().len()));
+        cx.set_warning("no link to any other peer", reason);
     }
 
     /// Returns the link with the member at `address`.
@@ -96,26 +96,26 @@ impl Overlay {
                 assert!(link.is_some(), "{connection:?} belongs to a missing link with {address}");
                 link
             }
-            Purpose::Greeting(..) => None,
+            Purpose::Handshake(..) => None,
         }
     }
 
     // ---- dialling ----
 
     /// Samples the target number of links for a new incarnation.
-    pub(crate) fn draw_wanted(&mut self, cx: &mut Context) {
-        self.wanted = topology::wanted(cx.config.overlay, cx.config.max_neighbours, &mut cx.rng);
+    pub(crate) fn sample_wanted(&mut self, cx: &mut Context) {
+        self.wanted = topology::sample_wanted(cx.config.overlay, cx.config.max_neighbours, &mut cx.rng);
     }
 
     /// Dials the first neighbours of an incarnation and logs `NEIGHBOURS`.
-    pub(crate) fn choose(
+    pub(crate) fn choose_neighbours(
         &mut self,
         cx: &mut Context,
         members: &Membership,
-        leave_alone: impl Fn(MemberId) -> bool,
+        is_excluded: impl Fn(MemberId) -> bool,
     ) {
-        let chosen = self.dial_missing(cx, members, leave_alone);
-        cx.log(Line::new("NEIGHBOURS").with("wanted", self.wanted).list("chosen", chosen));
+        let chosen = self.dial_missing(cx, members, is_excluded);
+        cx.log(EventLine::new("NEIGHBOURS").with("wanted", self.wanted).list("chosen", chosen));
     }
 
     /// Dials enough members to reach the link target, skipping the excluded ones. Returns the dialled addresses.
@@ -123,19 +123,19 @@ impl Overlay {
         &mut self,
         cx: &mut Context,
         members: &Membership,
-        leave_alone: impl Fn(MemberId) -> bool,
+        is_excluded: impl Fn(MemberId) -> bool,
     ) -> Vec<Address> {
         let mut chosen = Vec::new();
         let missing = self.wanted.saturating_sub(self.links.len() + self.dials.len());
         // Usually no link is missing, so avoid scanning the view.
-        if missing == 0 || self.dials.rests(cx.now, &mut cx.rng) {
+        if missing == 0 || self.dials.poll_pause(cx.now, &mut cx.rng) {
             return chosen;
         }
         let may_dial = |id: MemberId| {
             id.address != cx.me
                 && !self.links.contains_key(&id.address)
                 && self.dials.may_begin(id.address)
-                && !leave_alone(id)
+                && !is_excluded(id)
         };
         let candidates = members.view().members().map(|m| m.id).filter(|id| may_dial(*id));
         let mut candidates: Vec<(Address, u32)> =
@@ -153,7 +153,7 @@ impl Overlay {
     /// address, because the seeds repeat the order while the split lasts.
     pub(crate) fn repair(&mut self, cx: &mut Context, members: &Membership, address: Address) {
         let is_known = members.view().at(address).is_some() && address != cx.me;
-        let is_busy = self.links.contains_key(&address) || self.dials.is_under_way(address);
+        let is_busy = self.links.contains_key(&address) || self.dials.is_in_flight(address);
         if is_known && members.is_member() && !is_busy {
             self.dial(cx, members, address, true);
         }
@@ -163,25 +163,25 @@ impl Overlay {
         assert!(address != cx.me, "the peer dials its own address {address}");
         assert!(!self.links.contains_key(&address), "dialled {address}, which is already linked");
         self.dials.begin(cx.now, address, is_repair);
-        cx.want(Effect::Dial { address, wire: members.wire_of(address) });
+        cx.emit(Effect::Dial { address, wire: members.wire_of(address) });
     }
 
     /// Blocks an address after a failed dial, so that another member can take its place.
-    pub(crate) fn dial_failed(&mut self, now: Instant, address: Address) {
-        self.dials.refused(now, address);
+    pub(crate) fn handle_dial_failed(&mut self, now: Instant, address: Address) {
+        self.dials.block(now, address);
     }
 
     /// Unblocks an address at which a new member has joined.
-    pub(crate) fn forgive(&mut self, address: Address) {
-        self.dials.forgive(address);
+    pub(crate) fn unblock(&mut self, address: Address) {
+        self.dials.unblock(address);
     }
 
     /// Abandons the dials that timed out, and closes their unanswered handshakes.
     pub(crate) fn expire_dials(&mut self, cx: &mut Context) {
         for address in self.dials.expire(cx.now) {
-            let greets =
-                |purpose: &Purpose| matches!(purpose, Purpose::Greeting(id, _) if id.address == address);
-            let unanswered = self.connections.iter().filter(|(_, purpose)| greets(purpose));
+            let is_handshake =
+                |purpose: &Purpose| matches!(purpose, Purpose::Handshake(id, _) if id.address == address);
+            let unanswered = self.connections.iter().filter(|(_, purpose)| is_handshake(purpose));
             for connection in unanswered.map(|(connection, _)| *connection).collect::<Vec<_>>() {
                 self.close(cx, connection, CloseReason::Silent);
             }
@@ -193,17 +193,21 @@ impl Overlay {
     /// Handles a connection that ended without a `Close`, as a crashed peer's does. If it was a link's last connection,
     /// logs `LINK_DOWN` and returns the neighbour.
     #[must_use]
-    pub(crate) fn connection_ended(&mut self, cx: &mut Context, ended: ConnectionId) -> Option<MemberId> {
+    pub(crate) fn handle_connection_ended(
+        &mut self,
+        cx: &mut Context,
+        ended: ConnectionId,
+    ) -> Option<MemberId> {
         match self.forget(ended)? {
-            Purpose::Greeting(id, _) => {
-                self.dials.refused(cx.now, id.address);
+            Purpose::Handshake(id, _) => {
+                self.dials.block(cx.now, id.address);
                 None
             }
             Purpose::Link(address) => {
                 let id = self.lose_connection(address, ended)?;
-                self.dials.link_broke(cx.now);
-                self.told.link_broke(cx.now);
-                cx.log(Line::new("LINK_DOWN").with("peer", address).with("cause", "connection_lost"));
+                self.dials.handle_link_broken(cx.now);
+                self.link_reports.handle_link_broken(cx.now);
+                cx.log(EventLine::new("LINK_DOWN").with("peer", address).with("cause", "connection_lost"));
                 Some(id)
             }
         }
@@ -212,26 +216,26 @@ impl Overlay {
     /// Handles a deliberate close by the other end. Returns the neighbour if that ended a link. The caller must not
     /// suspect it.
     #[must_use]
-    pub(crate) fn connection_closed(
+    pub(crate) fn handle_connection_closed(
         &mut self,
         cx: &mut Context,
         closed: ConnectionId,
         reason: &CloseReason,
     ) -> Option<MemberId> {
-        cx.want(Effect::Close(closed));
+        cx.emit(Effect::Close(closed));
         match self.forget(closed)? {
-            Purpose::Greeting(id, _) => {
-                self.dials.refused(cx.now, id.address);
+            Purpose::Handshake(id, _) => {
+                self.dials.block(cx.now, id.address);
                 None
             }
-            Purpose::Link(address) => self.link_closed(cx, address, closed, reason),
+            Purpose::Link(address) => self.handle_link_closed(cx, address, closed, reason),
         }
     }
 
     /// Gives a link a new number after gossip was dropped on it, so that any rumor may cross it again. Returns whether
     /// it is a native link.
     #[must_use]
-    pub(crate) fn count_anew(&mut self, connection: ConnectionId) -> bool {
+    pub(crate) fn renumber_link(&mut self, connection: ConnectionId) -> bool {
         let Some(Purpose::Link(address)) = self.connections.get(&connection) else { return false };
         let link = self.links.get_mut(address);
         let Some(link) = link else { panic!("{connection:?} belongs to a missing link with {address}") };
@@ -242,7 +246,7 @@ impl Overlay {
 
     /// Closes a connection that broke the protocol. Returns the neighbour if that ended a link.
     #[must_use]
-    pub(crate) fn turn_away(
+    pub(crate) fn reject_connection(
         &mut self,
         cx: &mut Context,
         connection: ConnectionId,
@@ -251,14 +255,14 @@ impl Overlay {
         let purpose = self.connections.get(&connection).cloned();
         self.close(cx, connection, reason.clone());
         match purpose {
-            Some(Purpose::Link(address)) => self.link_closed(cx, address, connection, reason),
-            Some(Purpose::Greeting(..)) | None => None,
+            Some(Purpose::Link(address)) => self.handle_link_closed(cx, address, connection, reason),
+            Some(Purpose::Handshake(..)) | None => None,
         }
     }
 
     /// Removes a deliberately closed connection from its link. If it was the last one, blocks the address: the
     /// neighbour may be leaving, and a refused redial would raise a suspicion.
-    fn link_closed(
+    fn handle_link_closed(
         &mut self,
         cx: &mut Context,
         address: Address,
@@ -266,8 +270,8 @@ impl Overlay {
         reason: &CloseReason,
     ) -> Option<MemberId> {
         let id = self.lose_connection(address, closed)?;
-        self.dials.refused(cx.now, address);
-        cx.log(Line::new("LINK_DOWN").with("peer", address).show("cause", reason));
+        self.dials.block(cx.now, address);
+        cx.log(EventLine::new("LINK_DOWN").with("peer", address).show("cause", reason));
         Some(id)
     }
 
@@ -275,7 +279,7 @@ impl Overlay {
     fn lose_connection(&mut self, address: Address, lost: ConnectionId) -> Option<MemberId> {
         let link = self.links.get_mut(&address);
         let Some(link) = link else { panic!("{lost:?} belonged to a missing link with {address}") };
-        if link.has_other_than(lost) {
+        if link.remove_connection(lost) {
             return None;
         }
         self.links.remove(&address).map(|link| link.id)
@@ -289,8 +293,8 @@ impl Overlay {
 
     /// Forgets a connection. Returns its purpose if it belonged to a link or an outbound handshake.
     fn forget(&mut self, connection: ConnectionId) -> Option<Purpose> {
-        self.asked_on.remove(&connection);
-        self.greeters.remove(connection);
+        self.request_connections.remove(&connection);
+        self.pending_hellos.remove(connection);
         self.connections.remove(&connection)
     }
 
@@ -303,11 +307,17 @@ impl Overlay {
         for connection in link.connections() {
             self.close(cx, connection, reason.clone());
         }
-        cx.log(Line::new("LINK_DOWN").with("peer", address).show("cause", reason));
+        cx.log(EventLine::new("LINK_DOWN").with("peer", address).show("cause", reason));
     }
 
     /// Closes the link with an ended member. Also ends any dial to its address, unless a successor is there.
-    pub(crate) fn life_ended(&mut self, cx: &mut Context, members: &Membership, id: MemberId, epoch: Epoch) {
+    pub(crate) fn handle_member_ended(
+        &mut self,
+        cx: &mut Context,
+        members: &Membership,
+        id: MemberId,
+        epoch: Epoch,
+    ) {
         if self.links.get(&id.address).is_some_and(|link| link.id == id) {
             self.unlink(cx, id.address, &CloseReason::Ended(epoch));
         }
@@ -318,12 +328,16 @@ impl Overlay {
 
     /// Closes all connections when this peer stops or rejoins. Keeps only the link counter, because link numbers are
     /// never reused.
-    pub(crate) fn drop_everything(&mut self, cx: &mut Context, reason: &CloseReason) {
+    pub(crate) fn close_all(&mut self, cx: &mut Context, reason: &CloseReason) {
         for address in self.links.keys().copied().collect::<Vec<_>>() {
             self.unlink(cx, address, reason);
         }
-        let others =
-            self.connections.keys().chain(&self.asked_on).copied().chain(self.greeters.connections());
+        let others = self
+            .connections
+            .keys()
+            .chain(&self.request_connections)
+            .copied()
+            .chain(self.pending_hellos.connections());
         for connection in others.collect::<BTreeSet<_>>() {
             self.close(cx, connection, reason.clone());
         }
@@ -333,16 +347,16 @@ impl Overlay {
     // ---- link reports ----
 
     /// Builds a link report for a newly introduced seed.
-    pub(crate) fn tale(&mut self) -> Links {
-        self.told.tale(self.links.keys().copied())
+    pub(crate) fn link_report(&mut self) -> Links {
+        self.link_reports.build(self.links.keys().copied())
     }
 
     /// Returns a link report for all seeds if one is due, and records it as sent.
     #[must_use]
-    pub(crate) fn tale_due(&mut self, now: Instant) -> Option<Links> {
-        self.told.due(self.links.keys()).filter(|at| now >= *at)?;
-        let links = self.tale();
-        self.told.told(now, &links);
+    pub(crate) fn poll_link_report(&mut self, now: Instant) -> Option<Links> {
+        self.link_reports.due_at(self.links.keys()).filter(|at| now >= *at)?;
+        let links = self.link_report();
+        self.link_reports.mark_sent(now, &links);
         Some(links)
     }
 
@@ -351,8 +365,9 @@ impl Overlay {
     /// Returns the next deadline. Only a member sends link reports.
     pub(crate) fn deadline(&self, is_member: bool) -> Instant {
         // The first report needs no deadline, because the step that changes the links sends it.
-        let told = self.told.due(self.links.keys()).filter(|at| is_member && *at != Instant::START);
-        self.greeters.deadline().min(self.dials.deadline()).min(told.unwrap_or(Instant::NEVER))
+        let report_at =
+            self.link_reports.due_at(self.links.keys()).filter(|at| is_member && *at != Instant::START);
+        self.pending_hellos.deadline().min(self.dials.deadline()).min(report_at.unwrap_or(Instant::NEVER))
     }
 
     /// Checks the invariants that hold between steps.
@@ -371,7 +386,7 @@ impl Overlay {
             .iter()
             .filter_map(|(connection, purpose)| match purpose {
                 Purpose::Link(address) => Some((*connection, *address)),
-                Purpose::Greeting(..) => None,
+                Purpose::Handshake(..) => None,
             })
             .collect();
         assert_eq!(of_links, for_links, "the links and the connection purposes must agree");
@@ -385,12 +400,12 @@ impl Overlay {
                 "native link {address} has {older} extra connections"
             );
         }
-        let is_greeters = |asked: &ConnectionId| self.greeters.get(*asked).is_some();
-        let mut of_others = self.greeters.connections().chain(self.asked_on.iter().copied());
+        let has_held_hello = |asked: &ConnectionId| self.pending_hellos.get(*asked).is_some();
+        let mut of_others = self.pending_hellos.connections().chain(self.request_connections.iter().copied());
         let is_both = of_others.any(|other| self.connections.contains_key(&other))
-            || self.asked_on.iter().any(is_greeters);
+            || self.request_connections.iter().any(has_held_hello);
         assert!(!is_both, "a connection has two purposes: {self:?}");
-        self.greeters.verify();
+        self.pending_hellos.verify();
         self.dials.verify();
     }
 }

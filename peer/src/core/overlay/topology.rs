@@ -21,13 +21,13 @@ pub(super) const PARETO_SHAPE: f64 = 2.5;
 pub(super) const WANTED_MIN: usize = 2;
 
 /// Samples a link target of at most `most`. A peer does this once per incarnation.
-pub(super) fn wanted(kind: OverlayKind, most: usize, rng: &mut impl Rng) -> usize {
-    let drawn = match kind {
+pub(super) fn sample_wanted(kind: OverlayKind, most: usize, rng: &mut impl Rng) -> usize {
+    let sample = match kind {
         OverlayKind::Pareto => pareto(PARETO_SHAPE, rng).max(WANTED_MIN as f64) as usize,
         OverlayKind::Zipf => zipf_rank(most, rng).max(WANTED_MIN),
         OverlayKind::Random => rng.random_range(1..=most.max(1)),
     };
-    drawn.min(most.max(1))
+    sample.min(most.max(1))
 }
 
 /// Samples the Pareto distribution of scale 1 by inversion. The uniform value is above 0, so the result is finite.
@@ -122,7 +122,7 @@ mod tests {
         let mut wants = Vec::new();
         let mut degrees: Vec<(Address, u32)> = Vec::new();
         for joiner in 0..PEERS {
-            let want = wanted(OverlayKind::Pareto, CAP, rng);
+            let want = sample_wanted(OverlayKind::Pareto, CAP, rng);
             wants.push(want);
             let mut candidates = degrees.clone();
             let mut own = 0;
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn five_thousand_joins_make_a_power_law() {
+    fn degrees_follow_power_law() {
         let (wants, degrees) = simulated_degrees(&mut ChaCha8Rng::seed_from_u64(1));
         let tail: Vec<usize> = wants.into_iter().filter(|&k| k >= 3).collect();
         let log_p = |a: f64, k: usize| {
@@ -154,18 +154,18 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_keeps_to_its_range() {
+    fn link_target_stays_in_range() {
         let mut rng = ChaCha8Rng::seed_from_u64(2);
         for _ in 0..2_000 {
-            assert!((2..=16).contains(&wanted(OverlayKind::Pareto, 16, &mut rng)));
-            assert!((2..=16).contains(&wanted(OverlayKind::Zipf, 16, &mut rng)));
-            assert!((1..=4).contains(&wanted(OverlayKind::Random, 4, &mut rng)));
-            assert_eq!(wanted(OverlayKind::Pareto, 1, &mut rng), 1);
+            assert!((2..=16).contains(&sample_wanted(OverlayKind::Pareto, 16, &mut rng)));
+            assert!((2..=16).contains(&sample_wanted(OverlayKind::Zipf, 16, &mut rng)));
+            assert!((1..=4).contains(&sample_wanted(OverlayKind::Random, 4, &mut rng)));
+            assert_eq!(sample_wanted(OverlayKind::Pareto, 1, &mut rng), 1);
         }
     }
 
     #[test]
-    fn a_hub_is_chosen_more_often_than_a_leaf_unless_chance_is_flat() {
+    fn weighted_strategies_prefer_hubs() {
         let address = |port| Address::new([127, 0, 0, 1].into(), port);
         let candidates = [(address(1), 9), (address(2), 0)];
         let hub_share = |kind| {

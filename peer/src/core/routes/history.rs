@@ -1,7 +1,7 @@
 //! Recovery when the seeds have a different history from this peer's view. `seeds/history` explains the check.
 
 use coterie_common::message::Roster;
-use coterie_common::{Ended, Epoch, Incarnation, Line, MemberId};
+use coterie_common::{Ended, Epoch, EventLine, Incarnation, MemberId};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -21,7 +21,7 @@ impl Peer {
         }
         match self.seeds.handle_confirmed(&mut self.cx, seed, self.membership.view(), epoch, is_member) {
             Comparison::Consistent => {}
-            Comparison::Removed => self.on_removed(epoch, member.incarnation, 1),
+            Comparison::Removed => self.handle_own_removal(epoch, member.incarnation, 1),
             Comparison::Diverged => self.reset_epochs(epoch),
         }
     }
@@ -35,7 +35,7 @@ impl Peer {
     }
 
     /// Handles a whole view, which a seed sends when it no longer has all the changes that this peer missed.
-    pub(super) fn handle_whole(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
+    pub(super) fn handle_whole_view(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
         if self.contradicts_view(seed, &roster, ended) {
             // A leaving peer does not rejoin. It keeps its view, because no changes lead to the seed's.
             if self.membership.is_leaving() {
@@ -47,7 +47,7 @@ impl Peer {
                 return;
             }
         }
-        self.take_whole(seed, roster, ended);
+        self.apply_whole_view(seed, roster, ended);
     }
 
     /// Discards the view if the admission that `seed` reports cannot belong to the view's history.
@@ -76,17 +76,17 @@ impl Peer {
     }
 
     /// Applies a whole view, and reports that changes were skipped if it replaces an earlier one.
-    pub(super) fn take_whole(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
+    pub(super) fn apply_whole_view(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
         let had_view = self.membership.view().epoch != Epoch(0);
         let from = self.seeds.name_of(seed);
-        let news = self.membership.take_whole(&mut self.cx, from, roster, ended);
-        if let Some(news) = news.as_ref().filter(|_| had_view) {
-            self.cx.want(Effect::ChangesSkipped);
-            if news.changes().is_empty() {
-                self.cx.want(Effect::Changed { epoch: self.membership.view().epoch, changes: Vec::new() });
+        let delta = self.membership.apply_whole_view(&mut self.cx, from, roster, ended);
+        if let Some(delta) = delta.as_ref().filter(|_| had_view) {
+            self.cx.emit(Effect::ChangesSkipped);
+            if delta.changes().is_empty() {
+                self.cx.emit(Effect::Changed { epoch: self.membership.view().epoch, changes: Vec::new() });
             }
         }
-        self.on_news(news);
+        self.handle_view_delta(delta);
     }
 
     /// Discards everything that came from the former history. A member rejoins with a new incarnation. `seeds_epoch` is
@@ -95,20 +95,20 @@ impl Peer {
         let own_epoch = self.membership.view().epoch;
         let members = self.membership.view().len();
         self.cx.count("epoch_resets");
-        self.cx.log(Line::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
+        self.cx.log(EventLine::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
         self.cx.warn(format!(
             "the seeds' view at epoch {seeds_epoch} does not continue this peer's view at epoch {own_epoch}. The seeds \
              were probably restored from an older copy, so epochs and incarnations may repeat. Rejoining"
         ));
         if self.membership.is_member() {
-            self.leave_links();
+            self.drop_links();
             // All members rejoin at about the same time, so use the delay for a mass removal.
-            let pause = self.membership.begin_anew(&mut self.cx, members);
-            self.seeds.begin_anew(&mut self.cx);
-            self.seeds.ask_after(self.cx.now + pause);
+            let pause = self.membership.begin_rejoin(&mut self.cx, members);
+            self.seeds.restart_sessions(&mut self.cx);
+            self.seeds.delay_registration(self.cx.now + pause);
         }
         self.seeds.forget_history();
         self.membership.forget_view(&mut self.cx);
-        self.gossip.reset_epochs(self.membership.life());
+        self.gossip.reset_epochs(self.membership.run_id());
     }
 }

@@ -1,24 +1,26 @@
 //! Joining the cluster, identifying this member to seeds, and leaving.
 
-use coterie_common::message::{CloseReason, OwnRequest, OwnWish, Pass, Registration, SessionMessage};
-use coterie_common::{Message, Refusal, Why};
+use coterie_common::message::{
+    CloseReason, Credentials, OwnAction, OwnRequest, Registration, SessionMessage,
+};
+use coterie_common::{Message, RejectReason, Rejection};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
-use crate::core::membership::LeaveDue;
+use crate::core::membership::LeaveAction;
 
 impl Peer {
     /// Handles the answer to a registration. Ignores a rejection of an abandoned attempt, because another may be in
     /// flight. Ignores any answer unless this peer is joining.
-    pub(super) fn on_registered(&mut self, seed: SeedSlot, answer: Registration) {
+    pub(super) fn handle_registration(&mut self, seed: SeedSlot, answer: Registration) {
         let admits = matches!(answer, Registration::Admitted { .. });
-        if !self.seeds.registration_answered(seed, admits) || !self.membership.is_joining() {
+        if !self.seeds.handle_registration_answer(seed, admits) || !self.membership.is_joining() {
             return;
         }
-        let life = self.membership.life();
+        let run_id = self.membership.run_id();
         match answer {
             Registration::Admitted { incarnation, roster }
-                if !roster.has((self.cx.me, incarnation), life) =>
+                if !roster.has((self.cx.me, incarnation), run_id) =>
             {
                 self.seeds.close(&mut self.cx, seed, "sent an admission for a different member");
             }
@@ -26,41 +28,41 @@ impl Peer {
                 let cluster = self.seeds.cluster_of(seed);
                 let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
                 self.check_admission(seed, incarnation, &roster);
-                self.membership.admitted(self.cx.now, cluster, incarnation);
+                self.membership.handle_admission(self.cx.now, cluster, incarnation);
                 let took_view = roster.epoch >= self.membership.view().epoch;
-                self.seeds.admitted(self.cx.now, seed, took_view);
-                self.seeds.note_own(&self.cx, cluster, seed);
+                self.seeds.handle_admission(self.cx.now, seed, took_view);
+                self.seeds.record_quorum(&self.cx, cluster, seed);
                 // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
-                self.overlay.draw_wanted(&mut self.cx);
-                self.take_whole(seed, roster.into_inner(), &[]);
+                self.overlay.sample_wanted(&mut self.cx);
+                self.apply_whole_view(seed, roster.into_inner(), &[]);
             }
-            Registration::Refused(refusal) => self.on_refused(seed, &refusal),
+            Registration::Rejected(rejection) => self.handle_rejection(seed, &rejection),
         }
     }
 
     /// Exits if the rejection is final, and otherwise schedules a retry. A former member exits only after final
     /// rejections from a majority of the seeds.
-    fn on_refused(&mut self, seed: SeedSlot, refusal: &Refusal) {
-        let is_final = !refusal.why.may_retry();
-        if is_final && (!self.membership.was_member() || self.seeds.is_turned_away(seed)) {
+    fn handle_rejection(&mut self, seed: SeedSlot, rejection: &Rejection) {
+        let is_final = !rejection.reason.may_retry();
+        if is_final && (!self.membership.was_member() || self.seeds.record_final_rejection(seed)) {
             self.membership.stop();
-            let reason = format!("registration of {} rejected: {refusal}", self.cx.me);
-            return self.cx.want(Effect::Exit(Err(reason)));
+            let reason = format!("registration of {} rejected: {rejection}", self.cx.me);
+            return self.cx.emit(Effect::Exit(Err(reason)));
         }
-        if refusal.why == Why::Ended {
+        if rejection.reason == RejectReason::Ended {
             // The seeds would reject an ended run ID forever.
-            self.membership.take_another_life(&mut self.cx);
+            self.membership.renew_identity(&mut self.cx);
         }
-        if refusal.why == Why::NoQuorum || is_final {
+        if rejection.reason == RejectReason::NoQuorum || is_final {
             // Another seed may have a quorum or a different answer.
             self.seeds.prefer_others(seed);
         }
-        self.cx.warn(format!("not registered yet: {refusal}; retrying"));
-        self.seeds.ask_later(&mut self.cx);
+        self.cx.warn(format!("not registered yet: {rejection}; retrying"));
+        self.seeds.back_off_registration(&mut self.cx);
     }
 
     /// Does the due work for the sessions and for this peer's own membership.
-    pub(super) fn settle_membership(&mut self) {
+    pub(super) fn poll_membership(&mut self) {
         if self.membership.is_stopped() {
             return;
         }
@@ -68,52 +70,52 @@ impl Peer {
             && let Some(other) = self.seeds.to_follow(self.cx.now, own)
             && !self.membership.is_leaving()
         {
-            self.follow(other);
+            self.follow_cluster(other);
         }
-        self.seeds.greet(&mut self.cx, self.membership.cluster());
+        self.seeds.send_cluster_id(&mut self.cx, self.membership.cluster());
         if self.membership.is_joining() {
-            self.settle_joining();
+            self.poll_joining();
         } else {
             // New sessions do not know this member yet.
             self.introduce();
-            self.seeds.note_troubles(&mut self.cx);
-            self.overlay.note_troubles(&mut self.cx, &self.membership);
-            self.cx.say_troubles();
+            self.seeds.update_warnings(&mut self.cx);
+            self.overlay.update_warnings(&mut self.cx, &self.membership);
+            self.cx.emit_warnings();
         }
-        if let Some(admitted) = self.membership.to_be_announced()
+        if let Some(admitted) = self.membership.unannounced_since()
             && self.seeds.is_settled(self.cx.now, admitted)
         {
             self.membership.announce(&mut self.cx, self.seeds.introduced().count());
             let now = self.cx.now;
-            let leave_alone = |id| self.failure.leaves_alone(now, id);
-            self.overlay.choose(&mut self.cx, &self.membership, leave_alone);
+            let is_excluded = |id| self.failure.is_suspected_or_cooling_down(now, id);
+            self.overlay.choose_neighbours(&mut self.cx, &self.membership, is_excluded);
         }
-        if let Some((turn, update)) = self.membership.update_due(self.cx.now) {
-            self.ask_for_itself(turn, OwnWish::Update(update));
+        if let Some((turn, update)) = self.membership.poll_tag_update(self.cx.now) {
+            self.send_own_request(turn, OwnAction::Update(update));
         }
-        match self.membership.leave_due(self.cx.now) {
-            LeaveDue::Nothing => {}
-            LeaveDue::Ask { turn } => {
+        match self.membership.poll_leave(self.cx.now) {
+            LeaveAction::Nothing => {}
+            LeaveAction::Send { attempt: turn } => {
                 let Some(member) = self.membership.id() else { panic!("a leaving peer has no member ID") };
-                self.ask_for_itself(turn, OwnWish::Leave(member));
+                self.send_own_request(turn, OwnAction::Leave(member));
             }
-            LeaveDue::GiveUp => self.finish(),
+            LeaveAction::GiveUp => self.finish(),
         }
         let own = self.membership.id().filter(|_| self.membership.is_member());
         self.seeds.poll_history(&mut self.cx, own, self.membership.view());
-        let (unwell, _) = self.failure.strain(self.cx.now);
-        self.seeds.settle(&mut self.cx, self.membership.incarnation(), unwell);
+        let (health_score, _) = self.failure.health_score_and_probes(self.cx.now);
+        self.seeds.poll(&mut self.cx, self.membership.incarnation(), health_score);
     }
 
     /// Sends a registration when one is due. Also warns periodically, because a peer that cannot join appears to hang.
-    fn settle_joining(&mut self) {
-        if let Some(limit) = self.membership.gives_up_joining(&self.cx) {
+    fn poll_joining(&mut self) {
+        if let Some(limit) = self.membership.expired_join_timeout(&self.cx) {
             self.membership.stop();
             let text = format!("failed to join within {}", humantime::format_duration(limit));
             let reason = self.with_reasons(text);
-            return self.cx.want(Effect::Exit(Err(reason)));
+            return self.cx.emit(Effect::Exit(Err(reason)));
         }
-        if self.membership.says_waiting(self.cx.now) {
+        if self.membership.poll_join_warning(self.cx.now) {
             let open = self.seeds.open().count();
             let wanted = self.seeds.quorum();
             let text =
@@ -121,16 +123,16 @@ impl Peer {
             let text = self.with_reasons(text);
             self.cx.warn(text);
         }
-        if let Some(seed) = self.seeds.registration_due(&self.cx, self.membership.cluster()) {
+        if let Some(seed) = self.seeds.poll_registration(&self.cx, self.membership.cluster()) {
             let view = self.membership.view();
             if !view.is_empty() {
                 // A rejoining peer first learns how the members of its old view ended.
                 let missed = SessionMessage::ChangesSince(view.epoch);
-                self.show_pass(seed);
-                self.seeds.tell(&mut self.cx, seed, Message::Session(missed));
+                self.send_pass(seed);
+                self.seeds.send(&mut self.cx, seed, Message::Session(missed));
             }
             let register = SessionMessage::Register(self.membership.candidate(&self.cx));
-            self.seeds.tell(&mut self.cx, seed, Message::Session(register));
+            self.seeds.send(&mut self.cx, seed, Message::Session(register));
         }
     }
 
@@ -144,43 +146,43 @@ impl Peer {
     /// earlier link reports.
     fn introduce(&mut self) {
         let Some(member) = self.membership.id() else { panic!("a non-member introduces itself to a seed") };
-        for seed in self.seeds.strangers() {
-            let life = self.membership.life();
+        for seed in self.seeds.not_introduced() {
+            let run_id = self.membership.run_id();
             let epoch = self.membership.view().epoch;
-            let open = SessionMessage::Open { member, life, epoch };
-            self.show_pass(seed);
-            self.seeds.tell(&mut self.cx, seed, Message::Session(open));
-            let links = SessionMessage::Neighbours(self.overlay.tale());
-            self.seeds.tell(&mut self.cx, seed, Message::Session(links));
-            self.seeds.introduce(seed);
+            let open = SessionMessage::Open { member, run_id, epoch };
+            self.send_pass(seed);
+            self.seeds.send(&mut self.cx, seed, Message::Session(open));
+            let links = SessionMessage::Neighbours(self.overlay.link_report());
+            self.seeds.send(&mut self.cx, seed, Message::Session(links));
+            self.seeds.mark_introduced(seed);
         }
     }
 
     /// Sends this peer's credentials in a secure cluster. A seed there answers only members, and may not have applied
     /// this peer's join yet.
-    fn show_pass(&mut self, seed: SeedSlot) {
+    fn send_pass(&mut self, seed: SeedSlot) {
         if self.cx.config.signs {
-            let pass = Pass { member: Some(self.cx.me), token: self.cx.config.token.clone() };
-            self.seeds.tell(&mut self.cx, seed, Message::Session(SessionMessage::Show(Box::new(pass))));
+            let pass = Credentials { member: Some(self.cx.me), token: self.cx.config.token.clone() };
+            self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Authorize(Box::new(pass))));
         }
     }
 
     /// Sends a leave or tag request to two seeds, because one may have just failed or hung. The leader merges the
     /// duplicates. If no session is open, this attempt is lost and the caller retries or times out.
-    fn ask_for_itself(&mut self, turn: usize, wish: OwnWish) {
+    fn send_own_request(&mut self, turn: usize, request_kind: OwnAction) {
         let open: Vec<SeedSlot> = self.seeds.open().collect();
-        let request = SessionMessage::Own(OwnRequest::new(self.membership.key(), wish));
+        let request = SessionMessage::Own(OwnRequest::new(self.membership.key(), request_kind));
         for seed in open.iter().cycle().skip(turn).take(open.len().min(2)) {
-            self.seeds.tell(&mut self.cx, *seed, Message::Session(request.clone()));
+            self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
         }
     }
 
     /// Shuts down gracefully. Closes each link with a reason first, so that no neighbour suspects this peer.
     pub(super) fn finish(&mut self) {
-        self.overlay.drop_everything(&mut self.cx, &CloseReason::ShuttingDown);
-        self.failure.all_links_gone();
-        self.seeds.say_goodbye(&mut self.cx);
+        self.overlay.close_all(&mut self.cx, &CloseReason::ShuttingDown);
+        self.failure.clear_links();
+        self.seeds.close_all(&mut self.cx);
         self.membership.stop();
-        self.cx.want(Effect::Exit(Ok(())));
+        self.cx.emit(Effect::Exit(Ok(())));
     }
 }

@@ -13,72 +13,76 @@ mod seeds;
 
 use bytes::Bytes;
 use coterie_common::message::{Cause, CloseReason, SessionMessage};
-use coterie_common::{Line, MemberId};
+use coterie_common::{EventLine, MemberId};
 
 use neighbours::Channel;
 
 use super::Peer;
-use super::console::{self, Typed};
+use super::console::{self, ConsoleAction};
 use super::effect::{Effect, Input};
-use super::failure::{Asker, ForSeeds, Raised};
+use super::failure::{Raised, Requester, SeedNotice};
 
 impl Peer {
     /// Dispatches one input. Work that becomes due is left to [`poll`](Self::poll), so that it runs once whatever
     /// caused it.
-    pub(super) fn take(&mut self, input: Input) {
+    pub(super) fn handle_input(&mut self, input: Input) {
         match input {
             // Every step polls, so these need no handler.
             Input::Start | Input::Wake => {}
             Input::Dialled { address, connection } => {
-                let linked = self.overlay.dialled(&mut self.cx, &self.membership, address, connection);
-                self.on_linked(linked);
+                let linked = self.overlay.handle_dialled(&mut self.cx, &self.membership, address, connection);
+                self.handle_linked(linked);
             }
-            Input::DialFailed { address, failure } => self.on_dial_failed(address, failure),
-            Input::Frame { connection, wire, message } => self.on_frame(connection, wire, message),
-            Input::Ended { connection } => {
-                if let Some(id) = self.overlay.connection_ended(&mut self.cx, connection) {
+            Input::DialFailed { address, failure } => self.handle_dial_failed(address, failure),
+            Input::Frame { connection, wire, message } => self.handle_frame(connection, wire, message),
+            Input::ConnectionEnded { connection } => {
+                if let Some(id) = self.overlay.handle_connection_ended(&mut self.cx, connection) {
                     // Record the break first, because it shortens the connect timeout of the suspicion's probe.
-                    self.failure.link_broke(self.cx.now, id);
+                    self.failure.handle_link_broken(self.cx.now, id);
                     self.suspect(id, Cause::ConnectionLost);
                 }
             }
-            Input::CutOff { connection } => {
+            Input::SendQueueOverflowed { connection } => {
                 let reason = CloseReason::Protocol(
                     "send queue overflowed because the receiver reads too slowly".to_owned(),
                 );
-                if let Some(id) = self.overlay.turn_away(&mut self.cx, connection, &reason) {
-                    self.failure.link_gone(id);
+                if let Some(id) = self.overlay.reject_connection(&mut self.cx, connection, &reason) {
+                    self.failure.handle_link_closed(id);
                 }
             }
-            Input::CaughtUp { connection } => {
-                if self.overlay.count_anew(connection) {
-                    self.gossip.tell_recent(&mut self.cx, connection);
+            Input::SendQueueDrained { connection } => {
+                if self.overlay.renumber_link(connection) {
+                    self.gossip.send_recent(&mut self.cx, connection);
                 }
             }
-            Input::SessionUp { seed } => self.seeds.opened(&self.cx, seed),
-            Input::SessionDown { seed, why } => self.seeds.lost(&mut self.cx, seed, why),
-            Input::Session { seed, message } => self.on_session(seed, message),
+            Input::SessionUp { seed } => self.seeds.handle_opened(&self.cx, seed),
+            Input::SessionDown { seed, reason: why } => self.seeds.handle_lost(&mut self.cx, seed, why),
+            Input::Session { seed, message } => self.handle_session_frame(seed, message),
             Input::Probed { target, finding, host } => {
                 let has_seed = self.seeds.may_report(self.cx.now);
                 let found = (finding, host);
-                if self.failure.probed(&mut self.cx, &self.membership, has_seed, target, found) {
+                if self.failure.handle_probe_result(&mut self.cx, &self.membership, has_seed, target, found) {
                     // The member was cooling down, but this probe proves that it is dead.
                     self.suspect(target, Cause::ConnectRefused);
                 }
             }
-            Input::Answered { juror, message } => self.on_link_message(Channel::Asked(juror), message),
-            Input::Console(line) => match console::read(self, &line) {
-                Typed::Show(lines) => lines.into_iter().for_each(|line| self.cx.want(Effect::Print(line))),
-                Typed::Say(content) => self.say(content, None),
+            Input::JurorAnswered { juror, message } => {
+                self.handle_link_message(Channel::VoteRequest(juror), message)
+            }
+            Input::Console(line) => match console::interpret(self, &line) {
+                ConsoleAction::Print(lines) => {
+                    lines.into_iter().for_each(|line| self.cx.emit(Effect::Print(line)))
+                }
+                ConsoleAction::Broadcast(content) => self.broadcast(content, None),
             },
-            Input::Broadcast(content) => self.say(content, None),
-            Input::Complain { of, why } => {
-                if self.membership.id() != Some(of) && self.membership.view().get(of).is_some() {
-                    self.cx.log(Line::new("COMPLAINT").with("of", of.address).with("why", why));
-                    self.suspect(of, Cause::Complaint);
+            Input::Broadcast(content) => self.broadcast(content, None),
+            Input::Complain { member, reason: why } => {
+                if self.membership.id() != Some(member) && self.membership.view().get(member).is_some() {
+                    self.cx.log(EventLine::new("COMPLAINT").with("of", member.address).with("why", why));
+                    self.suspect(member, Cause::Complaint);
                 }
             }
-            Input::Carry(tags) => self.membership.carry(self.cx.now, tags),
+            Input::SetTags(tags) => self.membership.set_tags(self.cx.now, tags),
             Input::Stop => {
                 // A joining peer exits immediately. If its registration still commits, the seeds later find the member
                 // absent.
@@ -90,19 +94,19 @@ impl Peer {
     }
 
     /// Does all due work. Runs after every input. Membership goes first because it may stop the peer.
-    pub(super) fn settle(&mut self) {
-        self.settle_membership();
+    pub(super) fn poll(&mut self) {
+        self.poll_membership();
         if self.membership.is_stopped() {
             return;
         }
         // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
-        self.settle_suspicions();
-        self.settle_links();
-        self.settle_suspicions();
+        self.poll_suspicions();
+        self.poll_links();
+        self.poll_suspicions();
         if self.membership.is_member()
-            && let Some(content) = self.demo.due(&self.cx)
+            && let Some(content) = self.demo.poll_message(&self.cx)
         {
-            self.say(content, None);
+            self.broadcast(content, None);
         }
     }
 
@@ -110,28 +114,30 @@ impl Peer {
 
     /// Raises a suspicion and starts this peer's probe. Every cause of a suspicion passes through here.
     fn suspect(&mut self, id: MemberId, cause: Cause) {
-        let asker = match self.failure.suspect(&mut self.cx, &self.membership, id, cause) {
+        let requester = match self.failure.suspect(&mut self.cx, &self.membership, id, cause) {
             Raised::Nothing => return,
-            Raised::Suspicion => Asker::Oneself,
-            Raised::Question => Asker::Proof,
+            Raised::Suspicion => Requester::Local,
+            Raised::Recheck => Requester::Recheck,
         };
         // If the probe cannot start, the suspicion retries it.
-        let _ = self.failure.probe(&mut self.cx, &self.membership, &self.overlay, (id, cause), asker);
+        let _ = self.failure.probe(&mut self.cx, &self.membership, &self.overlay, (id, cause), requester);
     }
 
     /// Advances every suspicion and sends its hints and reports to the seeds.
-    fn settle_suspicions(&mut self) {
+    fn poll_suspicions(&mut self) {
         let may_report = self.seeds.may_report(self.cx.now);
         for id in self.failure.suspects(self.cx.now) {
             let members = &self.membership;
             let overlay = &self.overlay;
-            while let Some(told) = self.failure.pursue(&mut self.cx, members, overlay, may_report, id) {
-                match told {
-                    ForSeeds::Hint(cause) => {
-                        self.seeds.tell_all(&mut self.cx, &SessionMessage::Hint { suspect: id, cause });
+            while let Some(notice) =
+                self.failure.poll_suspicion(&mut self.cx, members, overlay, may_report, id)
+            {
+                match notice {
+                    SeedNotice::Hint(cause) => {
+                        self.seeds.send_to_all(&mut self.cx, &SessionMessage::Hint { suspect: id, cause });
                     }
-                    ForSeeds::Report { turn, report } => {
-                        self.seeds.tell_in_turn(&mut self.cx, turn, SessionMessage::Report(report));
+                    SeedNotice::Report { attempt: turn, report } => {
+                        self.seeds.send_round_robin(&mut self.cx, turn, SessionMessage::Report(report));
                     }
                 }
             }
@@ -141,7 +147,7 @@ impl Peer {
     // ---- broadcasts ----
 
     /// Broadcasts `content`, on behalf of an observer if `via` names one.
-    fn say(&mut self, content: Bytes, via: Option<String>) {
-        self.gossip.say(&mut self.cx, &self.membership, &self.overlay, content, via);
+    fn broadcast(&mut self, content: Bytes, via: Option<String>) {
+        self.gossip.broadcast(&mut self.cx, &self.membership, &self.overlay, content, via);
     }
 }

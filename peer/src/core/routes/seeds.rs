@@ -8,34 +8,34 @@ use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Messa
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
-use crate::core::membership::{News, begun_by, ended_by};
-use crate::core::seeds::Followed;
+use crate::core::membership::{ViewDelta, ended_member, joined_member};
+use crate::core::seeds::ClusterSwitch;
 
 impl Peer {
     /// Handles a frame on a session. Any frame except a close shows that the seed is alive.
-    pub(super) fn on_session(&mut self, seed: SeedSlot, message: Message) {
+    pub(super) fn handle_session_frame(&mut self, seed: SeedSlot, message: Message) {
         if !matches!(message, Message::Close(_)) {
             // A close must not reset the backoff, or a seed that only closes would be redialled rapidly.
-            self.seeds.heard(&self.cx, seed);
+            self.seeds.handle_frame(&self.cx, seed);
         }
         // Only a ready `PONG` shows that the seed has a quorum.
-        let was_served = self.seeds.is_served(self.cx.now);
+        let was_served = self.seeds.has_quorum(self.cx.now);
         if let (Some(own), Message::Pong { ready: true, .. }) = (self.membership.cluster(), &message) {
-            self.seeds.note_own(&self.cx, own, seed);
+            self.seeds.record_quorum(&self.cx, own, seed);
         }
-        if !was_served && self.seeds.is_served(self.cx.now) {
+        if !was_served && self.seeds.has_quorum(self.cx.now) {
             self.failure.report_again(&mut self.cx);
         }
         match message {
             Message::Ping { nonce } => {
-                let pong = self.membership.pong(nonce, self.takes_part());
-                self.seeds.tell(&mut self.cx, seed, pong);
+                let pong = self.membership.pong(nonce, self.is_ready());
+                self.seeds.send(&mut self.cx, seed, pong);
             }
             Message::Pong { nonce, ready, .. } => {
                 self.seeds.handle_pong(seed, Instant::from_nanos(nonce), ready);
             }
-            Message::Close(reason) => self.on_session_closed(seed, &reason),
-            Message::Session(message) => self.on_session_message(seed, message),
+            Message::Close(reason) => self.handle_session_closed(seed, &reason),
+            Message::Session(message) => self.handle_session_message(seed, message),
             Message::Link(_)
             | Message::Mesh(_)
             | Message::Log(_)
@@ -48,9 +48,9 @@ impl Peer {
 
     /// Handles a seed's close. The reason may show that this member has ended, that the seed belongs to another
     /// cluster, or that it is at capacity.
-    fn on_session_closed(&mut self, seed: SeedSlot, reason: &CloseReason) {
-        if let CloseReason::OtherCluster(cluster) | CloseReason::Succeeded(cluster) = reason {
-            return self.on_greeted_by(seed, (*cluster, matches!(reason, CloseReason::Succeeded(_))));
+    fn handle_session_closed(&mut self, seed: SeedSlot, reason: &CloseReason) {
+        if let CloseReason::OtherCluster(cluster) | CloseReason::Recovered(cluster) = reason {
+            return self.handle_seed_cluster(seed, (*cluster, matches!(reason, CloseReason::Recovered(_))));
         }
         if let CloseReason::Ended(epoch) = reason
             && self.end_contradicts_view(seed, *epoch)
@@ -59,7 +59,7 @@ impl Peer {
         }
         self.seeds.close(&mut self.cx, seed, &format!("closed the session: {reason}"));
         if *reason == CloseReason::Full {
-            self.seeds.is_full(&mut self.cx, seed);
+            self.seeds.handle_full(&mut self.cx, seed);
         }
         // A close that is older than this incarnation is about the one before it. If that is unclear, the next session
         // reports the end again.
@@ -67,52 +67,59 @@ impl Peer {
             && epoch.0 > incarnation.0
             && !self.seeds.may_end_former_incarnation(seed)
         {
-            self.on_removed(*epoch, incarnation, 1);
+            self.handle_own_removal(*epoch, incarnation, 1);
         }
     }
 
     /// Records a seed's cluster ID. Closes the session if it is another cluster, because its epochs are not comparable.
-    fn on_greeted_by(&mut self, seed: SeedSlot, (cluster, goes_on): (ClusterId, bool)) {
-        if self.seeds.greeted_by(&mut self.cx, self.membership.cluster(), seed, (cluster, goes_on)) {
+    fn handle_seed_cluster(&mut self, seed: SeedSlot, (cluster, is_successor): (ClusterId, bool)) {
+        if self.seeds.handle_cluster_id(
+            &mut self.cx,
+            self.membership.cluster(),
+            seed,
+            (cluster, is_successor),
+        ) {
             self.seeds.close(&mut self.cx, seed, &format!("belongs to another cluster, {cluster}"));
         }
     }
 
     /// Dispatches a session message. The match has no wildcard, so a new message cannot be overlooked.
-    fn on_session_message(&mut self, seed: SeedSlot, message: SessionMessage) {
+    fn handle_session_message(&mut self, seed: SeedSlot, message: SessionMessage) {
         match message {
-            SessionMessage::Cluster(Some(cluster)) => self.on_greeted_by(seed, (cluster, false)),
-            SessionMessage::Registered(registration) => self.on_registered(seed, registration),
+            SessionMessage::Cluster(Some(cluster)) => self.handle_seed_cluster(seed, (cluster, false)),
+            SessionMessage::Registered(registration) => self.handle_registration(seed, registration),
             SessionMessage::Changes { epoch, previous, changes } => {
-                self.on_changes(seed, previous, epoch, changes);
+                self.handle_changes(seed, previous, epoch, changes);
             }
             SessionMessage::Whole { roster, ended } => {
                 self.cx.count("views_whole");
-                self.handle_whole(seed, roster.into_inner(), &ended);
+                self.handle_whole_view(seed, roster.into_inner(), &ended);
             }
             SessionMessage::Confirmed { member, epoch, is_member } => {
                 self.handle_confirmed(seed, member, epoch, is_member);
             }
             SessionMessage::List(roster) => self.handle_list(seed, &roster),
-            SessionMessage::Rejected { dead, refusal } => {
-                self.failure.report_rejected(&mut self.cx, dead, &refusal);
+            SessionMessage::Rejected { dead, rejection } => {
+                self.failure.handle_report_rejected(&mut self.cx, dead, &rejection);
             }
             SessionMessage::Dial(address) => {
                 self.overlay.repair(&mut self.cx, &self.membership, address);
             }
-            SessionMessage::Say { content, via } => self.say(content, Some(via)),
-            SessionMessage::Seeds { since, seeds, .. } => self.seeds.follow_list(&mut self.cx, since, &seeds),
-            SessionMessage::SilenceMax(limit) => self.seeds.bears(&mut self.cx, seed, limit),
-            SessionMessage::TagsRefused { tags, refusal } => {
+            SessionMessage::Broadcast { content, via } => self.broadcast(content, Some(via)),
+            SessionMessage::Seeds { since, seeds, .. } => {
+                self.seeds.handle_seed_list(&mut self.cx, since, &seeds)
+            }
+            SessionMessage::SilenceMax(limit) => self.seeds.set_session_timeout(&mut self.cx, seed, limit),
+            SessionMessage::TagsRejected { tags, rejection } => {
                 // The desired tags may have changed since the request.
-                if self.membership.tags_refused(self.cx.now, &tags) {
-                    self.cx.want(Effect::TagsRefused { tags, why: refusal.to_string() });
+                if self.membership.handle_tags_rejected(self.cx.now, &tags) {
+                    self.cx.emit(Effect::TagsRejected { tags, reason: rejection.to_string() });
                 }
             }
-            SessionMessage::Leads(leads) => self.seeds.leads(seed, leads),
-            SessionMessage::PingEvery(time) => self.seeds.wants_pings(seed, time),
+            SessionMessage::Leads(is_leader) => self.seeds.set_leader(seed, is_leader),
+            SessionMessage::PingEvery(time) => self.seeds.set_ping_interval(seed, time),
             SessionMessage::Lease(lease) => {
-                self.seeds.leased(self.cx.now, seed, lease, self.membership.incarnation());
+                self.seeds.handle_lease(self.cx.now, seed, lease, self.membership.incarnation());
             }
             SessionMessage::Cluster(None)
             | SessionMessage::Register(_)
@@ -124,7 +131,7 @@ impl Peer {
             | SessionMessage::Report(_)
             | SessionMessage::Own(_)
             | SessionMessage::Neighbours(_)
-            | SessionMessage::Said(_)
+            | SessionMessage::BroadcastResult(_)
             | SessionMessage::ChangeSeeds(_)
             | SessionMessage::SeedsChanged(_)
             | SessionMessage::Confirm(_)
@@ -135,10 +142,10 @@ impl Peer {
             | SessionMessage::Overlay(_)
             | SessionMessage::ProgressRequest
             | SessionMessage::Progress(_)
-            | SessionMessage::Unwell(_)
+            | SessionMessage::HealthScore(_)
             | SessionMessage::PastRequest
             | SessionMessage::Past(_)
-            | SessionMessage::Show(_)
+            | SessionMessage::Authorize(_)
             | SessionMessage::Revoke(_)
             | SessionMessage::Revocation(_)
             | SessionMessage::Status(_) => self.cx.count("session_frames_out_of_place"),
@@ -146,92 +153,97 @@ impl Peer {
     }
 
     /// Applies changes that continue the view. If there is a gap, requests the missing changes instead.
-    fn on_changes(&mut self, seed: SeedSlot, previous: Epoch, epoch: Epoch, changes: Vec<Change>) {
+    fn handle_changes(&mut self, seed: SeedSlot, previous: Epoch, epoch: Epoch, changes: Vec<Change>) {
         let known = self.membership.view().epoch;
         if previous > known {
             // Applying them out of order could keep a member that ended in the gap.
             self.cx.count("session_gaps");
-            let ask = SessionMessage::ChangesSince(known);
-            return self.seeds.tell(&mut self.cx, seed, Message::Session(ask));
+            let request = SessionMessage::ChangesSince(known);
+            return self.seeds.send(&mut self.cx, seed, Message::Session(request));
         }
-        let news = self.membership.take_changes(epoch, changes);
-        self.on_news(Some(news));
+        let delta = self.membership.apply_changes(epoch, changes);
+        self.handle_view_delta(Some(delta));
     }
 
     // ---- the view ----
 
     /// Propagates view changes to the other modules, in log order. The view itself is already updated.
-    pub(super) fn on_news(&mut self, news: Option<News>) {
-        let Some(news) = news.filter(|news| !news.changes().is_empty()) else { return };
-        for change in news.changes() {
-            if let Some(id) = ended_by(change) {
-                self.purge(id, change, &news);
+    pub(super) fn handle_view_delta(&mut self, delta: Option<ViewDelta>) {
+        let Some(delta) = delta.filter(|delta| !delta.changes().is_empty()) else { return };
+        for change in delta.changes() {
+            if let Some(id) = ended_member(change) {
+                self.purge(id, change, &delta);
             }
-            if let Some(new) = begun_by(change) {
+            if let Some(new) = joined_member(change) {
                 // A new member does not inherit the dial backoff of its address.
-                self.overlay.forgive(new.address);
+                self.overlay.unblock(new.address);
             }
         }
-        self.membership.say_view(&mut self.cx, &news);
-        self.gossip.look_again(&mut self.cx, (&self.membership, &self.overlay));
+        self.membership.log_view(&mut self.cx, &delta);
+        self.gossip.retry_early(&mut self.cx, (&self.membership, &self.overlay));
         let removal = self.membership.id().and_then(|me| {
-            let end = news.changes().iter().find(|change| ended_by(change) == Some(me))?;
-            Some((end.epoch, me.incarnation, news.ended()))
+            let end = delta.changes().iter().find(|change| ended_member(change) == Some(me))?;
+            Some((end.epoch, me.incarnation, delta.ended_count()))
         });
-        self.cx.want(Effect::Changed { epoch: self.membership.view().epoch, changes: news.into_changes() });
+        self.cx.emit(Effect::Changed { epoch: self.membership.view().epoch, changes: delta.into_changes() });
         // Do this last, so that the old incarnation still reports the other removals.
-        if let Some((epoch, incarnation, together)) = removal {
-            self.on_removed(epoch, incarnation, together);
+        if let Some((epoch, incarnation, removed_count)) = removal {
+            self.handle_own_removal(epoch, incarnation, removed_count);
         }
     }
 
     /// Removes an ended member from every module. The overlay goes before failure detection, because a detector must
     /// exist as long as its link.
-    fn purge(&mut self, id: MemberId, change: &Change, news: &News) {
+    fn purge(&mut self, id: MemberId, change: &Change, delta: &ViewDelta) {
         if let Event::Died(..) = change.event {
-            self.cx.note_death(id);
+            self.cx.record_death(id);
         }
-        self.membership.life_ended(&mut self.cx, id, change, news);
-        self.overlay.life_ended(&mut self.cx, &self.membership, id, change.epoch);
-        self.failure.life_ended(&mut self.cx, id);
+        self.membership.handle_member_ended(&mut self.cx, id, change, delta);
+        self.overlay.handle_member_ended(&mut self.cx, &self.membership, id, change.epoch);
+        self.failure.handle_member_ended(&mut self.cx, id);
     }
 
     /// Handles this peer's own removal. It rejoins with a new run ID, or exits if it was leaving. It accepts the
     /// committed removal even if that was a false positive.
-    pub(super) fn on_removed(&mut self, epoch: Epoch, incarnation: Incarnation, together: usize) {
+    pub(super) fn handle_own_removal(
+        &mut self,
+        epoch: Epoch,
+        incarnation: Incarnation,
+        removed_count: usize,
+    ) {
         if self.membership.is_leaving() {
             return self.finish();
         }
-        self.membership.say_declared_dead(&mut self.cx, incarnation, epoch);
-        self.leave_links();
-        let pause = self.membership.begin_anew(&mut self.cx, together);
+        self.membership.log_declared_dead(&mut self.cx, incarnation, epoch);
+        self.drop_links();
+        let pause = self.membership.begin_rejoin(&mut self.cx, removed_count);
         // The sessions stay open, but the seeds must learn the new member ID.
         self.seeds.forget_introductions(&mut self.cx);
-        self.seeds.ask_after(self.cx.now + pause);
-        self.gossip.begin_anew();
+        self.seeds.delay_registration(self.cx.now + pause);
+        self.gossip.reset_sequence();
     }
 
     /// Closes all links, then resets failure detection.
-    pub(super) fn leave_links(&mut self) {
-        self.overlay.drop_everything(&mut self.cx, &CloseReason::Rejoining);
-        self.failure.all_links_gone();
-        self.failure.begin_anew(&mut self.cx);
+    pub(super) fn drop_links(&mut self) {
+        self.overlay.close_all(&mut self.cx, &CloseReason::Rejoining);
+        self.failure.clear_links();
+        self.failure.reset(&mut self.cx);
     }
 
     /// Moves to another cluster. If that cluster is the successor of this peer's, the peer keeps its incarnation, links
     /// and view. Otherwise the seeds bootstrapped again, and the peer joins as a new member.
-    pub(super) fn follow(&mut self, Followed { cluster, goes_on, .. }: Followed) {
-        if goes_on {
-            self.membership.go_on_in(&mut self.cx, cluster);
-            return self.seeds.begin_anew(&mut self.cx);
+    pub(super) fn follow_cluster(&mut self, ClusterSwitch { cluster, is_successor, .. }: ClusterSwitch) {
+        if is_successor {
+            self.membership.switch_cluster(&mut self.cx, cluster);
+            return self.seeds.restart_sessions(&mut self.cx);
         }
         if self.membership.is_member() {
-            self.leave_links();
+            self.drop_links();
             // Skip the rejoin delay, because this was not a false removal.
-            let _ = self.membership.begin_anew(&mut self.cx, 0);
+            let _ = self.membership.begin_rejoin(&mut self.cx, 0);
         }
-        self.membership.follow(&mut self.cx, cluster);
-        self.seeds.begin_anew(&mut self.cx);
-        self.gossip.forget_everything();
+        self.membership.follow_cluster(&mut self.cx, cluster);
+        self.seeds.restart_sessions(&mut self.cx);
+        self.gossip.clear();
     }
 }

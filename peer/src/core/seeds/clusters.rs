@@ -16,13 +16,13 @@ use crate::core::effect::SeedSlot;
 
 /// How long after the first answer a joining peer waits for a majority of the list to name one cluster. The first seed
 /// may be listed by mistake while the others are still starting (a guess).
-const OTHERS_ANSWER: Knob<Duration> = Knob::new("OTHERS_ANSWER", Duration::from_secs(3));
+const MAJORITY_WAIT: Knob<Duration> = Knob::new("OTHERS_ANSWER", Duration::from_secs(3));
 
 /// The cluster IDs that the seeds have named.
 #[derive(Clone, Debug)]
 pub(super) struct Clusters {
     /// Each seed's latest claim. It outlives the session.
-    claims: BTreeMap<SeedSlot, Named>,
+    claims: BTreeMap<SeedSlot, ClusterClaim>,
     /// The seeds of other clusters that the operator was warned about.
     reported: BTreeSet<(SeedSlot, ClusterId)>,
     /// When the first of the connected seeds named its cluster.
@@ -31,30 +31,30 @@ pub(super) struct Clusters {
     last_own_quorum: Instant,
     /// How long after `last_own_quorum` the peer may follow another cluster. It equals the session timeout, which is
     /// longer than an election.
-    own_unheard: Duration,
+    quorum_timeout: Duration,
 }
 
 /// A seed's statement of its cluster.
 #[derive(Clone, Copy, Debug)]
-struct Named {
+struct ClusterClaim {
     cluster: ClusterId,
     /// This peer's cluster, if an operator recovered it as the seed's cluster.
-    goes_on_for: Option<ClusterId>,
+    successor_of: Option<ClusterId>,
     at: Instant,
 }
 
 /// A pending move to another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Followed {
+pub(crate) struct ClusterSwitch {
     /// The new cluster.
     pub(crate) cluster: ClusterId,
     /// Whether the new cluster was recovered from the old one and keeps its members.
-    pub(crate) goes_on: bool,
+    pub(crate) is_successor: bool,
     /// The earliest time of the move.
     from: Instant,
 }
 
-impl Followed {
+impl ClusterSwitch {
     /// Returns whether the move is due.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         now >= self.from
@@ -68,53 +68,53 @@ impl Followed {
 
 impl Clusters {
     /// Creates a table without claims.
-    pub(super) fn new(own_unheard: Duration) -> Self {
+    pub(super) fn new(quorum_timeout: Duration) -> Self {
         let claims = BTreeMap::new();
         let reported = BTreeSet::new();
-        Clusters { claims, reported, first: None, last_own_quorum: Instant::START, own_unheard }
+        Clusters { claims, reported, first: None, last_own_quorum: Instant::START, quorum_timeout }
     }
 
     /// Sets how long the peer waits for its own cluster before it follows another.
-    pub(super) fn bear(&mut self, silence: Duration) {
-        self.own_unheard = silence;
+    pub(super) fn set_quorum_timeout(&mut self, timeout: Duration) {
+        self.quorum_timeout = timeout;
     }
 
     /// Returns the cluster that a seed last named.
-    pub(super) fn of(&self, seed: SeedSlot) -> Option<ClusterId> {
-        self.claims.get(&seed).map(|named| named.cluster)
+    pub(super) fn cluster_of(&self, seed: SeedSlot) -> Option<ClusterId> {
+        self.claims.get(&seed).map(|claim| claim.cluster)
     }
 
     /// Records the cluster that a seed named.
-    pub(super) fn name(
+    pub(super) fn record_claim(
         &mut self,
         at: Instant,
         seed: SeedSlot,
         cluster: ClusterId,
-        goes_on_for: Option<ClusterId>,
+        successor_of: Option<ClusterId>,
     ) {
-        assert_ne!(goes_on_for, Some(cluster), "the cluster of {seed:?} is its own successor");
+        assert_ne!(successor_of, Some(cluster), "the cluster of {seed:?} is its own successor");
         self.first.get_or_insert(at);
-        self.claims.insert(seed, Named { cluster, goes_on_for, at });
+        self.claims.insert(seed, ClusterClaim { cluster, successor_of, at });
     }
 
     /// Records a warning that `seed` belongs to another cluster. Returns whether it is the first for this pair.
     #[must_use]
-    pub(super) fn report(&mut self, seed: SeedSlot, cluster: ClusterId) -> bool {
+    pub(super) fn mark_reported(&mut self, seed: SeedSlot, cluster: ClusterId) -> bool {
         self.reported.insert((seed, cluster))
     }
 
     /// Records that this peer's cluster has a quorum, or that the peer has just changed clusters.
-    pub(super) fn own_heard(&mut self, now: Instant) {
+    pub(super) fn record_own_quorum(&mut self, now: Instant) {
         self.last_own_quorum = now;
     }
 
     /// Returns whether a seed of this peer's cluster recently showed that it has a quorum.
-    pub(super) fn can_decide(&self, now: Instant) -> bool {
-        now < self.last_own_quorum + self.own_unheard
+    pub(super) fn has_recent_quorum(&self, now: Instant) -> bool {
+        now < self.last_own_quorum + self.quorum_timeout
     }
 
     /// Restarts the wait for a majority after the last session was lost.
-    pub(super) fn nobody_is_there(&mut self) {
+    pub(super) fn reset_majority_wait(&mut self) {
         self.first = None;
     }
 
@@ -123,12 +123,12 @@ impl Clusters {
     pub(super) fn to_join(
         &self,
         now: Instant,
-        there: impl Iterator<Item = SeedSlot>,
+        connected: impl Iterator<Item = SeedSlot>,
         seeds: usize,
     ) -> Option<ClusterId> {
-        let counts = self.count(there);
+        let counts = self.count(connected);
         let most = counts.values().copied().max()?;
-        let is_late = self.first.is_some_and(|first| now >= first + OTHERS_ANSWER.get());
+        let is_late = self.first.is_some_and(|first| now >= first + MAJORITY_WAIT.get());
         if most < majority(seeds) && !is_late {
             return None;
         }
@@ -138,51 +138,56 @@ impl Clusters {
 
     fn count(&self, seeds: impl Iterator<Item = SeedSlot>) -> BTreeMap<ClusterId, usize> {
         let mut counts = BTreeMap::new();
-        for cluster in seeds.filter_map(|seed| self.of(seed)) {
+        for cluster in seeds.filter_map(|seed| self.cluster_of(seed)) {
             *counts.entry(cluster).or_insert(0) += 1;
         }
         counts
     }
 
     /// Returns when the wait for a majority ends, or `Instant::NEVER` if none is running.
-    pub(super) fn settles(&self, now: Instant) -> Instant {
-        let at = self.first.map(|first| first + OTHERS_ANSWER.get()).filter(|at| now < *at);
+    pub(super) fn majority_wait_deadline(&self, now: Instant) -> Instant {
+        let at = self.first.map(|first| first + MAJORITY_WAIT.get()).filter(|at| now < *at);
         at.unwrap_or(Instant::NEVER)
     }
 
     /// Returns whether `seeds` name more than one cluster.
     pub(super) fn are_several(&self, seeds: impl Iterator<Item = SeedSlot>) -> bool {
-        let mut clusters = seeds.filter_map(|seed| self.of(seed));
+        let mut clusters = seeds.filter_map(|seed| self.cluster_of(seed));
         clusters.next().is_some_and(|first| clusters.any(|other| other != first))
     }
 
     /// Returns whether every claim names `own`, which is the usual case.
     pub(super) fn are_all(&self, own: ClusterId) -> bool {
-        self.claims.values().all(|named| named.cluster == own)
+        self.claims.values().all(|claim| claim.cluster == own)
     }
 
     /// Returns the cluster that a member of `own` should follow: a successor of `own`, or one that a majority of
     /// `seeds` recently named. One seed is enough for a successor, because that claim cannot come from a wrong list.
-    pub(super) fn to_follow(&self, now: Instant, own: ClusterId, seeds: &[SeedSlot]) -> Option<Followed> {
+    pub(super) fn to_follow(
+        &self,
+        now: Instant,
+        own: ClusterId,
+        seeds: &[SeedSlot],
+    ) -> Option<ClusterSwitch> {
         // The peer redials such seeds every two seconds, so an old claim is no longer true.
-        let lately = |seed: &SeedSlot| {
-            let named = self.claims.get(seed)?;
-            (named.cluster != own && now.since(named.at) < 3 * self.own_unheard).then_some((*seed, *named))
+        let recent_claim = |seed: &SeedSlot| {
+            let claim = self.claims.get(seed)?;
+            (claim.cluster != own && now.since(claim.at) < 3 * self.quorum_timeout).then_some((*seed, *claim))
         };
-        let others: BTreeMap<SeedSlot, Named> = seeds.iter().filter_map(lately).collect();
-        let from = self.last_own_quorum + self.own_unheard;
-        if let Some(heir) = others.values().find(|named| named.goes_on_for == Some(own)) {
-            return Some(Followed { cluster: heir.cluster, goes_on: true, from });
+        let others: BTreeMap<SeedSlot, ClusterClaim> = seeds.iter().filter_map(recent_claim).collect();
+        let from = self.last_own_quorum + self.quorum_timeout;
+        if let Some(successor) = others.values().find(|claim| claim.successor_of == Some(own)) {
+            return Some(ClusterSwitch { cluster: successor.cluster, is_successor: true, from });
         }
         let counts = self.count(others.into_keys());
         let (cluster, _) = counts.into_iter().find(|(_, count)| *count >= majority(seeds.len()))?;
-        Some(Followed { cluster, goes_on: false, from })
+        Some(ClusterSwitch { cluster, is_successor: false, from })
     }
 }
 
 /// Formats the warning about a seed of another cluster.
-pub(super) fn report(seed: &str, own: ClusterId, (cluster, goes_on): (ClusterId, bool)) -> String {
-    if goes_on {
+pub(super) fn report(seed: &str, own: ClusterId, (cluster, is_successor): (ClusterId, bool)) -> String {
+    if is_successor {
         format!("seed {seed}: an operator recovered cluster {own} as cluster {cluster}")
     } else {
         format!("seed {seed} belongs to another cluster, {cluster}; this peer belongs to {own}")
@@ -209,45 +214,49 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_goes_with_a_majority_at_once_and_with_the_most_after_a_while() {
+    fn joiner_picks_majority_then_plurality() {
         let mut clusters = clusters();
-        let to_join =
-            |clusters: &Clusters, ms, there: &[usize]| clusters.to_join(at(ms), slots(there).into_iter(), 3);
+        let to_join = |clusters: &Clusters, ms, connected: &[usize]| {
+            clusters.to_join(at(ms), slots(connected).into_iter(), 3)
+        };
         assert_eq!(to_join(&clusters, 0, &[]), None);
-        clusters.name(at(0), SeedSlot(0), OTHERS, None);
+        clusters.record_claim(at(0), SeedSlot(0), OTHERS, None);
         assert_eq!(to_join(&clusters, 2_999, &[0]), None, "one seed of three may be listed by mistake");
         assert_eq!(to_join(&clusters, 3_000, &[0]), Some(OTHERS), "no other seed answered in time");
-        clusters.name(at(1), SeedSlot(1), OURS, None);
+        clusters.record_claim(at(1), SeedSlot(1), OURS, None);
         assert_eq!(to_join(&clusters, 3_000, &[0, 1]), None, "a tie");
-        clusters.name(at(2), SeedSlot(2), OURS, None);
+        clusters.record_claim(at(2), SeedSlot(2), OURS, None);
         assert_eq!(to_join(&clusters, 2, &[0, 1, 2]), Some(OURS));
     }
 
     #[test]
-    fn a_member_follows_a_majority_once_nobody_of_its_own_cluster_is_heard_for_three_seconds() {
+    fn member_follows_majority_after_quorum_timeout() {
         let mut clusters = clusters();
-        clusters.own_heard(at(1_000));
-        clusters.name(at(900), SeedSlot(0), OTHERS, None);
+        clusters.record_own_quorum(at(1_000));
+        clusters.record_claim(at(900), SeedSlot(0), OTHERS, None);
         let to_follow = |clusters: &Clusters, ms| clusters.to_follow(at(ms), OURS, &slots(&[0, 1, 2]));
         assert_eq!(to_follow(&clusters, 1_000), None, "one wrong entry in the list");
-        clusters.name(at(900), SeedSlot(1), ClusterId([3; 16]), None);
+        clusters.record_claim(at(900), SeedSlot(1), ClusterId([3; 16]), None);
         assert_eq!(to_follow(&clusters, 1_000), None, "two seeds that disagree");
-        clusters.name(at(1_000), SeedSlot(1), OTHERS, None);
+        clusters.record_claim(at(1_000), SeedSlot(1), OTHERS, None);
         assert_eq!(
             to_follow(&clusters, 1_000),
-            Some(Followed { cluster: OTHERS, goes_on: false, from: at(4_000) })
+            Some(ClusterSwitch { cluster: OTHERS, is_successor: false, from: at(4_000) })
         );
         assert_eq!(to_follow(&clusters, 9_900), None, "the claims have expired");
     }
 
     #[test]
-    fn a_member_follows_one_seed_alone_whose_cluster_goes_on_for_its_own() {
+    fn member_follows_single_successor_seed() {
         let mut clusters = clusters();
-        clusters.own_heard(at(1_000));
+        clusters.record_own_quorum(at(1_000));
         let to_follow = |clusters: &Clusters| clusters.to_follow(at(1_000), OURS, &slots(&[0, 1, 2]));
-        clusters.name(at(900), SeedSlot(0), OTHERS, Some(ClusterId([3; 16])));
+        clusters.record_claim(at(900), SeedSlot(0), OTHERS, Some(ClusterId([3; 16])));
         assert_eq!(to_follow(&clusters), None, "the successor of a different cluster");
-        clusters.name(at(900), SeedSlot(0), OTHERS, Some(OURS));
-        assert_eq!(to_follow(&clusters), Some(Followed { cluster: OTHERS, goes_on: true, from: at(4_000) }));
+        clusters.record_claim(at(900), SeedSlot(0), OTHERS, Some(OURS));
+        assert_eq!(
+            to_follow(&clusters),
+            Some(ClusterSwitch { cluster: OTHERS, is_successor: true, from: at(4_000) })
+        );
     }
 }

@@ -89,7 +89,7 @@ pub(crate) enum Comparison {
 
 impl HistoryCheck {
     /// Abandons a check that uses the session with `ended`.
-    pub(super) fn session_ended(&mut self, now: Instant, ended: SeedSlot) {
+    pub(super) fn handle_session_ended(&mut self, now: Instant, ended: SeedSlot) {
         if let Step::Reading { seed, .. } | Step::ListDue { seed, .. } | Step::Listing { seed, .. } =
             self.step
             && seed == ended
@@ -164,7 +164,7 @@ impl SeedSessions {
     /// Forgets what was learned from the former history: the verified sessions, and the seed list.
     pub(crate) fn forget_history(&mut self) {
         self.slots.iter_mut().for_each(|slot| slot.is_verified = false);
-        self.slots.begin_anew();
+        self.slots.reset_to_initial_list();
     }
 
     /// Starts or continues the check. `own` is `None` while this peer joins or leaves.
@@ -186,13 +186,13 @@ impl SeedSessions {
         match (self.history.step, ready) {
             (Step::ReadDue { .. }, Some(seed)) => {
                 cx.count("history_checks");
-                self.tell(cx, seed, Message::Session(SessionMessage::Confirm(own)));
+                self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
                 self.history.step = Step::Reading { seed, epoch: view.epoch, until };
             }
             (Step::ListDue { seed, .. }, _) => {
                 // The seed omits the requester from the list. No member has this address, so the list is complete.
-                let asker = Some(Address::new([0, 0, 0, 0].into(), 1));
-                self.tell(cx, seed, Message::Session(SessionMessage::ListRequest { asker }));
+                let requester = Some(Address::new([0, 0, 0, 0].into(), 1));
+                self.send(cx, seed, Message::Session(SessionMessage::ListRequest { requester }));
                 self.history.step = Step::Listing { seed, until };
             }
             // A late answer on this session could be taken for the answer to the next request.

@@ -18,17 +18,17 @@ mod slots;
 
 use std::time::Duration;
 
-use coterie_common::limits::{JOIN_SETTLES, LEASES, SESSION_SILENCE_MAX};
+use coterie_common::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SESSION_SILENCE_MAX};
 use coterie_common::message::{CloseReason, ClusterId, Lease, SessionMessage};
 use coterie_common::{Incarnation, Instant, LocalHealth, Message, majority};
 use rand::{Rng, RngExt};
 
+pub(crate) use clusters::ClusterSwitch;
 use clusters::Clusters;
-pub(crate) use clusters::Followed;
 pub(crate) use history::Comparison;
 use history::HistoryCheck;
-use lease::HeldLeases;
-use reasons::Reasons;
+use lease::LeaseGrants;
+use reasons::SessionErrors;
 use registration::RegistrationAttempt;
 use session::SessionState;
 use slots::{Overdue, SeedSlots};
@@ -42,23 +42,23 @@ use crate::core::effect::{Effect, SeedSlot};
 pub(crate) struct SeedSessions {
     slots: SeedSlots,
     clusters: Clusters,
-    reasons: Reasons,
+    reasons: SessionErrors,
     /// Invariant: a registration is in flight only on an open session.
     registration: RegistrationAttempt,
-    leases: HeldLeases,
+    leases: LeaseGrants,
     history: HistoryCheck,
 }
 
 impl SeedSessions {
     /// Creates the table of the configured seeds, with no session open.
     pub(crate) fn new(config: &Config, rng: &mut impl Rng) -> Self {
-        let silence = config.patience.scale(SESSION_SILENCE_MAX.get());
+        let timeout = config.timeouts().scale(SESSION_SILENCE_MAX.get());
         SeedSessions {
-            slots: SeedSlots::new(config, silence, rng),
-            clusters: Clusters::new(silence),
-            reasons: Reasons::default(),
+            slots: SeedSlots::new(config, timeout, rng),
+            clusters: Clusters::new(timeout),
+            reasons: SessionErrors::default(),
             registration: RegistrationAttempt::new(),
-            leases: HeldLeases::default(),
+            leases: LeaseGrants::default(),
             history: HistoryCheck::default(),
         }
     }
@@ -81,153 +81,153 @@ impl SeedSessions {
     /// also all seeds if they grant leases, so that a majority of grants survives one failure.
     pub(crate) fn quorum(&self) -> usize {
         let in_use = self.slots.in_use().count();
-        let wants_all = self.clusters.are_several(self.greeted()) || self.slots.leasing() > 0;
+        let wants_all = self.clusters.are_several(self.identified()) || self.slots.leasing_count() > 0;
         if wants_all { in_use } else { majority(in_use) }
     }
 
     /// Adopts the seed list committed at log index `since`, if it is newer than the known one.
-    pub(crate) fn follow_list(&mut self, cx: &mut Context, since: u64, seeds: &[String]) {
-        if let Some(left) = self.slots.follow(cx, since, seeds) {
-            left.into_iter().for_each(|seed| self.part_with(cx, seed));
+    pub(crate) fn handle_seed_list(&mut self, cx: &mut Context, since: u64, seeds: &[String]) {
+        if let Some(to_close) = self.slots.apply_seed_list(cx, since, seeds) {
+            to_close.into_iter().for_each(|seed| self.close_gracefully(cx, seed));
         }
     }
 
     /// Closes a session that is no longer needed. It records no failure, because the seed is not at fault.
-    fn part_with(&mut self, cx: &mut Context, seed: SeedSlot) {
-        self.tell(cx, seed, Message::Close(CloseReason::ShuttingDown));
-        cx.want(Effect::CloseSession(seed));
-        self.slots.get_mut(seed).left(cx.now, cx.rng.random());
+    fn close_gracefully(&mut self, cx: &mut Context, seed: SeedSlot) {
+        self.send(cx, seed, Message::Close(CloseReason::ShuttingDown));
+        cx.emit(Effect::CloseSession(seed));
+        self.slots.get_mut(seed).handle_closed(cx.now, cx.rng.random());
         self.registration.end_at(seed);
         self.leases.end(seed);
-        self.history.session_ended(cx.now, seed);
+        self.history.handle_session_ended(cx.now, seed);
     }
 
     // ---- sessions ----
 
     /// Handles a newly opened session. Its timeout starts now.
-    pub(crate) fn opened(&mut self, cx: &Context, seed: SeedSlot) {
-        self.slots.get_mut(seed).opened(cx.now);
-        self.clusters.bear(self.slots.longest_silence());
+    pub(crate) fn handle_opened(&mut self, cx: &Context, seed: SeedSlot) {
+        self.slots.get_mut(seed).handle_opened(cx.now);
+        self.clusters.set_quorum_timeout(self.slots.longest_timeout());
     }
 
     /// Extends the session timeouts by a stall of this peer, because the seeds' frames may still be unread.
-    pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
-        self.slots.stood_still(now, time);
+    pub(crate) fn handle_stall(&mut self, now: Instant, time: Duration) {
+        self.slots.handle_stall(now, time);
     }
 
     /// Handles a session that broke or failed to open. Any registration on it ends.
-    pub(crate) fn lost(&mut self, cx: &mut Context, seed: SeedSlot, why: String) {
-        self.reasons.note(seed, why);
-        self.slots.get_mut(seed).lost(cx.now, cx.rng.random());
+    pub(crate) fn handle_lost(&mut self, cx: &mut Context, seed: SeedSlot, reason: String) {
+        self.reasons.record(seed, reason);
+        self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random());
         self.registration.end_at(seed);
         self.leases.end(seed);
-        self.history.session_ended(cx.now, seed);
-        if self.greeted().next().is_none() {
-            self.clusters.nobody_is_there();
+        self.history.handle_session_ended(cx.now, seed);
+        if self.identified().next().is_none() {
+            self.clusters.reset_majority_wait();
         }
     }
 
     /// Records a frame from a seed.
-    pub(crate) fn heard(&mut self, cx: &Context, seed: SeedSlot) {
+    pub(crate) fn handle_frame(&mut self, cx: &Context, seed: SeedSlot) {
         self.slots.get_mut(seed).handle_frame(cx.now);
-        self.reasons.heard(seed);
+        self.reasons.clear(seed);
     }
 
     /// Records the session timeout that a seed announced.
-    pub(crate) fn bears(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
-        self.slots.bears(cx, seed, limit);
+    pub(crate) fn set_session_timeout(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
+        self.slots.set_session_timeout(cx, seed, limit);
     }
 
     /// Records the minimum ping interval that a busy seed requested.
-    pub(crate) fn wants_pings(&mut self, seed: SeedSlot, every: Duration) {
-        self.slots.wants_pings(seed, every);
-        self.clusters.bear(self.slots.longest_silence());
+    pub(crate) fn set_ping_interval(&mut self, seed: SeedSlot, every: Duration) {
+        self.slots.set_ping_interval(seed, every);
+        self.clusters.set_quorum_timeout(self.slots.longest_timeout());
     }
 
     /// Returns the known reasons that seeds are unavailable, for the operator.
     pub(crate) fn reasons(&self) -> String {
-        self.reasons.reasons(&self.slots, self.registration.at())
+        self.reasons.describe(&self.slots, self.registration.in_flight_at())
     }
 
     /// Sets or clears the health warnings about the quorum and the lease.
-    pub(crate) fn note_troubles(&self, cx: &mut Context) {
-        let why = || self.reasons.unserved(&self.slots);
-        cx.trouble("no seed with a quorum is reachable", (!self.is_served(cx.now)).then(why));
-        let why = || "too few seeds have granted one".to_owned();
-        cx.trouble("this peer has no lease and may have been removed", self.lacks_lease().then(why));
+    pub(crate) fn update_warnings(&self, cx: &mut Context) {
+        let reason = || self.reasons.describe_no_quorum(&self.slots);
+        cx.set_warning("no seed with a quorum is reachable", (!self.has_quorum(cx.now)).then(reason));
+        let reason = || "too few seeds have granted one".to_owned();
+        cx.set_warning("this peer has no lease and may have been removed", self.lacks_lease().then(reason));
     }
 
     /// Returns whether a seed knows this member and a seed of its cluster recently showed a quorum.
-    pub(crate) fn is_served(&self, now: Instant) -> bool {
-        self.introduced().next().is_some() && self.clusters.can_decide(now)
+    pub(crate) fn has_quorum(&self, now: Instant) -> bool {
+        self.introduced().next().is_some() && self.clusters.has_recent_quorum(now)
     }
 
     /// Closes a session and records it as lost.
-    pub(crate) fn close(&mut self, cx: &mut Context, seed: SeedSlot, why: &str) {
-        cx.want(Effect::CloseSession(seed));
-        self.lost(cx, seed, why.to_owned());
+    pub(crate) fn close(&mut self, cx: &mut Context, seed: SeedSlot, reason: &str) {
+        cx.emit(Effect::CloseSession(seed));
+        self.handle_lost(cx, seed, reason.to_owned());
     }
 
     /// Avoids a seed that is at capacity for a while, provided that another seed knows this member.
-    pub(crate) fn is_full(&mut self, cx: &mut Context, seed: SeedSlot) {
+    pub(crate) fn handle_full(&mut self, cx: &mut Context, seed: SeedSlot) {
         if self.introduced().next().is_some() {
-            self.slots.is_full(cx.now, seed, cx.rng.random());
+            self.slots.handle_full(cx.now, seed, cx.rng.random());
         }
     }
 
     /// Sends a message to one seed.
-    pub(crate) fn tell(&mut self, cx: &mut Context, seed: SeedSlot, message: Message) {
-        cx.want(Effect::Tell { seed, message });
+    pub(crate) fn send(&mut self, cx: &mut Context, seed: SeedSlot, message: Message) {
+        cx.emit(Effect::SendToSeed { seed, message });
     }
 
     /// Sends a message to every seed that knows this member. If there is none, the message is dropped.
-    pub(crate) fn tell_all(&mut self, cx: &mut Context, message: &SessionMessage) {
+    pub(crate) fn send_to_all(&mut self, cx: &mut Context, message: &SessionMessage) {
         for seed in self.introduced().collect::<Vec<_>>() {
-            self.tell(cx, seed, Message::Session(message.clone()));
+            self.send(cx, seed, Message::Session(message.clone()));
         }
     }
 
     /// Records whether a seed is the leader.
-    pub(crate) fn leads(&mut self, seed: SeedSlot, leads: bool) {
-        if leads {
+    pub(crate) fn set_leader(&mut self, seed: SeedSlot, is_leader: bool) {
+        if is_leader {
             // The previous leader may have failed without notice.
-            self.slots.iter_mut().for_each(|slot| slot.leads = false);
+            self.slots.iter_mut().for_each(|slot| slot.is_leader = false);
         }
-        self.slots.get_mut(seed).leads = leads;
+        self.slots.get_mut(seed).is_leader = is_leader;
     }
 
     /// Sends a message to one seed that knows this member; there must be one. Attempt 0 goes to the leader if possible,
     /// which saves a hop. Later attempts rotate through the seeds.
-    pub(crate) fn tell_in_turn(&mut self, cx: &mut Context, turn: usize, message: SessionMessage) {
+    pub(crate) fn send_round_robin(&mut self, cx: &mut Context, attempt: usize, message: SessionMessage) {
         let mut seeds: Vec<SeedSlot> = self.introduced().collect();
-        seeds.sort_by_key(|seed| !self.slots.get(*seed).leads);
+        seeds.sort_by_key(|seed| !self.slots.get(*seed).is_leader);
         assert!(!seeds.is_empty(), "cannot send {message:?}: no seed knows this member");
-        self.tell(cx, seeds[turn % seeds.len()], Message::Session(message));
+        self.send(cx, seeds[attempt % seeds.len()], Message::Session(message));
     }
 
     /// Returns the seeds with open sessions, in order of preference.
     pub(crate) fn open(&self) -> impl Iterator<Item = SeedSlot> + '_ {
-        self.slots.that_are(|state| matches!(state, SessionState::Up { .. }))
+        self.slots.in_state(|state| matches!(state, SessionState::Up { .. }))
     }
 
     /// Returns the connected seeds that know this member.
     pub(crate) fn introduced(&self) -> impl Iterator<Item = SeedSlot> + '_ {
-        self.slots.that_are(|state| matches!(state, SessionState::Up { introduced: true, .. }))
+        self.slots.in_state(|state| matches!(state, SessionState::Up { introduced: true, .. }))
     }
 
     /// Returns whether a seed that knows this member answered recently. An isolated peer suspects every neighbour, so
     /// it must not report without one.
     pub(crate) fn may_report(&self, now: Instant) -> bool {
-        self.slots.is_any_heard(now)
+        self.slots.has_recent_frame(now)
     }
 
     /// Returns the connected seeds that do not know this member yet.
-    pub(crate) fn strangers(&self) -> Vec<SeedSlot> {
-        self.slots.that_are(|state| matches!(state, SessionState::Up { introduced: false, .. })).collect()
+    pub(crate) fn not_introduced(&self) -> Vec<SeedSlot> {
+        self.slots.in_state(|state| matches!(state, SessionState::Up { introduced: false, .. })).collect()
     }
 
     /// Records that a seed knows this member.
-    pub(crate) fn introduce(&mut self, seed: SeedSlot) {
+    pub(crate) fn mark_introduced(&mut self, seed: SeedSlot) {
         if let SessionState::Up { introduced, .. } = &mut self.slots.get_mut(seed).state {
             *introduced = true;
         }
@@ -250,32 +250,39 @@ impl SeedSessions {
 
     /// Returns whether the peer has its target number of sessions, or has waited long enough since its admission.
     pub(crate) fn is_settled(&self, now: Instant, admitted: Instant) -> bool {
-        self.introduced().count() >= self.quorum() || now >= admitted + JOIN_SETTLES.get()
+        self.introduced().count() >= self.quorum() || now >= admitted + JOIN_WAIT_MAX.get()
     }
 
     /// Closes all sessions gracefully before the peer exits. The slots are not updated, because no step reads them
     /// again.
-    pub(crate) fn say_goodbye(&self, cx: &mut Context) {
+    pub(crate) fn close_all(&self, cx: &mut Context) {
         for seed in self.open() {
-            cx.want(Effect::Tell { seed, message: Message::Close(CloseReason::ShuttingDown) });
-            cx.want(Effect::CloseSession(seed));
+            cx.emit(Effect::SendToSeed { seed, message: Message::Close(CloseReason::ShuttingDown) });
+            cx.emit(Effect::CloseSession(seed));
         }
     }
 
     // ---- leases ----
 
     /// Records a seed's lease length, and its grant to this member if there is one.
-    pub(crate) fn leased(&mut self, now: Instant, seed: SeedSlot, lease: Lease, own: Option<Incarnation>) {
-        self.slots.get_mut(seed).lease = lease.time.clamp(*LEASES.start(), *LEASES.end());
+    pub(crate) fn handle_lease(
+        &mut self,
+        now: Instant,
+        seed: SeedSlot,
+        lease: Lease,
+        own: Option<Incarnation>,
+    ) {
+        self.slots.get_mut(seed).lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
         if let Some(own) = own {
-            self.leases.take(now, seed, lease, own);
+            self.leases.record(now, seed, lease, own);
         }
     }
 
     /// Returns whether a majority of the seeds grants leases but this peer is not active. While leases are being
     /// enabled seed by seed, a minority cannot make any peer active.
     pub(crate) fn lacks_lease(&self) -> bool {
-        self.leases.told().is_none() && self.slots.leasing() >= majority(self.slots.in_use().count())
+        self.leases.published().is_none()
+            && self.slots.leasing_count() >= majority(self.slots.in_use().count())
     }
 
     // ---- the registration ----
@@ -283,9 +290,9 @@ impl SeedSessions {
     /// Returns the seed to register with, if a registration is due and a suitable session is open. The attempt then
     /// counts as in flight.
     #[must_use]
-    pub(crate) fn registration_due(&mut self, cx: &Context, own: Option<ClusterId>) -> Option<SeedSlot> {
+    pub(crate) fn poll_registration(&mut self, cx: &Context, own: Option<ClusterId>) -> Option<SeedSlot> {
         // Do not retry with a seed that timed out, because it may be hung.
-        if let Some(seed) = self.registration.expired(cx.now) {
+        if let Some(seed) = self.registration.poll_timeout(cx.now) {
             self.prefer_others(seed);
         }
         if !self.registration.may_begin(cx.now) {
@@ -303,70 +310,72 @@ impl SeedSessions {
 
     /// Records an answer to a registration, and returns whether it counts.
     #[must_use]
-    pub(crate) fn registration_answered(&mut self, seed: SeedSlot, admits: bool) -> bool {
-        self.registration.answered(seed, admits)
+    pub(crate) fn handle_registration_answer(&mut self, seed: SeedSlot, admits: bool) -> bool {
+        self.registration.handle_answer(seed, admits)
     }
 
     /// Records a seed's final rejection, and returns whether a majority of the seeds has sent one.
-    pub(crate) fn is_turned_away(&mut self, seed: SeedSlot) -> bool {
+    pub(crate) fn record_final_rejection(&mut self, seed: SeedSlot) -> bool {
         let quorum = majority(self.slots.in_use().count());
-        self.registration.turned_away_by(seed) >= quorum
+        self.registration.record_final_rejection(seed) >= quorum
     }
 
     /// Delays the next registration after a rejection.
-    pub(crate) fn ask_later(&mut self, cx: &mut Context) {
-        self.registration.refused(cx.now, cx.rng.random());
+    pub(crate) fn back_off_registration(&mut self, cx: &mut Context) {
+        self.registration.handle_rejected(cx.now, cx.rng.random());
     }
 
     /// Delays the next registration until `at`, after this peer was removed.
-    pub(crate) fn ask_after(&mut self, at: Instant) {
+    pub(crate) fn delay_registration(&mut self, at: Instant) {
         self.registration.wait_until(at);
     }
 
     /// Records an admission by `seed`, which now knows this member. `took_view` is false if the peer keeps a view that
     /// is newer than the seed's.
-    pub(crate) fn admitted(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
+    pub(crate) fn handle_admission(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
         self.verify_by_admission(now, seed, took_view);
-        self.registration.granted();
-        self.introduce(seed);
+        self.registration.handle_admitted();
+        self.mark_introduced(seed);
     }
 
     // ---- time ----
 
     /// Opens, pings and closes the sessions that are due, and updates the activity. A changed health score is sent with
     /// the next ping.
-    pub(crate) fn settle(&mut self, cx: &mut Context, own: Option<Incarnation>, unwell: u32) {
+    pub(crate) fn poll(&mut self, cx: &mut Context, own: Option<Incarnation>, health_score: u32) {
         assert!(
-            (LocalHealth::WELL..=LocalHealth::WORST).contains(&unwell),
-            "health score {unwell} is out of range"
+            (LocalHealth::HEALTHY..=LocalHealth::WORST).contains(&health_score),
+            "health score {health_score} is out of range"
         );
-        let overdue = self.slots.overdue(cx.now);
+        let overdue = self.slots.poll_overdue(cx.now);
         // Timed-out sessions still count here, so the next step replaces them.
         let opened = self.slots.open_missing(cx.now, self.quorum());
         for (seed, overdue) in overdue {
             match overdue {
-                Overdue::Seed => self.close(cx, seed, "timed out"),
-                Overdue::Peer => {
-                    if std::mem::replace(&mut self.slots.get_mut(seed).unwell_told, unwell) != unwell {
-                        self.tell(cx, seed, Message::Session(SessionMessage::Unwell(unwell)));
+                Overdue::Timeout => self.close(cx, seed, "timed out"),
+                Overdue::Ping => {
+                    if std::mem::replace(&mut self.slots.get_mut(seed).sent_health_score, health_score)
+                        != health_score
+                    {
+                        self.send(cx, seed, Message::Session(SessionMessage::HealthScore(health_score)));
                     }
                     // The nonce encodes the send time. 0 is reserved for JSON members, which may omit the nonce.
                     let nonce = cx.now.as_nanos().max(1);
-                    cx.want(Effect::Tell { seed, message: Message::Ping { nonce } });
+                    cx.emit(Effect::SendToSeed { seed, message: Message::Ping { nonce } });
                 }
             }
         }
         for seed in opened {
             let address = self.name_of(seed).to_owned();
-            cx.want(Effect::OpenSession { seed, address });
+            cx.emit(Effect::OpenSession { seed, address });
         }
-        if let Some(seed) = self.slots.move_due(cx.now, self.quorum(), &mut cx.rng) {
+        if let Some(seed) = self.slots.poll_rebalance(cx.now, self.quorum(), &mut cx.rng) {
             let address = self.name_of(seed).to_owned();
-            cx.want(Effect::OpenSession { seed, address });
+            cx.emit(Effect::OpenSession { seed, address });
         }
-        let superfluous = [self.slots.former_to_leave(), self.slots.surplus(self.quorum())].concat();
-        superfluous.into_iter().for_each(|seed| self.part_with(cx, seed));
-        self.leases.settle(cx, own, self.slots.in_use().count());
+        let superfluous = [self.slots.former_to_close(), self.slots.surplus(self.quorum())].concat();
+        superfluous.into_iter().for_each(|seed| self.close_gracefully(cx, seed));
+        self.leases.poll(cx, own, self.slots.in_use().count());
     }
 
     /// Returns the next deadline for a peer of cluster `own`.
@@ -374,17 +383,17 @@ impl SeedSessions {
         let sessions = self.slots.deadline(now, self.quorum()).min(self.history.deadline());
         let other = own.and_then(|own| self.other_cluster(now, own));
         let follows = other.map_or(Instant::NEVER, |other| other.due());
-        let due = sessions.min(follows).min(self.leases.told().unwrap_or(Instant::NEVER));
+        let due = sessions.min(follows).min(self.leases.published().unwrap_or(Instant::NEVER));
         if !has_to_register {
             return due;
         }
         let seed = self.to_register_with(now, own);
-        let settles = match (own, seed) {
+        let majority_wait = match (own, seed) {
             // When the wait ends, the peer may be able to choose a cluster.
-            (None, None) => self.clusters.settles(now),
+            (None, None) => self.clusters.majority_wait_deadline(now),
             (Some(_), _) | (_, Some(_)) => Instant::NEVER,
         };
-        due.min(self.registration.deadline(seed.is_some())).min(settles)
+        due.min(self.registration.deadline(seed.is_some())).min(majority_wait)
     }
 
     /// Checks the invariants that hold between steps.
@@ -393,7 +402,7 @@ impl SeedSessions {
     /// Panics if an invariant is broken.
     pub(crate) fn verify(&self) {
         self.slots.verify();
-        if let Some(seed) = self.registration.at() {
+        if let Some(seed) = self.registration.in_flight_at() {
             let is_open = matches!(self.slots.get(seed).state, SessionState::Up { .. });
             assert!(is_open, "a registration is in flight at {seed:?}, whose session is not open");
         }

@@ -8,40 +8,40 @@ use crate::core::effect::SeedSlot;
 
 /// The last session error of each seed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reasons {
+pub(super) struct SessionErrors {
     /// An entry is removed when the seed sends a frame.
-    why: BTreeMap<SeedSlot, String>,
+    by_seed: BTreeMap<SeedSlot, String>,
 }
 
-impl Reasons {
+impl SessionErrors {
     /// Records why a session failed to open or ended.
-    pub(super) fn note(&mut self, seed: SeedSlot, why: String) {
-        assert!(!why.is_empty(), "{seed:?} was lost without a reason");
-        self.why.insert(seed, why);
+    pub(super) fn record(&mut self, seed: SeedSlot, error: String) {
+        assert!(!error.is_empty(), "{seed:?} was lost without a reason");
+        self.by_seed.insert(seed, error);
     }
 
     /// Clears the error of a seed that sent a frame.
-    pub(super) fn heard(&mut self, seed: SeedSlot) {
-        self.why.remove(&seed);
+    pub(super) fn clear(&mut self, seed: SeedSlot) {
+        self.by_seed.remove(&seed);
     }
 
     /// Lists the errors of the current seeds, such as `10.0.0.1:5011 refused the connection`. `registering_with` is the
     /// seed that has not answered the registration yet.
-    pub(super) fn reasons(&self, slots: &SeedSlots, asked: Option<SeedSlot>) -> String {
+    pub(super) fn describe(&self, slots: &SeedSlots, registering_with: Option<SeedSlot>) -> String {
         let reason = |seed: SeedSlot| {
-            let waits = (asked == Some(seed)).then_some("has not answered the registration yet");
-            let why = self.why.get(&seed).map(String::as_str).or(waits)?;
-            Some(format!("{} {why}", slots.names[seed.0]))
+            let waits = (registering_with == Some(seed)).then_some("has not answered the registration yet");
+            let error = self.by_seed.get(&seed).map(String::as_str).or(waits)?;
+            Some(format!("{} {error}", slots.names[seed.0]))
         };
         slots.in_use().filter_map(reason).collect::<Vec<_>>().join(", ")
     }
 
     /// Explains why this member reaches no seed with a quorum.
-    pub(super) fn unserved(&self, slots: &SeedSlots) -> String {
-        let known = slots.that_are(|state| matches!(state, SessionState::Up { introduced: true, .. }));
+    pub(super) fn describe_no_quorum(&self, slots: &SeedSlots) -> String {
+        let known = slots.in_state(|state| matches!(state, SessionState::Up { introduced: true, .. }));
         let names: Vec<&str> = known.map(|seed| slots.names[seed.0].as_str()).collect();
         if names.is_empty() {
-            format!("no session is open: {}", self.reasons(slots, None))
+            format!("no session is open: {}", self.describe(slots, None))
         } else {
             format!("no quorum or no leader at {}", names.join(", "))
         }

@@ -13,7 +13,7 @@ const REDIAL: Knob<(Duration, Duration)> =
 
 /// A seed that has not named its cluster within this time is still waiting to join one. A guess: a seed with a cluster
 /// names it immediately.
-const GREETS_WITHIN: Knob<Duration> = Knob::new("GREETS_WITHIN", Duration::from_secs(1));
+const CLUSTER_ID_TIMEOUT: Knob<Duration> = Knob::new("GREETS_WITHIN", Duration::from_secs(1));
 
 /// The lifecycle of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,14 +27,14 @@ pub(super) enum SessionState {
         /// When the session opened.
         since: Instant,
         /// When the last frame arrived.
-        heard: Instant,
+        last_frame_at: Instant,
         /// When the last ping was sent. The first is sent immediately, because only a `PONG` shows whether the seed has
         /// a quorum.
         pinged: Option<Instant>,
         /// The cluster ID that this peer sent: `None` before it sent any, and `Some(None)` if it had no cluster.
         claimed: Option<Option<ClusterId>>,
         /// Whether the seed has named its cluster.
-        greeted: bool,
+        identified: bool,
         /// Whether the seed knows this peer's member ID.
         introduced: bool,
     },
@@ -53,17 +53,17 @@ pub(super) struct Slot {
     /// Whether the last session failed and no frame has arrived since.
     pub(super) is_unanswered: bool,
     /// The session timeout that the seed announced.
-    pub(super) bears: Duration,
+    pub(super) session_timeout: Duration,
     /// Whether the operator was warned that this timeout differs from the peer's own.
-    pub(super) has_differed: bool,
+    pub(super) warned_of_mismatch: bool,
     /// The minimum ping interval that the seed requested because it has many sessions.
-    pub(super) ping_every: Duration,
+    pub(super) min_ping_interval: Duration,
     /// The lease length that the seed announced on this session. Zero if it grants no leases.
     pub(super) lease: Duration,
     /// Whether the seed last announced on this session that it is the leader.
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
     /// The last health score sent on this session. It starts as healthy.
-    pub(super) unwell_told: u32,
+    pub(super) sent_health_score: u32,
     /// Whether the seed's last `PONG` on this session was ready.
     pub(super) is_ready: bool,
     /// Whether the seed is known, on this session, to have the history of this peer's view.
@@ -82,12 +82,12 @@ impl Slot {
             backoff,
             is_in_use: true,
             is_unanswered: false,
-            bears: Duration::MAX,
-            has_differed: false,
-            ping_every: Duration::ZERO,
+            session_timeout: Duration::MAX,
+            warned_of_mismatch: false,
+            min_ping_interval: Duration::ZERO,
             lease: Duration::ZERO,
-            leads: false,
-            unwell_told: LocalHealth::WELL,
+            is_leader: false,
+            sent_health_score: LocalHealth::HEALTHY,
             is_ready: false,
             is_verified: false,
             names_unverified_incarnation: false,
@@ -101,63 +101,70 @@ impl Slot {
 
     /// Returns whether the session is open but the seed has not named a cluster in time.
     pub(super) fn is_without_cluster(&self, now: Instant) -> bool {
-        matches!(self.state, SessionState::Up { since, greeted: false, .. } if now >= since + GREETS_WITHIN.get())
+        matches!(self.state, SessionState::Up { since, identified: false, .. } if now >= since + CLUSTER_ID_TIMEOUT.get())
     }
 
     /// Returns the seed's deadline for naming its cluster, or `Instant::NEVER` if none is pending.
-    pub(super) fn greets_until(&self, now: Instant) -> Instant {
+    pub(super) fn cluster_id_deadline(&self, now: Instant) -> Instant {
         match self.state {
-            SessionState::Up { since, greeted: false, .. } if now < since + GREETS_WITHIN.get() => {
-                since + GREETS_WITHIN.get()
+            SessionState::Up { since, identified: false, .. } if now < since + CLUSTER_ID_TIMEOUT.get() => {
+                since + CLUSTER_ID_TIMEOUT.get()
             }
             SessionState::Up { .. } | SessionState::Down | SessionState::Opening => Instant::NEVER,
         }
     }
 
     /// Marks the session as open and resets its per-session state.
-    pub(super) fn opened(&mut self, now: Instant) {
+    pub(super) fn handle_opened(&mut self, now: Instant) {
         let claimed = None;
-        let greeted = false;
+        let identified = false;
         let introduced = false;
-        self.state = SessionState::Up { since: now, heard: now, pinged: None, claimed, greeted, introduced };
+        self.state = SessionState::Up {
+            since: now,
+            last_frame_at: now,
+            pinged: None,
+            claimed,
+            identified,
+            introduced,
+        };
         // The seed may have restarted, and would then have few sessions and the usual timeout.
-        self.ping_every = Duration::ZERO;
+        self.min_ping_interval = Duration::ZERO;
         self.lease = Duration::ZERO;
-        self.leads = false;
-        self.unwell_told = LocalHealth::WELL;
+        self.is_leader = false;
+        self.sent_health_score = LocalHealth::HEALTHY;
         self.is_ready = false;
         self.is_verified = false;
         self.names_unverified_incarnation = false;
     }
 
     /// Extends the session timeout by a stall of this peer.
-    pub(super) fn stood_still(&mut self, now: Instant, time: Duration) {
-        if let SessionState::Up { heard, .. } = &mut self.state {
-            assert!(*heard <= now, "the last frame at {heard:?} is later than {now:?}");
-            *heard = (*heard + time).min(now);
+    pub(super) fn handle_stall(&mut self, now: Instant, time: Duration) {
+        if let SessionState::Up { last_frame_at, .. } = &mut self.state {
+            assert!(*last_frame_at <= now, "the last frame at {last_frame_at:?} is later than {now:?}");
+            *last_frame_at = (*last_frame_at + time).min(now);
         }
     }
 
     /// Marks the session as failed and schedules a redial. `jitter`, from 0 to 1, keeps the peers of a restarted seed
     /// from reconnecting together.
-    pub(super) fn lost(&mut self, now: Instant, chance: f64) {
+    pub(super) fn handle_lost(&mut self, now: Instant, jitter: f64) {
         self.state = SessionState::Down;
         self.is_unanswered = true;
-        self.not_before = now + self.backoff.pause_with_jitter(chance);
+        self.not_before = now + self.backoff.next_delay_with_jitter(jitter);
     }
 
     /// Marks the session as closed by this peer, without counting it as unanswered.
-    pub(super) fn left(&mut self, now: Instant, chance: f64) {
+    pub(super) fn handle_closed(&mut self, now: Instant, jitter: f64) {
         let was_unanswered = self.is_unanswered;
-        self.lost(now, chance);
+        self.handle_lost(now, jitter);
         self.is_unanswered = was_unanswered;
     }
 
     /// Records a frame and resets the backoff. An accepted connection does not reset it, because a seed at capacity
     /// accepts and then closes.
     pub(super) fn handle_frame(&mut self, now: Instant) {
-        if let SessionState::Up { heard, .. } = &mut self.state {
-            *heard = now;
+        if let SessionState::Up { last_frame_at, .. } = &mut self.state {
+            *last_frame_at = now;
             self.backoff.reset();
             self.is_unanswered = false;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{PINGS_PER_LEASE, SEEDS_MAX};
-use coterie_common::{Instant, Line};
+use coterie_common::{EventLine, Instant};
 use rand::seq::SliceRandom;
 use rand::{Rng, RngExt};
 
@@ -29,9 +29,9 @@ pub(super) struct SeedSlots {
     /// Invariant: it lists each slot once.
     order: Vec<SeedSlot>,
     /// This peer's own session timeout.
-    silence: Duration,
+    session_timeout: Duration,
     /// When to move a session to a preferred seed. `None` if no such move is pending.
-    moves_at: Option<Instant>,
+    rebalance_at: Option<Instant>,
 }
 
 /// The minimum ping interval, whatever timeout a seed announces.
@@ -42,11 +42,11 @@ const PING_INTERVAL_MAX: Knob<Duration> = Knob::new("PING_INTERVAL_MAX", Duratio
 
 /// The range of the random delay before a peer moves a session back to a preferred seed. Without the move, a restarted
 /// seed would get almost no sessions. The delay keeps the peers from moving together.
-const MOVES_AFTER: Knob<(Duration, Duration)> =
+const REBALANCE_DELAY: Knob<(Duration, Duration)> =
     Knob::new("MOVES_AFTER", (Duration::from_secs(30), Duration::from_secs(90)));
 
 /// How long a peer avoids a seed at capacity, if other seeds know this member. Half of it is jitter.
-const FULL_FOR: Knob<Duration> = Knob::new("FULL_FOR", Duration::from_secs(60));
+const FULL_SEED_DELAY: Knob<Duration> = Knob::new("FULL_FOR", Duration::from_secs(60));
 
 /// The size of the seed table: a full list, plus as many former seeds, which may know a newer list.
 const NAMES_MAX: usize = 2 * SEEDS_MAX;
@@ -55,28 +55,30 @@ const NAMES_MAX: usize = 2 * SEEDS_MAX;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Overdue {
     /// The seed has been silent for too long, so close the session.
-    Seed,
+    Timeout,
     /// Ping the seed, to show that this peer is alive.
-    Peer,
+    Ping,
 }
 
 impl SeedSlots {
     /// Creates the table of the configured seeds in a random order of preference.
-    pub(super) fn new(config: &Config, silence: Duration, rng: &mut impl Rng) -> Self {
+    pub(super) fn new(config: &Config, timeout: Duration, rng: &mut impl Rng) -> Self {
         let names = config.seeds.clone();
         let mut order: Vec<SeedSlot> = (0..names.len()).map(SeedSlot).collect();
         order.shuffle(rng);
         let listed = names.len();
         let slots = vec![Slot::new(); names.len()];
-        SeedSlots { names, listed, since: 0, slots, order, silence, moves_at: None }
+        SeedSlots { names, listed, since: 0, slots, order, session_timeout: timeout, rebalance_at: None }
     }
 
     /// Records a seed's session timeout. Warns once per seed if it differs from this peer's.
-    pub(super) fn bears(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
-        self.get_mut(seed).bears = limit;
-        if limit != self.silence && !std::mem::replace(&mut self.get_mut(seed).has_differed, true) {
+    pub(super) fn set_session_timeout(&mut self, cx: &mut Context, seed: SeedSlot, limit: Duration) {
+        self.get_mut(seed).session_timeout = limit;
+        if limit != self.session_timeout
+            && !std::mem::replace(&mut self.get_mut(seed).warned_of_mismatch, true)
+        {
             let name = &self.names[seed.0];
-            let own = self.silence;
+            let own = self.session_timeout;
             cx.warn(format!(
                 "seed {name} has a session timeout of {limit:?}, but this peer has {own:?}; \
                  start all nodes with the same --network and --failure-timeout"
@@ -85,29 +87,29 @@ impl SeedSlots {
     }
 
     /// Records the minimum ping interval that a seed requested.
-    pub(super) fn wants_pings(&mut self, seed: SeedSlot, every: Duration) {
-        self.get_mut(seed).ping_every = every.min(PING_INTERVAL_MAX.get());
+    pub(super) fn set_ping_interval(&mut self, seed: SeedSlot, every: Duration) {
+        self.get_mut(seed).min_ping_interval = every.min(PING_INTERVAL_MAX.get());
     }
 
     /// Returns a seed's session timeout. It covers three ping intervals, because an idle seed only answers pings.
-    fn silence(&self, slot: &Slot) -> Duration {
-        self.silence.max(3 * slot.ping_every)
+    fn session_timeout(&self, slot: &Slot) -> Duration {
+        self.session_timeout.max(3 * slot.min_ping_interval)
     }
 
     /// Returns the longest timeout of the open sessions, or this peer's own if none is open.
-    pub(super) fn longest_silence(&self) -> Duration {
+    pub(super) fn longest_timeout(&self) -> Duration {
         let up = self.slots.iter().filter(|slot| matches!(slot.state, SessionState::Up { .. }));
-        up.map(|slot| self.silence(slot)).max().unwrap_or(self.silence)
+        up.map(|slot| self.session_timeout(slot)).max().unwrap_or(self.session_timeout)
     }
 
     /// Returns the time between pings to a seed. Lease renewal overrides the interval that a busy seed requested.
-    fn pings_every(&self, slot: &Slot) -> Duration {
+    fn effective_ping_interval(&self, slot: &Slot) -> Duration {
         let usual = self.ping_interval(slot);
         if slot.lease.is_zero() { usual } else { usual.min(slot.lease / PINGS_PER_LEASE) }
     }
 
     /// Returns the number of connected seeds that grant leases.
-    pub(super) fn leasing(&self) -> usize {
+    pub(super) fn leasing_count(&self) -> usize {
         let is_leasing =
             |slot: &&Slot| matches!(slot.state, SessionState::Up { .. }) && !slot.lease.is_zero();
         self.slots.iter().filter(is_leasing).count()
@@ -115,8 +117,8 @@ impl SeedSlots {
 
     /// Returns the keep-alive interval for a seed. Three pings fit into the shorter of the two ends' timeouts.
     fn ping_interval(&self, slot: &Slot) -> Duration {
-        let borne = self.silence.min(slot.bears) / 3;
-        borne.max(PING_INTERVAL_MIN.get()).max(slot.ping_every)
+        let interval = self.session_timeout.min(slot.session_timeout) / 3;
+        interval.max(PING_INTERVAL_MIN.get()).max(slot.min_ping_interval)
     }
 
     /// Returns a seed's slot.
@@ -145,35 +147,45 @@ impl SeedSlots {
     }
 
     /// Makes the initial list current again, because the later list came from another Raft log.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn reset_to_initial_list(&mut self) {
         self.since = 0;
-        for (place, slot) in self.slots.iter_mut().enumerate() {
-            slot.is_in_use = place < self.listed;
+        for (index, slot) in self.slots.iter_mut().enumerate() {
+            slot.is_in_use = index < self.listed;
         }
     }
 
     /// Returns the seeds whose session state matches, in order of preference.
-    pub(super) fn that_are(&self, is: fn(SessionState) -> bool) -> impl Iterator<Item = SeedSlot> + '_ {
-        self.order.iter().copied().filter(move |seed| is(self.get(*seed).state))
+    pub(super) fn in_state(
+        &self,
+        predicate: fn(SessionState) -> bool,
+    ) -> impl Iterator<Item = SeedSlot> + '_ {
+        self.order.iter().copied().filter(move |seed| predicate(self.get(*seed).state))
     }
 
     /// Extends all session timeouts by a stall of this peer.
-    pub(super) fn stood_still(&mut self, now: Instant, time: Duration) {
-        self.slots.iter_mut().for_each(|slot| slot.stood_still(now, time));
+    pub(super) fn handle_stall(&mut self, now: Instant, time: Duration) {
+        self.slots.iter_mut().for_each(|slot| slot.handle_stall(now, time));
     }
 
     /// Returns whether a seed that knows this member sent a frame within two ping intervals.
-    pub(super) fn is_any_heard(&self, now: Instant) -> bool {
-        let is_heard = |slot: &Slot| match slot.state {
-            SessionState::Up { heard, introduced: true, .. } => now < heard + 2 * self.ping_interval(slot),
+    pub(super) fn has_recent_frame(&self, now: Instant) -> bool {
+        let is_recent = |slot: &Slot| match slot.state {
+            SessionState::Up { last_frame_at, introduced: true, .. } => {
+                now < last_frame_at + 2 * self.ping_interval(slot)
+            }
             SessionState::Up { .. } | SessionState::Opening | SessionState::Down => false,
         };
-        self.slots.iter().any(is_heard)
+        self.slots.iter().any(is_recent)
     }
 
     /// Adopts the seed list committed at log index `since`, and returns the sessions to close. Returns `None` if the
     /// list is invalid or not newer, because a lagging seed may send an old one.
-    pub(super) fn follow(&mut self, cx: &mut Context, since: u64, seeds: &[String]) -> Option<Vec<SeedSlot>> {
+    pub(super) fn apply_seed_list(
+        &mut self,
+        cx: &mut Context,
+        since: u64,
+        seeds: &[String],
+    ) -> Option<Vec<SeedSlot>> {
         if seeds.is_empty() || seeds.len() > SEEDS_MAX {
             cx.count("session_frames_out_of_place");
             return None;
@@ -190,27 +202,27 @@ impl SeedSlots {
                 self.add(name, seeds, &mut cx.rng);
             }
         }
-        let mut left = Vec::new();
-        for (place, slot) in self.slots.iter_mut().enumerate() {
-            slot.is_in_use = seeds.contains(&self.names[place]);
+        let mut to_close = Vec::new();
+        for (index, slot) in self.slots.iter_mut().enumerate() {
+            slot.is_in_use = seeds.contains(&self.names[index]);
             if !slot.is_in_use && !slot.is_down() {
-                left.push(SeedSlot(place));
+                to_close.push(SeedSlot(index));
             }
         }
         // The first list usually equals the initial one, and then needs no log line.
         if self.in_use().collect::<Vec<_>>() != before {
-            cx.log(Line::new("SEEDS").with("seeds", seeds.join(",")));
+            cx.log(EventLine::new("SEEDS").with("seeds", seeds.join(",")));
         }
-        Some(left)
+        Some(to_close)
     }
 
     /// Adds a seed at a random position in the order of preference, so that not all peers try it last.
     fn add(&mut self, name: &str, seeds: &[String], rng: &mut impl Rng) {
-        let is_former = |place: &usize| !seeds.contains(&self.names[*place]) && self.slots[*place].is_down();
+        let is_former = |index: &usize| !seeds.contains(&self.names[*index]) && self.slots[*index].is_down();
         let is_full = self.slots.len() >= NAMES_MAX;
-        if let Some(place) = (self.listed..self.slots.len()).find(|place| is_full && is_former(place)) {
-            self.names[place] = name.to_owned();
-            self.slots[place] = Slot::new();
+        if let Some(index) = (self.listed..self.slots.len()).find(|index| is_full && is_former(index)) {
+            self.names[index] = name.to_owned();
+            self.slots[index] = Slot::new();
             return;
         }
         let slot = SeedSlot(self.slots.len());
@@ -229,7 +241,7 @@ impl SeedSlots {
     ///
     /// Sessions with former seeds do not displace those with current seeds. Sessions with seeds that name no cluster do
     /// not count, because those seeds cannot serve a peer yet.
-    fn has_room(&self, now: Instant, slot: &Slot, wanted: usize) -> bool {
+    fn needs_session(&self, now: Instant, slot: &Slot, wanted: usize) -> bool {
         let counts = |other: &&Slot| {
             !other.is_down() && !other.is_without_cluster(now) && (other.is_in_use || !slot.is_in_use)
         };
@@ -238,14 +250,14 @@ impl SeedSlots {
 
     /// Returns whether every current seed has failed. The peer then tries former seeds too, because its list may be
     /// stale and no listed seed may be left to correct it.
-    pub(super) fn nobody_answers(&self) -> bool {
+    pub(super) fn all_unanswered(&self) -> bool {
         self.in_use().all(|seed| self.get(seed).is_unanswered)
     }
 
     /// Returns the former seeds whose sessions are no longer needed, because a current seed answers.
-    pub(super) fn former_to_leave(&self) -> Vec<SeedSlot> {
+    pub(super) fn former_to_close(&self) -> Vec<SeedSlot> {
         let is_up = |seed: &SeedSlot| matches!(self.get(*seed).state, SessionState::Up { .. });
-        if self.nobody_answers() {
+        if self.all_unanswered() {
             Vec::new()
         } else {
             let former = (0..self.slots.len()).map(SeedSlot).filter(|seed| !self.get(*seed).is_in_use);
@@ -255,7 +267,7 @@ impl SeedSlots {
 
     /// Returns whether a seed is eligible for a new session.
     fn may_open(&self, slot: &Slot) -> bool {
-        slot.is_down() && (slot.is_in_use || self.nobody_answers())
+        slot.is_down() && (slot.is_in_use || self.all_unanswered())
     }
 
     /// Marks the missing sessions as opening, in order of preference, and returns their seeds. Opening sessions count
@@ -263,7 +275,7 @@ impl SeedSlots {
     pub(super) fn open_missing(&mut self, now: Instant, wanted: usize) -> Vec<SeedSlot> {
         let mut opened = Vec::new();
         // Usually none is missing, so avoid the sort.
-        if !self.slots.iter().any(|slot| self.may_open(slot) && self.has_room(now, slot, wanted)) {
+        if !self.slots.iter().any(|slot| self.may_open(slot) && self.needs_session(now, slot, wanted)) {
             return opened;
         }
         // Current seeds go first. The sort is stable, so it keeps the order of preference.
@@ -271,7 +283,7 @@ impl SeedSlots {
         order.sort_by_key(|seed| !self.get(*seed).is_in_use);
         for seed in order {
             let slot = self.get(seed);
-            if self.has_room(now, slot, wanted) && self.may_open(slot) && now >= slot.not_before {
+            if self.needs_session(now, slot, wanted) && self.may_open(slot) && now >= slot.not_before {
                 self.get_mut(seed).state = SessionState::Opening;
                 opened.push(seed);
             }
@@ -280,39 +292,44 @@ impl SeedSlots {
     }
 
     /// Delays the next dial of a seed at capacity. `jitter` is between 0 and 1.
-    pub(super) fn is_full(&mut self, now: Instant, seed: SeedSlot, chance: f64) {
-        self.get_mut(seed).not_before = now + FULL_FOR.get().mul_f64(0.5 + chance / 2.0);
+    pub(super) fn handle_full(&mut self, now: Instant, seed: SeedSlot, jitter: f64) {
+        self.get_mut(seed).not_before = now + FULL_SEED_DELAY.get().mul_f64(0.5 + jitter / 2.0);
     }
 
     // ---- rebalancing ----
 
     /// Returns the seeds that know this member and have named their cluster, in order of preference.
-    fn of_use(&self) -> impl Iterator<Item = SeedSlot> + '_ {
-        let is_known = |state| matches!(state, SessionState::Up { introduced: true, greeted: true, .. });
-        self.that_are(is_known)
+    fn usable(&self) -> impl Iterator<Item = SeedSlot> + '_ {
+        let is_known = |state| matches!(state, SessionState::Up { introduced: true, identified: true, .. });
+        self.in_state(is_known)
     }
 
     /// Returns an unconnected seed that this peer prefers to its least preferred session.
     fn preferred(&self, wanted: usize) -> Option<SeedSlot> {
-        let (_, last) = self.of_use().enumerate().last().filter(|(place, _)| place + 1 >= wanted)?;
+        let (_, last) = self.usable().enumerate().last().filter(|(index, _)| index + 1 >= wanted)?;
         let better = self.order.iter().take_while(|seed| **seed != last);
         better.copied().find(|seed| self.get(*seed).is_in_use && self.get(*seed).is_down())
     }
 
     /// Returns a preferred seed to connect to if rebalancing is due, and marks its session as opening.
     #[must_use]
-    pub(super) fn move_due(&mut self, now: Instant, wanted: usize, rng: &mut impl Rng) -> Option<SeedSlot> {
+    pub(super) fn poll_rebalance(
+        &mut self,
+        now: Instant,
+        wanted: usize,
+        rng: &mut impl Rng,
+    ) -> Option<SeedSlot> {
         let Some(preferred) = self.preferred(wanted) else {
-            self.moves_at = None;
+            self.rebalance_at = None;
             return None;
         };
-        let (least, most) = MOVES_AFTER.get();
-        let drawn = || now + least + (most - least).mul_f64(rng.random());
-        let at = *self.moves_at.get_or_insert_with(drawn);
+        let (least, most) = REBALANCE_DELAY.get();
+        let sample = || now + least + (most - least).mul_f64(rng.random());
+        let at = *self.rebalance_at.get_or_insert_with(sample);
         if now < at || now < self.get(preferred).not_before {
             return None;
         }
-        self.moves_at = None;
+        self.rebalance_at = None;
         self.get_mut(preferred).state = SessionState::Opening;
         Some(preferred)
     }
@@ -320,23 +337,23 @@ impl SeedSlots {
     /// Returns the least preferred sessions beyond `wanted`.
     pub(super) fn surplus(&self, wanted: usize) -> Vec<SeedSlot> {
         // `former_to_close` handles the former seeds.
-        let introduced = self.of_use().filter(|seed| self.get(*seed).is_in_use);
+        let introduced = self.usable().filter(|seed| self.get(*seed).is_in_use);
         introduced.skip(wanted).collect()
     }
 
     /// Returns the sessions that timed out or need a ping, and records those pings as sent.
-    pub(super) fn overdue(&mut self, now: Instant) -> Vec<(SeedSlot, Overdue)> {
+    pub(super) fn poll_overdue(&mut self, now: Instant) -> Vec<(SeedSlot, Overdue)> {
         let mut overdue = Vec::new();
-        for place in 0..self.slots.len() {
-            let slot = &self.slots[place];
-            let silence = self.silence(slot);
-            let ping_interval = self.pings_every(slot);
-            if let SessionState::Up { heard, pinged, .. } = &mut self.slots[place].state {
-                if now >= *heard + silence {
-                    overdue.push((SeedSlot(place), Overdue::Seed));
+        for index in 0..self.slots.len() {
+            let slot = &self.slots[index];
+            let timeout = self.session_timeout(slot);
+            let ping_interval = self.effective_ping_interval(slot);
+            if let SessionState::Up { last_frame_at, pinged, .. } = &mut self.slots[index].state {
+                if now >= *last_frame_at + timeout {
+                    overdue.push((SeedSlot(index), Overdue::Timeout));
                 } else if pinged.is_none_or(|at| now >= at + ping_interval) {
                     *pinged = Some(now);
-                    overdue.push((SeedSlot(place), Overdue::Peer));
+                    overdue.push((SeedSlot(index), Overdue::Ping));
                 }
             }
         }
@@ -346,14 +363,17 @@ impl SeedSlots {
     /// Returns when a session must next be opened, pinged or closed.
     pub(super) fn deadline(&self, now: Instant, wanted: usize) -> Instant {
         let of_slot = |slot: &Slot| match slot.state {
-            SessionState::Down if self.has_room(now, slot, wanted) && self.may_open(slot) => slot.not_before,
+            SessionState::Down if self.needs_session(now, slot, wanted) && self.may_open(slot) => {
+                slot.not_before
+            }
             SessionState::Down | SessionState::Opening => Instant::NEVER,
-            SessionState::Up { heard, pinged, .. } => {
-                let ping = pinged.map_or(Instant::START, |at| at + self.pings_every(slot));
-                (heard + self.silence(slot)).min(ping).min(slot.greets_until(now))
+            SessionState::Up { last_frame_at, pinged, .. } => {
+                let ping = pinged.map_or(Instant::START, |at| at + self.effective_ping_interval(slot));
+                (last_frame_at + self.session_timeout(slot)).min(ping).min(slot.cluster_id_deadline(now))
             }
         };
-        let moves = self.moves_at.zip(self.preferred(wanted)).map(|(at, to)| at.max(self.get(to).not_before));
+        let moves =
+            self.rebalance_at.zip(self.preferred(wanted)).map(|(at, to)| at.max(self.get(to).not_before));
         self.slots.iter().map(of_slot).chain(moves).min().unwrap_or(Instant::NEVER)
     }
 

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, counting_sleep};
+use coterie_common::clock::{Clock, time_including_suspend};
 use coterie_common::{Incarnation, Instant};
 
 use crate::core::Activity;
 
 /// If the offset between the two clocks grows by more than this, the machine was suspended.
-const SLEPT: Duration = Duration::from_millis(1);
+const SUSPEND_THRESHOLD: Duration = Duration::from_millis(1);
 
 /// A shared handle for reading the peer's activity.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ impl ActiveUntil {
         let until = Duration::from_nanos(self.0.until.load(Ordering::Acquire));
         // Read again, because the incarnation may have changed between the two loads.
         let is_same = self.0.incarnation.load(Ordering::Acquire) == incarnation;
-        (is_same && counting_sleep() < until).then_some((Incarnation(incarnation), until))
+        (is_same && time_including_suspend() < until).then_some((Incarnation(incarnation), until))
     }
 
     fn set(&self, incarnation: Incarnation, until: Duration) {
@@ -56,35 +56,35 @@ impl ActiveUntil {
 pub(super) struct ActivityClock {
     shared: ActiveUntil,
     /// How far the clock that includes suspend is ahead of the process clock. `since` is when that was measured.
-    ahead: Duration,
+    offset: Duration,
     since: Instant,
 }
 
 impl ActivityClock {
     pub(super) fn new(shared: ActiveUntil, clock: &Clock) -> Self {
-        let (ahead, since) = ahead_of(clock);
-        ActivityClock { shared, ahead, since }
+        let (offset, since) = clock_offset(clock);
+        ActivityClock { shared, offset, since }
     }
 
     /// Publishes an activity whose times are on the process clock. Ignores it if the machine was suspended after its
     /// ping, because its remaining time is then unknown. The next grant replaces it.
     pub(super) fn set(&mut self, clock: &Clock, activity: Option<Activity>) {
-        let Some(Activity { incarnation, asked, until }) = activity else { return self.shared.end() };
-        let (ahead, now) = ahead_of(clock);
-        if ahead > self.ahead + SLEPT {
-            self.ahead = ahead;
+        let Some(Activity { incarnation, ping_sent_at, until }) = activity else { return self.shared.end() };
+        let (offset, now) = clock_offset(clock);
+        if offset > self.offset + SUSPEND_THRESHOLD {
+            self.offset = offset;
             self.since = now;
         }
-        if asked >= self.since {
-            self.shared.set(incarnation, ahead + until.since(Instant::START));
+        if ping_sent_at >= self.since {
+            self.shared.set(incarnation, offset + until.since(Instant::START));
         }
     }
 }
 
 /// Returns the offset between the two clocks, and the process time of the measurement. The read order matters: a stall
 /// between the reads shrinks the offset, so a lease ends early instead of late.
-fn ahead_of(clock: &Clock) -> (Duration, Instant) {
-    let counted = counting_sleep();
+fn clock_offset(clock: &Clock) -> (Duration, Instant) {
+    let counted = time_including_suspend();
     let now = clock.now();
     (counted.saturating_sub(now.since(Instant::START)), now)
 }
@@ -95,26 +95,26 @@ mod tests {
 
     const TIME: Duration = Duration::from_millis(50);
 
-    fn activity(incarnation: u64, asked: Instant, until: Instant) -> Option<Activity> {
-        Some(Activity { incarnation: Incarnation(incarnation), asked, until })
+    fn activity(incarnation: u64, ping_sent_at: Instant, until: Instant) -> Option<Activity> {
+        Some(Activity { incarnation: Incarnation(incarnation), ping_sent_at, until })
     }
 
     #[test]
-    fn it_is_over_in_time_though_nobody_says_so() {
+    fn activity_expires_without_writer() {
         let shared = ActiveUntil::default();
         let clock = Clock::start();
         let mut writer = ActivityClock::new(shared.clone(), &clock);
         assert_eq!(shared.get(), None);
-        let asked = clock.now();
-        let latest = counting_sleep() + TIME;
-        writer.set(&clock, activity(5, asked, asked + TIME));
+        let ping_sent_at = clock.now();
+        let latest = time_including_suspend() + TIME;
+        writer.set(&clock, activity(5, ping_sent_at, ping_sent_at + TIME));
         // The lease may already have expired if this thread stalled.
         assert!(shared.get().is_none_or(|(_, until)| until <= latest));
         while shared.get().is_some() {
-            assert!(clock.now().since(asked) <= 600 * TIME, "the activity never expired");
+            assert!(clock.now().since(ping_sent_at) <= 600 * TIME, "the activity never expired");
         }
-        let asked = clock.now();
-        writer.set(&clock, activity(9, asked, asked + 1_000 * TIME));
+        let ping_sent_at = clock.now();
+        writer.set(&clock, activity(9, ping_sent_at, ping_sent_at + 1_000 * TIME));
         assert_eq!(shared.get().map(|(incarnation, _)| incarnation), Some(Incarnation(9)));
         writer.set(&clock, None);
         assert_eq!(shared.get(), None);
@@ -122,16 +122,16 @@ mod tests {
 
     /// The machine is suspended between a ping and its answer, and the process clock does not count that time.
     #[test]
-    fn what_was_asked_before_the_machine_slept_is_passed_over() {
+    fn grant_from_before_suspend_is_ignored() {
         let shared = ActiveUntil::default();
         let clock = Clock::start();
         let mut writer = ActivityClock::new(shared.clone(), &clock);
-        let asked = clock.now();
-        writer.ahead = writer.ahead.saturating_sub(2 * SLEPT);
-        writer.set(&clock, activity(5, asked, asked + 1_000 * TIME));
+        let ping_sent_at = clock.now();
+        writer.offset = writer.offset.saturating_sub(2 * SUSPEND_THRESHOLD);
+        writer.set(&clock, activity(5, ping_sent_at, ping_sent_at + 1_000 * TIME));
         assert_eq!(shared.get(), None);
-        let asked = clock.now();
-        writer.set(&clock, activity(5, asked, asked + 1_000 * TIME));
+        let ping_sent_at = clock.now();
+        writer.set(&clock, activity(5, ping_sent_at, ping_sent_at + 1_000 * TIME));
         assert!(shared.get().is_some());
     }
 }

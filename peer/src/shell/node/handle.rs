@@ -8,7 +8,7 @@ use coterie_common::message::Rumor;
 use coterie_common::{Change, Epoch, Histogram, Incarnation, MemberId, Tags, View};
 use tokio::sync::{broadcast, mpsc, oneshot};
 
-use super::Arrival;
+use super::NodeEvent;
 use super::activity::ActiveUntil;
 use crate::core::Input;
 
@@ -28,21 +28,21 @@ pub enum PeerEvent {
     },
     /// The view does not continue the previous one: the cluster has another name, or its seeds were restored. A
     /// subscriber must read the view again.
-    Anew,
+    Reset,
     /// The next `Changed` comes from a whole view. It omits members that joined and ended in between.
     Skipped,
     /// The seeds have no capacity for the desired tags.
-    TagsRefused {
+    TagsRejected {
         /// The rejected tags.
         tags: Tags,
         /// The seeds' reason.
-        why: String,
+        reason: String,
     },
 }
 
 /// A snapshot of a peer's state.
 #[derive(Clone, Debug)]
-pub struct Look {
+pub struct PeerStatus {
     /// The view.
     pub view: View,
     /// How often the peer has discarded its view because the seeds have another history.
@@ -54,29 +54,29 @@ pub struct Look {
     /// The number of suspected members.
     pub suspicions: usize,
     /// The health score, from 1 (healthy) to 8, and the number of running full probes.
-    pub strain: (u32, usize),
+    pub health_score_and_probes: (u32, usize),
     /// The counters by name.
     pub counters: BTreeMap<&'static str, u64>,
     /// The latency histograms by name.
-    pub measured: BTreeMap<&'static str, Histogram>,
+    pub histograms: BTreeMap<&'static str, Histogram>,
 }
 
 /// A handle to a peer that runs in this process.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    arrivals: mpsc::Sender<Arrival>,
-    words: mpsc::Sender<Bytes>,
-    happenings: broadcast::Sender<PeerEvent>,
+    node_events: mpsc::Sender<NodeEvent>,
+    broadcasts: mpsc::Sender<Bytes>,
+    events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,
 }
 
 impl Handle {
     pub(super) fn new(
-        arrivals: mpsc::Sender<Arrival>,
-        words: mpsc::Sender<Bytes>,
-        happenings: broadcast::Sender<PeerEvent>,
+        node_events: mpsc::Sender<NodeEvent>,
+        broadcasts: mpsc::Sender<Bytes>,
+        events: broadcast::Sender<PeerEvent>,
     ) -> Self {
-        Handle { arrivals, words, happenings, active_until: ActiveUntil::default() }
+        Handle { node_events, broadcasts, events, active_until: ActiveUntil::default() }
     }
 
     /// Returns the shared handle that shows until when the peer is active.
@@ -86,45 +86,51 @@ impl Handle {
 
     /// Broadcasts a message to all other members. Waits while a link is congested.
     pub async fn broadcast(&self, content: impl Into<Bytes>) {
-        let _ = self.words.send(content.into()).await;
+        let _ = self.broadcasts.send(content.into()).await;
     }
 
     /// Raises a suspicion of `member`, which this peer and a jury then probe. `reason` goes to the event log.
-    pub async fn complain(&self, of: MemberId, why: String) {
-        let _ = self.arrivals.send(Arrival::Told(Input::Complain { of, why })).await;
+    pub async fn complain(&self, member: MemberId, reason: String) {
+        let _ = self.node_events.send(NodeEvent::Input(Input::Complain { member, reason })).await;
     }
 
     /// Replaces this peer's tags. They may take at most [`coterie_common::limits::TAG_BYTES_MAX`] bytes.
-    pub async fn carry(&self, tags: Tags) {
-        let _ = self.arrivals.send(Arrival::Told(Input::Carry(tags))).await;
+    pub async fn set_tags(&self, tags: Tags) {
+        let _ = self.node_events.send(NodeEvent::Input(Input::SetTags(tags))).await;
     }
 
     /// Subscribes to future events. A subscriber that lags receives the number of events that it missed.
     pub fn subscribe(&self) -> broadcast::Receiver<PeerEvent> {
-        self.happenings.subscribe()
+        self.events.subscribe()
     }
 
     /// Returns a snapshot of the peer's state, or `None` if it has stopped.
-    pub async fn look(&self) -> Option<Look> {
-        let (reply, look) = oneshot::channel();
-        self.arrivals.send(Arrival::Look(reply)).await.ok()?;
-        look.await.ok()
+    pub async fn status(&self) -> Option<PeerStatus> {
+        let (reply, status) = oneshot::channel();
+        self.node_events.send(NodeEvent::Status(reply)).await.ok()?;
+        status.await.ok()
+    }
+
+    /// The earlier name of [`Handle::status`].
+    #[deprecated = "use `status`"]
+    pub async fn look(&self) -> Option<PeerStatus> {
+        self.status().await
     }
 
     /// Returns the names of the current seeds, or `None` if the peer has stopped.
     pub async fn seeds(&self) -> Option<Vec<String>> {
         let (reply, seeds) = oneshot::channel();
-        self.arrivals.send(Arrival::Seeds(reply)).await.ok()?;
+        self.node_events.send(NodeEvent::Seeds(reply)).await.ok()?;
         seeds.await.ok()
     }
 
     /// Sets or clears the health warning about `subject`.
-    pub async fn set_warning(&self, what: String, why: Option<String>) {
-        let _ = self.arrivals.send(Arrival::Warning(what, why)).await;
+    pub async fn set_warning(&self, subject: String, reason: Option<String>) {
+        let _ = self.node_events.send(NodeEvent::Warning(subject, reason)).await;
     }
 
     /// Makes the peer leave the cluster and stop.
     pub async fn stop(&self) {
-        let _ = self.arrivals.send(Arrival::Stop).await;
+        let _ = self.node_events.send(NodeEvent::Stop).await;
     }
 }

@@ -25,7 +25,7 @@ const RESEND_EVERY: Knob<Duration> = Knob::new("RESEND_EVERY", Duration::from_se
 
 /// The maximum number of requests resent in one batch. With the largest tags they fill half of the connection's send
 /// queue, which the Raft log shares.
-const SENT_TOGETHER_MAX: usize = 1_024;
+const RESEND_BATCH_MAX: usize = 1_024;
 
 /// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub(crate) struct Forwarding {
     /// Requests from seeds that learned of this seed's leadership before it did.
     early: Vec<(Instant, RequestId, ForwardedRequest)>,
     /// When each request is resent. An answered request stays here until its time comes.
-    again: VecDeque<(Instant, u64)>,
+    resends: VecDeque<(Instant, u64)>,
 }
 
 impl Forwarding {
@@ -91,25 +91,25 @@ impl Forwarding {
         self.last += 1;
         self.pending.insert(self.last, PendingRequest { forwarded, caller });
         self.expiry.push_back((now + REGISTRATION_TIME_MAX.get(), self.last));
-        self.again.push_back((now + RESEND_EVERY.get(), self.last));
+        self.resends.push_back((now + RESEND_EVERY.get(), self.last));
         self.last
     }
 
     /// Makes all unanswered requests due for resending, after a leader change or a reconnect.
-    pub(crate) fn ask_anew(&mut self, now: Instant) {
-        self.again.iter_mut().for_each(|(at, _)| *at = (*at).min(now));
+    pub(crate) fn resend_all(&mut self, now: Instant) {
+        self.resends.iter_mut().for_each(|(at, _)| *at = (*at).min(now));
     }
 
     /// Returns the next batch of requests to resend, and schedules their next retry.
     #[must_use]
-    pub(crate) fn due_again(&mut self, now: Instant) -> Vec<(u64, ForwardedRequest)> {
+    pub(crate) fn poll_resends(&mut self, now: Instant) -> Vec<(u64, ForwardedRequest)> {
         let mut due = Vec::new();
-        while due.len() < SENT_TOGETHER_MAX
-            && let Some((_, number)) = self.again.pop_front_if(|(at, _)| *at <= now)
+        while due.len() < RESEND_BATCH_MAX
+            && let Some((_, number)) = self.resends.pop_front_if(|(at, _)| *at <= now)
         {
             if let Some(request) = self.pending.get(&number) {
                 due.push((number, request.forwarded.clone()));
-                self.again.push_back((now + RESEND_EVERY.get(), number));
+                self.resends.push_back((now + RESEND_EVERY.get(), number));
             }
         }
         due
@@ -124,7 +124,7 @@ impl Forwarding {
 
     /// Removes and returns the answers up to the index `applied`. They are in log order, so that sessions learn of
     /// entries in that order.
-    pub(crate) fn due(&mut self, applied: u64) -> Vec<(PendingRequest, Answer)> {
+    pub(crate) fn take_ready_answers(&mut self, applied: u64) -> Vec<(PendingRequest, Answer)> {
         let later = self.answered.split_off(&(applied + 1, 0));
         std::mem::replace(&mut self.answered, later).into_values().collect()
     }
@@ -141,23 +141,23 @@ impl Forwarding {
 
     /// Removes and returns the requests that have timed out. That includes answered requests whose entry is not applied
     /// yet, because this seed's disk may be stalled and the client can try another seed.
-    pub(crate) fn expired(&mut self, now: Instant) -> Expired {
-        let mut over = BTreeSet::new();
+    pub(crate) fn poll_expired(&mut self, now: Instant) -> Expired {
+        let mut expired = BTreeSet::new();
         while let Some((_, number)) = self.expiry.pop_front_if(|(at, _)| *at <= now) {
-            over.insert(number);
+            expired.insert(number);
         }
-        if over.is_empty() {
+        if expired.is_empty() {
             return Expired::default();
         }
-        let undecided = over.iter().filter_map(|number| self.pending.remove(number)).collect();
-        let late = self.answered.extract_if(.., |(_, number), _| over.contains(number));
+        let undecided = expired.iter().filter_map(|number| self.pending.remove(number)).collect();
+        let late = self.answered.extract_if(.., |(_, number), _| expired.contains(number));
         Expired { undecided, unknown: late.map(|(_, (request, _))| request).collect() }
     }
 
     // ---- requests from other seeds ----
 
     /// Buffers a request that arrived before this seed knew that it leads.
-    pub(crate) fn keep_early(&mut self, now: Instant, request: RequestId, forwarded: ForwardedRequest) {
+    pub(crate) fn buffer_early(&mut self, now: Instant, request: RequestId, forwarded: ForwardedRequest) {
         // Dropping a request is safe, because its seed resends it within a second.
         if self.early.len() < BALLOTS_MAX.get() {
             self.early.push((now, request, forwarded));
@@ -194,7 +194,7 @@ impl Forwarding {
         let mut waiting = self.pending.keys().chain(self.answered.keys().map(|(_, number)| number));
         let forgotten = waiting.find(|number| !expire.contains(number));
         assert!(forgotten.is_none(), "request {forgotten:?} waits and never expires");
-        let again: BTreeSet<u64> = self.again.iter().map(|(_, number)| *number).collect();
+        let again: BTreeSet<u64> = self.resends.iter().map(|(_, number)| *number).collect();
         let unsent = self.pending.keys().find(|number| !again.contains(number));
         assert!(unsent.is_none(), "request {unsent:?} waits and is never sent again");
         assert!(self.expiry.iter().is_sorted(), "the expiry queue is not sorted");
@@ -203,18 +203,18 @@ impl Forwarding {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{OwnRequest, OwnWish};
+    use coterie_common::message::{OwnAction, OwnRequest};
 
     use super::*;
     use coterie_common::message::SeedId;
     use coterie_common::{Address, Incarnation, MemberId, SecretKey};
 
     fn leave(id: MemberId) -> ForwardedRequest {
-        ForwardedRequest::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnWish::Leave(id)))
+        ForwardedRequest::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(id)))
     }
 
     #[test]
-    fn an_answer_is_due_when_its_entry_is_applied_and_comes_once() {
+    fn answer_is_delivered_once_after_apply() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut forwarding = Forwarding::starting_after(41);
         let first = forwarding.add(Instant::START, leave(id), Caller::Local(1));
@@ -222,38 +222,38 @@ mod tests {
         assert_eq!((first, second), (42, 43), "numbers continue after the starting value");
         forwarding.answered(first, 7, Answer::Recorded { index: 7 });
         forwarding.answered(first, 7, Answer::Recorded { index: 7 });
-        let again = forwarding.due_again(Instant::START + RESEND_EVERY.get());
+        let again = forwarding.poll_resends(Instant::START + RESEND_EVERY.get());
         assert_eq!(again.into_iter().map(|(n, _)| n).collect::<Vec<_>>(), [second]);
-        assert_eq!(forwarding.due(6).len(), 0);
-        assert_eq!(forwarding.due(7).len(), 1);
-        assert_eq!(forwarding.due(8).len(), 0);
-        let over = forwarding.expired(Instant::START + REGISTRATION_TIME_MAX.get());
-        assert_eq!(over.undecided.iter().map(|p| p.caller).collect::<Vec<_>>(), [Caller::Local(2)]);
-        assert_eq!(over.unknown.len(), 0);
+        assert_eq!(forwarding.take_ready_answers(6).len(), 0);
+        assert_eq!(forwarding.take_ready_answers(7).len(), 1);
+        assert_eq!(forwarding.take_ready_answers(8).len(), 0);
+        let expired = forwarding.poll_expired(Instant::START + REGISTRATION_TIME_MAX.get());
+        assert_eq!(expired.undecided.iter().map(|p| p.caller).collect::<Vec<_>>(), [Caller::Local(2)]);
+        assert_eq!(expired.unknown.len(), 0);
     }
 
     #[test]
-    fn what_is_asked_again_is_asked_in_parts() {
+    fn resends_are_batched() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut forwarding = Forwarding::default();
-        for request in 0..SENT_TOGETHER_MAX as u64 + 1 {
+        for request in 0..RESEND_BATCH_MAX as u64 + 1 {
             forwarding.add(Instant::START, leave(id), Caller::Local(request));
         }
-        let mut due = |at| forwarding.due_again(at).len();
+        let mut due = |at| forwarding.poll_resends(at).len();
         let again = Instant::START + RESEND_EVERY.get();
-        assert_eq!((due(Instant::START), due(again), due(again), due(again)), (0, SENT_TOGETHER_MAX, 1, 0));
-        forwarding.ask_anew(again);
-        assert_eq!(forwarding.due_again(again).len(), SENT_TOGETHER_MAX);
+        assert_eq!((due(Instant::START), due(again), due(again), due(again)), (0, RESEND_BATCH_MAX, 1, 0));
+        forwarding.resend_all(again);
+        assert_eq!(forwarding.poll_resends(again).len(), RESEND_BATCH_MAX);
         forwarding.verify(0);
     }
 
     #[test]
-    fn what_came_too_early_is_kept_for_as_long_as_a_registration_may_take() {
+    fn early_requests_expire() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut forwarding = Forwarding::default();
         let request = RequestId { seed: SeedId(1), number: 4 };
         let early = |forwarding: &mut Forwarding, at| {
-            forwarding.keep_early(Instant::START, request, leave(id));
+            forwarding.buffer_early(Instant::START, request, leave(id));
             forwarding.expire_early(at);
             forwarding.take_early().len()
         };
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "waits and never expires")]
-    fn a_request_that_would_wait_for_ever_is_found() {
+    fn verify_detects_request_without_expiry() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut forwarding = Forwarding::default();
         forwarding.add(Instant::START, leave(id), Caller::Local(1));

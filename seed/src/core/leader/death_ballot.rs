@@ -6,17 +6,17 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{DEATH_GATHER_TIME, EVIDENCE_AGE_MAX, REGISTRATION_TIME_MAX};
 use coterie_common::message::{BallotId, Cause, DeathReport, JurorVote, Stages, VoteReply};
-use coterie_common::{Address, Backoff, Instant, MemberId, Why};
+use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
 
-use super::deaths::Accusation;
+use super::deaths::Report;
 use crate::core::ballot::Ballot;
 use crate::core::context::Context;
 use crate::core::entry::DeathRecord;
 use crate::core::request::RequestId;
 
 /// The first and the longest pause before a ballot is retried. The pause doubles each time, and half of it is random.
-pub(super) const HELD_AGAIN_AFTER: Knob<(Duration, Duration)> =
+pub(super) const RETRY_BACKOFF: Knob<(Duration, Duration)> =
     Knob::new("HELD_AGAIN_AFTER", (Duration::from_millis(150), Duration::from_secs(2)));
 
 /// How long a death by silence waits to share an entry with others, instead of [`DEATH_GATHER_TIME`]. The members of a
@@ -31,7 +31,7 @@ pub(super) struct DeathBallot {
     pub(super) ballot: Ballot,
     pub(super) state: BallotState,
     /// When the current round started. This bounds how long a vote can have been in transit.
-    pub(super) asked: Instant,
+    pub(super) started_at: Instant,
     /// The reports that wait for the result, and when each last arrived. Empty if the leader opened the ballot itself.
     pub(super) requests: BTreeMap<RequestId, Instant>,
     /// The first reporter, or `None` if there is no report.
@@ -42,9 +42,9 @@ pub(super) struct DeathBallot {
     pub(super) jurors: Vec<JurorVote>,
     pub(super) stages: Stages,
     /// The backoff between retries.
-    pub(super) pause: Backoff,
+    pub(super) backoff: Backoff,
     /// Whether at least one round has started.
-    pub(super) was_held: bool,
+    pub(super) has_started: bool,
     /// Whether a broken connection was reported during the current round about silence.
     pub(super) broke_since: bool,
 }
@@ -56,7 +56,7 @@ pub(super) enum BallotState {
     /// The seeds are voting.
     Voting,
     /// Passed at this time. The death waits briefly to share an entry with others.
-    Carried(Instant),
+    Passed(Instant),
     /// The entry is proposed, and the log decides the outcome.
     Proposed,
 }
@@ -64,25 +64,25 @@ pub(super) enum BallotState {
 impl DeathBallot {
     /// Adds a report. The first report goes into the record, and every reporter gets the result. A broken connection
     /// makes a queued ballot about silence due now, because a probe may prove the death immediately.
-    pub(super) fn join(&mut self, now: Instant, accusation: Accusation) {
-        let is_break = accusation.report.cause.is_break() && !self.cause.is_break();
+    pub(super) fn add_report(&mut self, now: Instant, reported: Report) {
+        let is_break = reported.report.cause.is_break() && !self.cause.is_break();
         match self.state {
             BallotState::Waiting(_) if is_break => {
-                self.cause = accusation.report.cause;
+                self.cause = reported.report.cause;
                 self.state = BallotState::Waiting(now);
             }
             BallotState::Voting if is_break => {
-                self.cause = accusation.report.cause;
+                self.cause = reported.report.cause;
                 self.broke_since = true;
             }
             BallotState::Waiting(_)
             | BallotState::Voting
-            | BallotState::Carried(_)
+            | BallotState::Passed(_)
             | BallotState::Proposed => {}
         }
         if self.reporter.is_none() {
-            let DeathReport { suspected, timestamp, votes, .. } = accusation.report;
-            self.reporter = Some(accusation.reporter.address);
+            let DeathReport { suspected, timestamp, votes, .. } = reported.report;
+            self.reporter = Some(reported.reporter.address);
             self.jurors = votes;
             self.stages.suspected = suspected;
             self.stages.reported = Some(timestamp);
@@ -90,15 +90,15 @@ impl DeathBallot {
         // An undecided ballot is retried indefinitely, while peers repeat their reports under new request IDs. Drop the
         // expired requests; a seed that still waits resends every second.
         self.requests.retain(|_, asked| now.since(*asked) < REGISTRATION_TIME_MAX.get());
-        self.requests.insert(accusation.request, now);
+        self.requests.insert(reported.request, now);
     }
 
     /// Schedules a retry after an undecided or stale round. It always pauses, because the voters would answer an
     /// immediate retry from the same findings.
-    pub(super) fn put_off(&mut self, cx: &mut Context) {
-        let is_held = !matches!(self.state, BallotState::Waiting(_));
-        assert!(is_held, "ballot {} is already queued", self.id);
-        let pause = self.pause.pause_with_jitter(cx.rng.random());
+    pub(super) fn schedule_retry(&mut self, cx: &mut Context) {
+        let is_started = !matches!(self.state, BallotState::Waiting(_));
+        assert!(is_started, "ballot {} is already queued", self.id);
+        let pause = self.backoff.next_delay_with_jitter(cx.rng.random());
         self.state = BallotState::Waiting(cx.now + pause);
     }
 
@@ -106,7 +106,7 @@ impl DeathBallot {
     pub(super) fn gathers_until(&self) -> Option<Instant> {
         let time = if self.cause.is_break() { DEATH_GATHER_TIME } else { SILENT_GATHER_TIME };
         match self.state {
-            BallotState::Carried(at) => Some(at + time.get()),
+            BallotState::Passed(at) => Some(at + time.get()),
             BallotState::Waiting(_) | BallotState::Voting | BallotState::Proposed => None,
         }
     }
@@ -121,15 +121,15 @@ impl DeathBallot {
     ///
     /// A yes vote with missing or stale evidence counts as an abstention. Otherwise it would invalidate the whole
     /// record in every round.
-    pub(super) fn count(&mut self, cx: &mut Context, mut reply: VoteReply, waited: Duration) -> bool {
+    pub(super) fn count_vote(&mut self, cx: &mut Context, mut reply: VoteReply, waited: Duration) -> bool {
         assert_eq!(reply.vote.ballot, self.id, "vote for another ballot");
-        let waited = waited.min(cx.now.since(self.asked)).as_millis();
+        let waited = waited.min(cx.now.since(self.started_at)).as_millis();
         reply.age_ms = reply.age_ms.saturating_add(u64::try_from(waited).unwrap_or(u64::MAX));
-        let age_max = cx.config.patience.scale(EVIDENCE_AGE_MAX.get()).as_millis();
+        let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get()).as_millis();
         let is_evidence = reply.vote.finding.is_dead() == Some(true) && u128::from(reply.age_ms) <= age_max;
-        if reply.refusal.is_none() && !is_evidence {
+        if reply.rejection.is_none() && !is_evidence {
             cx.count("votes_without_evidence");
-            reply.refusal = Some(Why::CannotProbe.into());
+            reply.rejection = Some(RejectReason::CannotProbe.into());
         }
         self.ballot.vote(cx.now, reply)
     }
@@ -139,7 +139,7 @@ impl DeathBallot {
             dead,
             ballot: self.id,
             votes: self.ballot.votes(),
-            found: self.ballot.found().map(|(seed, at)| (seed, cx.wall(at))).collect(),
+            found_at: self.ballot.finding_times().map(|(seed, at)| (seed, cx.wall_time(at))).collect(),
             cause: self.cause,
             reporter: self.reporter,
             jurors: self.jurors.clone(),
@@ -156,7 +156,7 @@ mod tests {
 
     /// A ballot that stays undecided must not accumulate the IDs of all repeated reports.
     #[test]
-    fn whoever_has_given_up_is_not_answered() {
+    fn expired_report_requests_are_dropped() {
         let member = |port| MemberId {
             address: Address::new([127, 0, 0, 1].into(), port),
             incarnation: Incarnation(u64::from(port)),
@@ -165,14 +165,14 @@ mod tests {
             id: BallotId { term: 1, number: 1 },
             ballot: Ballot::new(Vec::new(), Instant::NEVER),
             state: BallotState::Voting,
-            asked: Instant::START,
+            started_at: Instant::START,
             requests: BTreeMap::new(),
             reporter: None,
             cause: Cause::PingsMissed,
             jurors: Vec::new(),
             stages: Stages::default(),
-            pause: Backoff::new(HELD_AGAIN_AFTER.get().0, HELD_AGAIN_AFTER.get().1),
-            was_held: true,
+            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            has_started: true,
             broke_since: false,
         };
         let report = DeathReport {
@@ -186,7 +186,7 @@ mod tests {
         for number in 0..100 {
             let request = RequestId { seed: SeedId(1), number };
             let now = Instant::START + Duration::from_secs(5 * number);
-            open.join(now, Accusation { request, reporter: member(2), report: report.clone() });
+            open.add_report(now, Report { request, reporter: member(2), report: report.clone() });
             // Only the requests of the last 10 s remain.
             assert_eq!(open.requests.len() as u64, 2.min(number + 1));
         }

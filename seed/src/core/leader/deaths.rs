@@ -20,22 +20,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, PROBE_SERVES_FOR};
+use coterie_common::limits::{BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, PROBE_REUSE_TIME};
 use coterie_common::message::{
     BallotId, Cause, DeathProposal, DeathReport, SeedId, Stages, Subject, VoteReply,
 };
-use coterie_common::{Backoff, Incarnation, Instant, Line, MemberId, ProbeTarget, Refusal, Why};
+use coterie_common::{
+    Backoff, EventLine, Incarnation, Instant, MemberId, ProbeTarget, RejectReason, Rejection,
+};
 
-use super::death_ballot::{BallotState, DeathBallot, HELD_AGAIN_AFTER};
+use super::death_ballot::{BallotState, DeathBallot, RETRY_BACKOFF};
 use super::lease_wait;
-use super::on_their_way::OnTheirWay;
+use super::pending_removals::PendingRemovals;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
+use crate::core::ballot_limit::{BallotLimit, BallotRateLimiter};
+use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
 use crate::core::entry::Body;
-use crate::core::pace::{Openings, Pace};
 use crate::core::registry::Registry;
 use crate::core::request::RequestId;
-use crate::core::spreading::Spreading;
 
 /// The longest pause between death entries: per member of the cluster, and in total. Without it, a mass failure would
 /// send everyone a new view for every few deaths. The values are not tuned. The first death after a quiet period never
@@ -48,18 +50,18 @@ const DEATHS_WAIT: Knob<(Duration, Duration)> =
 pub(super) struct Deaths {
     /// Keyed by member ID rather than address, so that a ballot ends with its incarnation.
     open: BTreeMap<MemberId, DeathBallot>,
-    openings: Openings,
+    limiter: BallotRateLimiter,
     /// When the queued ballots were last polled.
-    looked: Instant,
+    polled_at: Instant,
     /// The schedule of death entries.
-    entries: Spreading,
+    entries: Coalescer,
     /// The members that the seeds recently found alive, and when. This absorbs the flood of reports after a partition.
-    acquitted: BTreeMap<MemberId, Instant>,
+    found_alive: BTreeMap<MemberId, Instant>,
 }
 
 /// A death report with its reporter and the request that waits for the result.
 #[derive(Clone, Debug)]
-pub(crate) struct Accusation {
+pub(crate) struct Report {
     pub(crate) request: RequestId,
     pub(crate) reporter: MemberId,
     pub(crate) report: DeathReport,
@@ -67,7 +69,7 @@ pub(crate) struct Accusation {
 
 /// A death ballot that has been closed.
 #[derive(Debug)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedBallot {
     /// The requests to answer.
     pub(crate) requests: Vec<RequestId>,
     /// Whether a peer reported the death. If not, the leader opened the ballot itself.
@@ -83,62 +85,62 @@ impl Deaths {
         cx: &mut Context,
         numbers: &mut BallotNumbers,
         registry: &Registry,
-        (dead, cause, accusation): (MemberId, Cause, Option<Accusation>),
-        pace: Pace,
+        (dead, cause, report): (MemberId, Cause, Option<Report>),
+        limit: BallotLimit,
     ) -> Option<DeathProposal> {
         if let Some(open) = self.open.get_mut(&dead) {
-            if let Some(accusation) = accusation {
-                open.join(cx.now, accusation);
+            if let Some(report) = report {
+                open.add_report(cx.now, report);
                 cx.count("ballots_joined");
             }
             return None;
         }
-        if accusation.is_none() {
+        if report.is_none() {
             cx.count("ballots_of_absence");
         }
-        let stages = Stages { opened: cx.wall(cx.now), ..Stages::default() };
+        let stages = Stages { opened: cx.wall_time(cx.now), ..Stages::default() };
         // Do not overtake queued ballots, unless a connection broke.
-        let is_asked = cause.is_break() || self.are_none_waiting() && self.take_opening(cx, pace);
+        let starts_now = cause.is_break() || self.is_queue_empty() && self.try_acquire_slot(cx, limit);
         let mut open = DeathBallot {
             id: numbers.next(),
             ballot: new_ballot(cx, registry),
-            state: if is_asked { BallotState::Voting } else { BallotState::Waiting(cx.now) },
-            asked: cx.now,
+            state: if starts_now { BallotState::Voting } else { BallotState::Waiting(cx.now) },
+            started_at: cx.now,
             requests: BTreeMap::new(),
             reporter: None,
             cause,
             jurors: Vec::new(),
             stages,
-            pause: Backoff::new(HELD_AGAIN_AFTER.get().0, HELD_AGAIN_AFTER.get().1),
-            was_held: is_asked,
+            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            has_started: starts_now,
             broke_since: false,
         };
         // Add the report first, because the first vote may decide the ballot and the reporter needs the result.
-        if let Some(accusation) = accusation {
-            open.join(cx.now, accusation);
+        if let Some(report) = report {
+            open.add_report(cx.now, report);
         }
         self.open.insert(dead, open);
-        if !is_asked {
+        if !starts_now {
             cx.count("ballots_waited");
         }
-        is_asked.then(|| self.proposal(registry, dead))
+        starts_now.then(|| self.proposal(registry, dead))
     }
 
-    fn are_none_waiting(&self) -> bool {
+    fn is_queue_empty(&self) -> bool {
         !self.open.values().any(|open| matches!(open.state, BallotState::Waiting(_)))
     }
 
-    fn take_opening(&mut self, cx: &Context, pace: Pace) -> bool {
+    fn try_acquire_slot(&mut self, cx: &Context, limit: BallotLimit) -> bool {
         let open = self.open.values().filter(|open| open.is_voting_on_silence()).count();
-        self.openings.take(cx.now, pace, open)
+        self.limiter.try_acquire(cx.now, limit, open)
     }
 
     /// Returns the members whose queued ballots should start now. Broken connections come first and are not limited,
     /// because one connection may prove the death. Silent members follow, longest waiting first, as far as the limit
     /// allows. An undecided ballot rejoins the end of the queue, so it does not delay newer ones.
     #[must_use]
-    pub(super) fn due(&mut self, cx: &Context, pace: Pace) -> Vec<MemberId> {
-        self.looked = cx.now;
+    pub(super) fn poll_due(&mut self, cx: &Context, limit: BallotLimit) -> Vec<MemberId> {
+        self.polled_at = cx.now;
         let mut due = Vec::new();
         let mut silent = Vec::new();
         for (dead, open) in &self.open {
@@ -146,34 +148,36 @@ impl Deaths {
                 BallotState::Waiting(until) if until > cx.now => {}
                 BallotState::Waiting(_) if open.cause.is_break() => due.push(*dead),
                 BallotState::Waiting(until) => silent.push((until, *dead)),
-                BallotState::Voting | BallotState::Carried(_) | BallotState::Proposed => {}
+                BallotState::Voting | BallotState::Passed(_) | BallotState::Proposed => {}
             }
         }
         if silent.is_empty() {
             return due;
         }
         silent.sort_unstable();
-        let asked = self.open.values().filter(|open| open.is_voting_on_silence()).count();
-        let allowed =
-            silent.into_iter().zip(asked..).take_while(|(_, asked)| self.openings.take(cx.now, pace, *asked));
+        let voting = self.open.values().filter(|open| open.is_voting_on_silence()).count();
+        let allowed = silent
+            .into_iter()
+            .zip(voting..)
+            .take_while(|(_, voting)| self.limiter.try_acquire(cx.now, limit, *voting));
         due.extend(allowed.map(|((_, dead), _)| dead));
         due
     }
 
     /// Cancels the queued, unreported ballots about members that have reappeared. After all members were absent, these
     /// ballots would otherwise use up the ballot limit and delay real deaths.
-    pub(super) fn withdraw(&mut self, cx: &mut Context, is_missed: impl Fn(MemberId, Cause) -> bool) {
+    pub(super) fn withdraw(&mut self, cx: &mut Context, is_absent: impl Fn(MemberId, Cause) -> bool) {
         let before = self.open.len();
         self.open.retain(|dead, open| {
             let is_reported = !open.requests.is_empty();
-            is_reported || !matches!(open.state, BallotState::Waiting(_)) || is_missed(*dead, open.cause)
+            is_reported || !matches!(open.state, BallotState::Waiting(_)) || is_absent(*dead, open.cause)
         });
         (self.open.len()..before).for_each(|_| cx.count("ballots_withdrawn"));
     }
 
     /// Starts the first or next round of a queued ballot, and returns its proposal.
     #[must_use]
-    pub(super) fn hold(
+    pub(super) fn start_round(
         &mut self,
         cx: &mut Context,
         numbers: &mut BallotNumbers,
@@ -188,9 +192,9 @@ impl Deaths {
         open.id = id;
         open.ballot = ballot;
         open.state = BallotState::Voting;
-        open.asked = cx.now;
+        open.started_at = cx.now;
         open.broke_since = false;
-        if std::mem::replace(&mut open.was_held, true) {
+        if std::mem::replace(&mut open.has_started, true) {
             cx.count("ballots_held_again");
         }
         self.proposal(registry, dead)
@@ -199,7 +203,7 @@ impl Deaths {
     /// Returns the proposals on which `seed` has not voted yet.
     pub(super) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
         let is_awaited =
-            |open: &DeathBallot| open.state == BallotState::Voting && open.ballot.is_owed_by(seed);
+            |open: &DeathBallot| open.state == BallotState::Voting && open.ballot.awaits_vote_from(seed);
         let awaited = self.open.iter().filter(|(_, open)| is_awaited(open));
         awaited.map(|(dead, _)| Proposal::Death(self.proposal(registry, *dead))).collect()
     }
@@ -212,11 +216,17 @@ impl Deaths {
 
     /// Counts a vote that may have been queued here for `waited`. That time adds to the age of its evidence, because
     /// the member may have recovered since.
-    pub(super) fn count(&mut self, cx: &mut Context, dead: MemberId, reply: VoteReply, waited: Duration) {
+    pub(super) fn count_vote(
+        &mut self,
+        cx: &mut Context,
+        dead: MemberId,
+        reply: VoteReply,
+        waited: Duration,
+    ) {
         assert_eq!(reply.vote.subject, Subject::Death(dead), "vote about another member");
         let open = self.open.get_mut(&dead).filter(|open| open.id == reply.vote.ballot);
         // A vote for an earlier round or a closed ballot is merely late.
-        if !open.is_some_and(|open| open.count(cx, reply, waited)) {
+        if !open.is_some_and(|open| open.count_vote(cx, reply, waited)) {
             cx.count("votes_out_of_place");
         }
     }
@@ -224,34 +234,42 @@ impl Deaths {
     /// Updates the ballots in which the seeds are voting. Marks those that passed, schedules retries for the undecided
     /// ones, and returns the rejected ones. The caller closes those.
     #[must_use]
-    pub(super) fn lost(&mut self, cx: &mut Context, registry: &Registry) -> Vec<(MemberId, Refusal)> {
-        let mut lost = Vec::new();
+    pub(super) fn poll_verdicts(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+    ) -> Vec<(MemberId, Rejection)> {
+        let mut rejected = Vec::new();
         for (dead, open) in &mut self.open {
             if open.state != BallotState::Voting {
                 continue;
             }
             match open.ballot.verdict(cx.now) {
                 Verdict::Pending => {}
-                Verdict::Carried => {
-                    open.state = BallotState::Carried(cx.now);
-                    open.stages.carried = cx.wall(cx.now);
+                Verdict::Passed => {
+                    open.state = BallotState::Passed(cx.now);
+                    open.stages.carried = cx.wall_time(cx.now);
                 }
                 // The connection broke during the probes, so the member may have died since. Retry immediately.
-                Verdict::Lost(_) if open.broke_since => open.state = BallotState::Waiting(cx.now),
-                Verdict::Lost(refusal) => {
-                    if refusal.why == Why::Alive {
-                        self.acquitted.retain(|_, at| cx.now.since(*at) <= PROBE_SERVES_FOR.get());
-                        self.acquitted.insert(*dead, cx.now);
+                Verdict::Rejected(_) if open.broke_since => open.state = BallotState::Waiting(cx.now),
+                Verdict::Rejected(rejection) => {
+                    if rejection.reason == RejectReason::Alive {
+                        self.found_alive.retain(|_, at| cx.now.since(*at) <= PROBE_REUSE_TIME.get());
+                        self.found_alive.insert(*dead, cx.now);
                     }
-                    lost.push((*dead, refusal));
+                    rejected.push((*dead, rejection));
                 }
-                Verdict::Undecided(why) => {
+                Verdict::Undecided(reason) => {
                     cx.count("ballots_undecided");
                     // Log only the first undecided round.
-                    if open.pause.is_fresh() {
-                        cx.log(Line::new("DEAD_UNDECIDED").with("dead", dead.address).show("reason", why));
+                    if open.backoff.is_fresh() {
+                        cx.log(
+                            EventLine::new("DEAD_UNDECIDED")
+                                .with("dead", dead.address)
+                                .show("reason", reason),
+                        );
                     }
-                    open.put_off(cx);
+                    open.schedule_retry(cx);
                     if open.ballot.waits_for_lease()
                         && let BallotState::Waiting(until) = &mut open.state
                     {
@@ -260,23 +278,23 @@ impl Deaths {
                 }
             }
         }
-        lost
+        rejected
     }
 
     /// Schedules a retry if the failed entry came from the current round. An immediate retry would reuse the same
     /// findings and fail again.
-    pub(super) fn entry_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
-        let is_its = |open: &&mut DeathBallot| open.id == ballot && open.state == BallotState::Proposed;
-        if let Some(open) = self.open.get_mut(&dead).filter(is_its) {
-            open.put_off(cx);
+    pub(super) fn handle_entry_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
+        let is_current = |open: &&mut DeathBallot| open.id == ballot && open.state == BallotState::Proposed;
+        if let Some(open) = self.open.get_mut(&dead).filter(is_current) {
+            open.schedule_retry(cx);
         }
     }
 
     /// Returns whether the seeds have just found `dead` alive and no connection broke, so that no new ballot is needed.
     /// Also drops expired results.
-    pub(super) fn is_acquitted(&mut self, now: Instant, dead: MemberId, cause: Cause) -> bool {
-        self.acquitted.retain(|_, at| now.since(*at) <= PROBE_SERVES_FOR.get());
-        !cause.is_break() && self.acquitted.contains_key(&dead)
+    pub(super) fn check_found_alive(&mut self, now: Instant, dead: MemberId, cause: Cause) -> bool {
+        self.found_alive.retain(|_, at| now.since(*at) <= PROBE_REUSE_TIME.get());
+        !cause.is_break() && self.found_alive.contains_key(&dead)
     }
 
     /// Proposes the ballots that have passed. Schedules a retry for those whose evidence has become too old.
@@ -285,10 +303,10 @@ impl Deaths {
     /// therefore waits while another ballot is voting, or while a hint about a member without a ballot is being probed.
     /// A single death does not wait, because its own hint ended with its probe. `death_ballot` bounds the wait, and
     /// `DEATHS_WAIT` bounds the additional wait in a large cluster.
-    pub(super) fn propose_carried(
+    pub(super) fn propose_passed(
         &mut self,
         cx: &mut Context,
-        on_their_way: &mut OnTheirWay,
+        pending_removals: &mut PendingRemovals,
         (members, hinted): (usize, &BTreeSet<ProbeTarget>),
     ) {
         let Some(until) = self.open.values().filter_map(DeathBallot::gathers_until).min() else {
@@ -306,27 +324,27 @@ impl Deaths {
             return;
         }
         // The member may have recovered since its evidence was collected.
-        let age_max = cx.config.patience.scale(EVIDENCE_AGE_MAX.get());
+        let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get());
         let now = cx.now;
         let is_stale =
-            |open: &DeathBallot| open.ballot.evidence_from().is_none_or(|from| now.since(from) > age_max);
+            |open: &DeathBallot| open.ballot.oldest_evidence().is_none_or(|from| now.since(from) > age_max);
         for open in self.open.values_mut().filter(|open| open.gathers_until().is_some() && is_stale(open)) {
-            open.put_off(cx);
+            open.schedule_retry(cx);
         }
         // Cap the pause, so that the evidence does not expire during it.
-        let (each, most) = DEATHS_WAIT.get();
-        let is_carried = |open: &DeathBallot| open.gathers_until().is_some();
-        if !self.open.values().any(is_carried)
-            || !self.entries.take(cx.now, (each, most.min(age_max / 4)), members)
+        let (each, max) = DEATHS_WAIT.get();
+        let has_passed = |open: &DeathBallot| open.gathers_until().is_some();
+        if !self.open.values().any(has_passed)
+            || !self.entries.try_send(cx.now, (each, max.min(age_max / 4)), members)
         {
             return;
         }
         let mut records = Vec::new();
-        for (dead, open) in self.open.iter_mut().filter(|(_, open)| is_carried(open)) {
+        for (dead, open) in self.open.iter_mut().filter(|(_, open)| has_passed(open)) {
             open.state = BallotState::Proposed;
-            open.stages.proposed = cx.wall(cx.now);
-            open.ballot.assert_carried();
-            on_their_way.sets_out(*dead, open.id);
+            open.stages.proposed = cx.wall_time(cx.now);
+            open.ballot.assert_passed();
+            pending_removals.insert(*dead, open.id);
             records.push(open.record(cx, *dead));
         }
         // A larger entry would not fit in a frame.
@@ -336,13 +354,13 @@ impl Deaths {
     }
 
     /// Closes the ballot about `dead`. Returns `None` if there is none.
-    pub(super) fn close(&mut self, dead: MemberId) -> Option<Closed> {
+    pub(super) fn close(&mut self, dead: MemberId) -> Option<ClosedBallot> {
         let DeathBallot { requests, reporter, .. } = self.open.remove(&dead)?;
-        Some(Closed { requests: requests.into_keys().collect(), was_reported: reporter.is_some() })
+        Some(ClosedBallot { requests: requests.into_keys().collect(), was_reported: reporter.is_some() })
     }
 
     /// Returns whether `ballot` is the current round of the ballot about `dead`.
-    pub(super) fn holds(&self, dead: MemberId, ballot: BallotId) -> bool {
+    pub(super) fn is_current_round(&self, dead: MemberId, ballot: BallotId) -> bool {
         self.open.get(&dead).is_some_and(|open| open.id == ballot)
     }
 
@@ -352,7 +370,7 @@ impl Deaths {
     }
 
     /// Returns the members with an open ballot.
-    pub(super) fn open_about(&self) -> impl Iterator<Item = MemberId> {
+    pub(super) fn suspects(&self) -> impl Iterator<Item = MemberId> {
         self.open.keys().copied()
     }
 
@@ -368,13 +386,13 @@ impl Deaths {
             open.ballot.verify();
             match open.state {
                 BallotState::Waiting(_) | BallotState::Voting => {}
-                BallotState::Carried(_) | BallotState::Proposed => open.ballot.assert_carried(),
+                BallotState::Passed(_) | BallotState::Proposed => open.ballot.assert_passed(),
             }
-            let is_record = open.reporter.is_some() || open.jurors.is_empty();
-            assert!(is_record, "ballot about {dead} has jurors but no reporter");
-            let was_asked = open.reporter.is_none() == open.requests.is_empty();
+            let has_matching_jurors = open.reporter.is_some() || open.jurors.is_empty();
+            assert!(has_matching_jurors, "ballot about {dead} has jurors but no reporter");
+            let has_matching_requests = open.reporter.is_none() == open.requests.is_empty();
             assert!(
-                was_asked,
+                has_matching_requests,
                 "{dead} has reporter {:?} but {} requests",
                 open.reporter,
                 open.requests.len()
@@ -385,12 +403,14 @@ impl Deaths {
     /// Returns the earliest time at which a ballot starts, times out or stops waiting for other deaths.
     pub(super) fn deadline(&self) -> Instant {
         let of = |open: &DeathBallot| match open.state {
-            BallotState::Waiting(until) if until > self.looked => Some(until),
+            BallotState::Waiting(until) if until > self.polled_at => Some(until),
             // The ballot is due but limited. It waits for the next window or for open ballots, which have their own
             // deadlines.
-            BallotState::Waiting(_) => Some(self.openings.until()).filter(|until| *until > self.looked),
+            BallotState::Waiting(_) => {
+                Some(self.limiter.window_end()).filter(|until| *until > self.polled_at)
+            }
             BallotState::Voting => Some(open.ballot.ends()),
-            BallotState::Carried(_) => open.gathers_until().map(|at| at.max(self.entries.next())),
+            BallotState::Passed(_) => open.gathers_until().map(|at| at.max(self.entries.next())),
             BallotState::Proposed => None,
         };
         self.open.values().filter_map(of).min().unwrap_or(Instant::NEVER)
@@ -398,7 +418,7 @@ impl Deaths {
 }
 
 fn new_ballot(cx: &Context, registry: &Registry) -> Ballot {
-    Ballot::new(registry.seed_sets().to_vec(), cx.now + cx.config.patience.scale(BALLOT_TIME_MAX.get()))
+    Ballot::new(registry.voter_sets().to_vec(), cx.now + cx.config.timeouts().scale(BALLOT_TIME_MAX.get()))
 }
 
 #[cfg(test)]
@@ -408,21 +428,21 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "open ballot about non-member")]
-    fn a_ballot_about_the_death_of_nobody_is_found() {
+    fn verify_detects_ballot_about_non_member() {
         let dead = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let registry = Registry::default();
         let open = DeathBallot {
             id: BallotId { term: 1, number: 1 },
-            ballot: Ballot::new(registry.seed_sets().to_vec(), Instant::NEVER),
+            ballot: Ballot::new(registry.voter_sets().to_vec(), Instant::NEVER),
             state: BallotState::Voting,
-            asked: Instant::START,
+            started_at: Instant::START,
             requests: BTreeMap::new(),
             reporter: None,
             cause: Cause::Absent,
             jurors: Vec::new(),
             stages: Stages::default(),
-            pause: Backoff::new(HELD_AGAIN_AFTER.get().0, HELD_AGAIN_AFTER.get().1),
-            was_held: true,
+            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            has_started: true,
             broke_since: false,
         };
         let mut deaths = Deaths::default();

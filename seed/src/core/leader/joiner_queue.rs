@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use coterie_common::limits::REGISTRATION_TIME_MAX;
 use coterie_common::message::Candidate;
-use coterie_common::{Address, Instant, Life};
+use coterie_common::{Address, Instant, RunId};
 
 use crate::core::request::RequestId;
 
 /// A FIFO queue of joiners, indexed by address and run ID.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JoinerQueue {
-    order: VecDeque<(Address, Life)>,
-    waiting: BTreeMap<(Address, Life), Waiting>,
+    order: VecDeque<(Address, RunId)>,
+    waiting: BTreeMap<(Address, RunId), Waiting>,
 }
 
 #[derive(Clone, Debug)]
@@ -32,17 +32,22 @@ struct Waiting {
 impl JoinerQueue {
     /// Appends a joiner that is not queued yet.
     pub(super) fn push(&mut self, now: Instant, joiner: Candidate, requests: Vec<RequestId>) {
-        let life = (joiner.address, joiner.life);
+        let key = (joiner.address, joiner.run_id);
         let waiting = Waiting { joiner, requests, until: now + REGISTRATION_TIME_MAX.get() };
-        let before = self.waiting.insert(life, waiting);
-        assert!(before.is_none(), "{} is already queued", life.0);
-        self.order.push_back(life);
+        let before = self.waiting.insert(key, waiting);
+        assert!(before.is_none(), "{} is already queued", key.0);
+        self.order.push_back(key);
     }
 
     /// Adds requests to a queued joiner, which keeps its place and gets a new timeout. Returns `false` if the joiner is
     /// not queued.
-    pub(super) fn join(&mut self, now: Instant, life: (Address, Life), requests: &[RequestId]) -> bool {
-        let Some(waiting) = self.waiting.get_mut(&life) else { return false };
+    pub(super) fn add_requests(
+        &mut self,
+        now: Instant,
+        key: (Address, RunId),
+        requests: &[RequestId],
+    ) -> bool {
+        let Some(waiting) = self.waiting.get_mut(&key) else { return false };
         join(&mut waiting.requests, requests);
         waiting.until = now + REGISTRATION_TIME_MAX.get();
         true
@@ -66,7 +71,7 @@ impl JoinerQueue {
     /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
         assert_eq!(self.order.len(), self.waiting.len(), "queue and index differ in size");
-        let lost = self.order.iter().find(|life| !self.waiting.contains_key(life));
+        let lost = self.order.iter().find(|key| !self.waiting.contains_key(key));
         assert!(lost.is_none(), "queued joiner is not indexed: {lost:?}");
     }
 }
@@ -85,7 +90,7 @@ mod tests {
 
     fn joiner(port: u16) -> Candidate {
         let address = Address::new([127, 0, 0, 1].into(), port);
-        Candidate::new(address, Life(1))
+        Candidate::new(address, RunId(1))
     }
 
     fn request(number: u64) -> RequestId {
@@ -93,13 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn who_came_first_comes_first_and_who_asks_again_keeps_its_place() {
+    fn repeated_request_keeps_queue_position() {
         let mut queue = JoinerQueue::default();
         queue.push(Instant::START, joiner(1), vec![request(1)]);
         queue.push(Instant::START, joiner(2), vec![request(2)]);
-        let first = (joiner(1).address, Life(1));
-        assert!(queue.join(Instant::START, first, &[request(3), request(1)]));
-        assert!(!queue.join(Instant::START, (joiner(3).address, Life(1)), &[request(4)]));
+        let first = (joiner(1).address, RunId(1));
+        assert!(queue.add_requests(Instant::START, first, &[request(3), request(1)]));
+        assert!(!queue.add_requests(Instant::START, (joiner(3).address, RunId(1)), &[request(4)]));
         queue.verify();
         assert_eq!(queue.pop(Instant::START), Some((joiner(1), vec![request(1), request(3)])));
         assert_eq!(queue.pop(Instant::START), Some((joiner(2), vec![request(2)])));
@@ -107,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn whose_time_is_over_is_passed_over() {
+    fn expired_joiner_is_skipped() {
         let mut queue = JoinerQueue::default();
         queue.push(Instant::START, joiner(1), vec![request(1)]);
         let later = Instant::START + REGISTRATION_TIME_MAX.get();

@@ -13,13 +13,13 @@ mod death_ballot;
 mod deaths;
 mod joiner_queue;
 mod lease_wait;
-mod on_their_way;
 mod own_requests;
+mod pending_removals;
 mod registrations;
+mod rejoins;
 mod reports;
-mod returns;
 mod seed_changes;
-mod standstill;
+mod stall;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,25 +29,25 @@ use coterie_common::message::{
     BallotId, Candidate, Cause, DeathProposal, DeathReport, OwnRequest, Revocation, SeedChange, SeedId, Vote,
     VoteReply,
 };
-use coterie_common::{Address, Finding, Instant, MemberId, ProbeTarget, Refusal, Why};
+use coterie_common::{Address, Finding, Instant, MemberId, ProbeTarget, RejectReason, Rejection};
 
-pub(crate) use deaths::{Accusation, Closed};
-pub(crate) use registrations::{Opened, Settled};
+pub(crate) use deaths::{ClosedBallot, Report};
+pub(crate) use registrations::{RegistrationOutcome, RegistrationStart};
 pub(crate) use reports::too_many_votes;
 pub(crate) use seed_changes::check as check_seed_change;
 
 use deaths::Deaths;
-use on_their_way::OnTheirWay;
 use own_requests::OwnRequests;
+use pending_removals::PendingRemovals;
 use registrations::Registrations;
-use returns::Returns;
+use rejoins::Rejoins;
 use seed_changes::SeedChanges;
-use standstill::Standstill;
+use stall::Stall;
 
 use crate::core::ballot::{BallotNumbers, Proposal};
+use crate::core::ballot_limit::BallotLimit;
 use crate::core::context::Context;
 use crate::core::entry::{Body, DeathRecord};
-use crate::core::pace::Pace;
 use crate::core::registry::Registry;
 use crate::core::request::RequestId;
 
@@ -58,22 +58,22 @@ pub(crate) struct Leader {
     numbers: BallotNumbers,
     registrations: Registrations,
     deaths: Deaths,
-    on_their_way: OnTheirWay,
-    returns: Returns,
+    pending_removals: PendingRemovals,
+    rejoins: Rejoins,
     own_requests: OwnRequests,
     seed_changes: SeedChanges,
-    standstill: Standstill,
+    stall: Stall,
 }
 
 impl Leader {
     /// Resets the state after a leader change. Ballot numbers restart only in a new term, so that no ID is reused. Open
     /// requests get no answer, because the forwarding seeds retry them.
-    pub(crate) fn begin_anew(&mut self, new_term: Option<u64>) {
-        let numbers = new_term.map_or(self.numbers, BallotNumbers::of);
+    pub(crate) fn reset(&mut self, new_term: Option<u64>) {
+        let numbers = new_term.map_or(self.numbers, BallotNumbers::for_term);
         // Removals proposed in this term may still be in the log.
-        let on_their_way = std::mem::take(&mut self.on_their_way);
-        let on_their_way = if new_term.is_none() { on_their_way } else { OnTheirWay::default() };
-        *self = Leader { numbers, on_their_way, standstill: self.standstill, ..Leader::default() };
+        let pending_removals = std::mem::take(&mut self.pending_removals);
+        let pending_removals = if new_term.is_none() { pending_removals } else { PendingRemovals::default() };
+        *self = Leader { numbers, pending_removals, stall: self.stall, ..Leader::default() };
     }
 
     // ---- ballots of both kinds ----
@@ -94,25 +94,29 @@ impl Leader {
         registry: &Registry,
         joiner: Candidate,
         requests: Vec<RequestId>,
-    ) -> Opened {
+    ) -> RegistrationStart {
         self.registrations.open(cx, &mut self.numbers, registry, joiner, requests)
     }
 
     /// Starts the next queued registration if the seeds can probe another joiner. Call it until it returns `None`.
     #[must_use]
-    pub(crate) fn next_registration(&mut self, cx: &Context, registry: &Registry) -> Option<Opened> {
+    pub(crate) fn next_registration(
+        &mut self,
+        cx: &Context,
+        registry: &Registry,
+    ) -> Option<RegistrationStart> {
         self.registrations.open_next(cx, &mut self.numbers, registry)
     }
 
     /// Counts a vote on a join, and proposes the entry if the ballot passes.
     #[must_use]
-    pub(crate) fn count_registration(
+    pub(crate) fn count_registration_vote(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         reply: VoteReply,
-    ) -> Settled {
-        self.registrations.count(cx, registry, &mut self.on_their_way, reply)
+    ) -> RegistrationOutcome {
+        self.registrations.count_vote(cx, registry, &mut self.pending_removals, reply)
     }
 
     /// Returns the next join ballot to poll, which may already be closed. Call it until it returns `None`.
@@ -122,20 +126,20 @@ impl Leader {
 
     /// Polls a join ballot, and proposes the entry if it has passed.
     #[must_use]
-    pub(crate) fn settle_registration(
+    pub(crate) fn poll_registration(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         id: BallotId,
-    ) -> Settled {
-        self.registrations.settle(cx, registry, &mut self.on_their_way, id)
+    ) -> RegistrationOutcome {
+        self.registrations.poll(cx, registry, &mut self.pending_removals, id)
     }
 
     /// Closes a join ballot that needs a retry, because its subject changed or its entry failed. Returns
-    /// `Settled::Open` if the ballot belongs to another leader or term.
+    /// `RegistrationOutcome::Open` if the ballot belongs to another leader or term.
     #[must_use]
-    pub(crate) fn registration_outdated(&mut self, cx: &mut Context, id: BallotId) -> Settled {
-        self.registrations.outdated(cx, id)
+    pub(crate) fn retry_registration(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
+        self.registrations.take_for_retry(cx, id)
     }
 
     /// Closes a join ballot whose entry was applied, and returns the requests to answer. Every seed calls this, and
@@ -153,8 +157,8 @@ impl Leader {
         registry: &Registry,
         report: &DeathReport,
         reporter: MemberId,
-        ended_lately: impl Fn(MemberId) -> bool,
-    ) -> Result<MemberId, Refusal> {
+        ended_recently: impl Fn(MemberId) -> bool,
+    ) -> Result<MemberId, Rejection> {
         // A repeated report joins its open ballot, even if its jurors have been removed since.
         let is_valid = registry.member(reporter).is_some()
             && reporter.address != report.dead.address
@@ -162,8 +166,12 @@ impl Leader {
         if is_valid && self.deaths.is_open(report.dead) {
             return Ok(report.dead);
         }
-        let dead = reports::check(registry, report, reporter, self.deaths.len(), ended_lately)?;
-        if self.deaths.is_acquitted(now, dead, report.cause) { Err(Why::Alive.into()) } else { Ok(dead) }
+        let dead = reports::check(registry, report, reporter, self.deaths.len(), ended_recently)?;
+        if self.deaths.check_found_alive(now, dead, report.cause) {
+            Err(RejectReason::Alive.into())
+        } else {
+            Ok(dead)
+        }
     }
 
     /// Opens a ballot about `dead`, or adds the report to the open one. Returns the proposal if the seeds should vote
@@ -174,53 +182,57 @@ impl Leader {
         cx: &mut Context,
         registry: &Registry,
         (dead, cause): (MemberId, Cause),
-        pace: Pace,
-        accusation: Option<Accusation>,
+        limit: BallotLimit,
+        report: Option<Report>,
     ) -> Option<DeathProposal> {
-        self.deaths.open(cx, &mut self.numbers, registry, (dead, cause, accusation), pace)
+        self.deaths.open(cx, &mut self.numbers, registry, (dead, cause, report), limit)
     }
 
     /// Cancels the queued, unreported ballots about members that have reappeared.
     pub(crate) fn withdraw_absences(
         &mut self,
         cx: &mut Context,
-        is_missed: impl Fn(MemberId, Cause) -> bool,
+        is_absent: impl Fn(MemberId, Cause) -> bool,
     ) {
-        self.deaths.withdraw(cx, is_missed);
+        self.deaths.withdraw(cx, is_absent);
     }
 
     /// Returns the members whose queued ballots the caller should start now.
     #[must_use]
-    pub(crate) fn deaths_due(&mut self, cx: &Context, pace: Pace) -> Vec<MemberId> {
-        self.deaths.due(cx, pace)
+    pub(crate) fn poll_due_deaths(&mut self, cx: &Context, limit: BallotLimit) -> Vec<MemberId> {
+        self.deaths.poll_due(cx, limit)
     }
 
     /// Starts a round of the ballot about `dead`, and returns its proposal.
     #[must_use]
-    pub(crate) fn hold_death(
+    pub(crate) fn start_death_round(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         dead: MemberId,
     ) -> DeathProposal {
-        self.deaths.hold(cx, &mut self.numbers, registry, dead)
+        self.deaths.start_round(cx, &mut self.numbers, registry, dead)
     }
 
     /// Records that this seed stalled for `time`, so the votes that it reads next may be that much older.
-    pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
-        self.standstill.ends(now, time);
+    pub(crate) fn handle_stall(&mut self, now: Instant, time: Duration) {
+        self.stall.record(now, time);
     }
 
     /// Counts a vote on a death. The ballot is polled at the end of the step.
-    pub(crate) fn count_death(&mut self, cx: &mut Context, dead: MemberId, reply: VoteReply) {
-        let waited = self.standstill.waited(cx.now);
-        self.deaths.count(cx, dead, reply, waited);
+    pub(crate) fn count_death_vote(&mut self, cx: &mut Context, dead: MemberId, reply: VoteReply) {
+        let waited = self.stall.queue_delay(cx.now);
+        self.deaths.count_vote(cx, dead, reply, waited);
     }
 
     /// Updates the death ballots and returns the rejected ones, which the caller closes and answers.
     #[must_use]
-    pub(crate) fn lost_deaths(&mut self, cx: &mut Context, registry: &Registry) -> Vec<(MemberId, Refusal)> {
-        self.deaths.lost(cx, registry)
+    pub(crate) fn poll_death_verdicts(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+    ) -> Vec<(MemberId, Rejection)> {
+        self.deaths.poll_verdicts(cx, registry)
     }
 
     /// Proposes the deaths whose ballots have passed. `hinted` holds the suspects that this seed is still probing.
@@ -230,38 +242,40 @@ impl Leader {
         members: usize,
         hinted: &BTreeSet<ProbeTarget>,
     ) {
-        self.deaths.propose_carried(cx, &mut self.on_their_way, (members, hinted));
+        self.deaths.propose_passed(cx, &mut self.pending_removals, (members, hinted));
     }
 
     /// Returns whether a vote that some seed has cast may still remove `member`, by its death or by a join at its
     /// address. Also true while such a ballot waits for a retry, or the member could renew its lease forever.
     pub(crate) fn is_removal_pending(&self, member: MemberId) -> bool {
-        self.on_their_way.has(member) || self.deaths.is_open(member) || self.registrations.replaces(member)
+        self.pending_removals.contains(member)
+            || self.deaths.is_open(member)
+            || self.registrations.replaces(member)
     }
 
     /// Returns whether the revocation of `member` by `seed` was proposed in this term and may still be applied.
     pub(crate) fn is_revocation_pending(&self, seed: SeedId, member: MemberId) -> bool {
-        self.on_their_way.has_revocation(seed, member)
+        self.pending_removals.has_revocation(seed, member)
     }
 
     /// Records that an entry was applied, whatever its outcome, or will never be in the log.
-    pub(crate) fn entry_resolved(&mut self, body: &Body) {
-        self.on_their_way.resolve(body);
+    pub(crate) fn handle_entry_resolved(&mut self, body: &Body) {
+        self.pending_removals.resolve(body);
     }
 
     /// Schedules a retry of `ballot`, whose entry about `dead` failed.
-    pub(crate) fn death_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
-        self.deaths.entry_failed(cx, dead, ballot);
+    pub(crate) fn handle_death_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
+        self.deaths.handle_entry_failed(cx, dead, ballot);
     }
 
     /// Closes the ballot about `dead`. Returns `None` if there is none.
-    pub(crate) fn close_death(&mut self, dead: MemberId) -> Option<Closed> {
+    pub(crate) fn close_death(&mut self, dead: MemberId) -> Option<ClosedBallot> {
         self.deaths.close(dead)
     }
 
     /// Returns whether `ballot` is the current round of the ballot about `dead`.
-    pub(crate) fn holds_death(&self, dead: MemberId, ballot: BallotId) -> bool {
-        self.deaths.holds(dead, ballot)
+    pub(crate) fn is_current_death_round(&self, dead: MemberId, ballot: BallotId) -> bool {
+        self.deaths.is_current_round(dead, ballot)
     }
 
     /// Returns whether a ballot about `dead` is open.
@@ -270,28 +284,28 @@ impl Leader {
     }
 
     /// Records committed deaths. Members that were removed for silence alone may rejoin soon.
-    pub(crate) fn removed<'a>(&mut self, now: Instant, records: impl Iterator<Item = &'a DeathRecord>) {
+    pub(crate) fn record_deaths<'a>(&mut self, now: Instant, records: impl Iterator<Item = &'a DeathRecord>) {
         let is_silent = |vote: &Vote| vote.finding == Finding::Silent;
         let is_silence =
             |record: &&DeathRecord| !record.cause.is_break() && record.votes.iter().all(is_silent);
-        self.returns.removed(now, records.filter(is_silence).map(|record| record.dead.address));
+        self.rejoins.removed(now, records.filter(is_silence).map(|record| record.dead.address));
     }
 
     /// Records a committed join at `address`.
-    pub(crate) fn admitted(&mut self, cx: &mut Context, address: Address, members: usize) {
-        if self.returns.joined(cx.now, address, members) {
+    pub(crate) fn record_join(&mut self, cx: &mut Context, address: Address, members: usize) {
+        if self.rejoins.record_join(cx.now, address, members) {
             cx.count("members_back_after_silence");
         }
     }
 
     /// Returns whether enough removed members have rejoined to rate-limit the ballots about silence.
-    pub(crate) fn are_many_back(&self, now: Instant) -> bool {
-        self.returns.are_many(now)
+    pub(crate) fn has_many_rejoins(&self, now: Instant) -> bool {
+        self.rejoins.is_limited(now)
     }
 
     /// Returns the members with an open death ballot.
-    pub(crate) fn doubted(&self) -> impl Iterator<Item = MemberId> {
-        self.deaths.open_about()
+    pub(crate) fn suspected(&self) -> impl Iterator<Item = MemberId> {
+        self.deaths.suspects()
     }
 
     /// Returns the number of open death ballots.
@@ -302,13 +316,13 @@ impl Leader {
     // ---- members' own requests ----
 
     /// Proposes a member's leave or tag change. The caller has checked that it is a member.
-    pub(crate) fn grant(&mut self, cx: &mut Context, wish: OwnRequest, request: RequestId) {
-        self.own_requests.open(cx, wish, request);
+    pub(crate) fn open_own_request(&mut self, cx: &mut Context, own_request: OwnRequest, request: RequestId) {
+        self.own_requests.open(cx, own_request, request);
     }
 
     /// Closes a leave or tag change that was applied or has failed, and returns the requests that wait for it here.
-    pub(crate) fn close_own_request(&mut self, wish: &OwnRequest) -> Vec<RequestId> {
-        self.own_requests.close(wish)
+    pub(crate) fn close_own_request(&mut self, own_request: &OwnRequest) -> Vec<RequestId> {
+        self.own_requests.close(own_request)
     }
 
     // ---- the seeds ----
@@ -322,13 +336,13 @@ impl Leader {
         is_available: impl Fn(SeedId) -> bool,
         change: (SeedChange, Option<SeedId>),
         request: RequestId,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         self.seed_changes.open(cx, registry, is_available, change, request)
     }
 
     /// Proposes one seed's revocation of a member or token.
     pub(crate) fn revoke(&mut self, cx: &mut Context, revocation: Revocation, request: RequestId) {
-        self.on_their_way.insert_revocation(&revocation);
+        self.pending_removals.insert_revocation(&revocation);
         self.seed_changes.revoke(cx, revocation, request);
     }
 
@@ -338,32 +352,32 @@ impl Leader {
     }
 
     /// Proposes a failed seed change or revocation again. The registry validates it when it is applied.
-    pub(crate) fn seed_change_failed(&mut self, cx: &mut Context, body: Body) {
+    pub(crate) fn handle_seed_change_failed(&mut self, cx: &mut Context, body: Body) {
         if let Body::Revoke(revocation) = &body {
-            self.on_their_way.insert_revocation(revocation);
+            self.pending_removals.insert_revocation(revocation);
         }
-        self.seed_changes.failed(cx, body);
+        self.seed_changes.handle_entry_failed(cx, body);
     }
 
     /// Starts a Raft voter change if the voters differ from those that the registry calls for. Every upkeep calls this,
     /// so it also completes a change that an earlier leader began.
-    pub(crate) fn settle_voters(
+    pub(crate) fn poll_voters(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         is_available: impl Fn(SeedId) -> bool,
     ) {
-        self.seed_changes.settle(cx, registry, is_available);
+        self.seed_changes.poll_voters(cx, registry, is_available);
     }
 
     /// Handles a committed change of the voter sets.
-    pub(crate) fn voters_are(&mut self, sets: &[BTreeSet<SeedId>]) {
-        self.seed_changes.voters_are(sets);
+    pub(crate) fn handle_voters_changed(&mut self, sets: &[BTreeSet<SeedId>]) {
+        self.seed_changes.handle_voters_changed(sets);
     }
 
     /// Handles a failed voter change.
-    pub(crate) fn voters_unchanged(&mut self, cx: &mut Context) {
-        self.seed_changes.voters_unchanged(cx);
+    pub(crate) fn handle_voters_unchanged(&mut self, cx: &mut Context) {
+        self.seed_changes.handle_voters_unchanged(cx);
     }
 
     /// Returns the earliest ballot deadline. Members' own requests and seed changes have none.

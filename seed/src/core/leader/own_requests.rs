@@ -18,22 +18,22 @@ pub(super) struct OwnRequests(BTreeMap<OwnRequest, Vec<RequestId>>);
 impl OwnRequests {
     /// Proposes a member's request unless it is already proposed. Duplicates share one entry, because otherwise every
     /// failure would double the number of proposals.
-    pub(super) fn open(&mut self, cx: &mut Context, wish: OwnRequest, request: RequestId) {
-        let requests = self.0.entry(wish.clone()).or_default();
+    pub(super) fn open(&mut self, cx: &mut Context, own_request: OwnRequest, request: RequestId) {
+        let requests = self.0.entry(own_request.clone()).or_default();
         let is_first = requests.is_empty();
         // A resent request keeps its ID and is answered once.
         if !requests.contains(&request) {
             requests.push(request);
         }
         if is_first {
-            cx.propose(Body::Own(wish));
+            cx.propose(Body::Own(own_request));
         }
     }
 
     /// Closes a request that was applied or has failed, and returns the IDs that wait for it here. After a failure, the
     /// caller reopens it for each of them if the member still exists.
-    pub(super) fn close(&mut self, wish: &OwnRequest) -> Vec<RequestId> {
-        self.0.remove(wish).unwrap_or_default()
+    pub(super) fn close(&mut self, own_request: &OwnRequest) -> Vec<RequestId> {
+        self.0.remove(own_request).unwrap_or_default()
     }
 
     /// Returns the number of proposed requests.
@@ -43,7 +43,7 @@ impl OwnRequests {
 
     /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
-        let unasked = self.0.iter().find(|(_, requests)| requests.is_empty());
-        assert!(unasked.is_none(), "member request without a request ID: {unasked:?}");
+        let orphan = self.0.iter().find(|(_, requests)| requests.is_empty());
+        assert!(orphan.is_none(), "member request without a request ID: {orphan:?}");
     }
 }

@@ -22,11 +22,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX, JOINERS_PROBED_MAX};
 use coterie_common::message::{Answer, BallotId, Candidate, RegisterProposal, SeedId, Subject, VoteReply};
-use coterie_common::{Address, Incarnation, Instant, Life, MemberId, Refusal, Why, tag_bytes};
+use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
 
 use super::joiner_queue::{JoinerQueue, join};
 use super::lease_wait;
-use super::on_their_way::OnTheirWay;
+use super::pending_removals::PendingRemovals;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
 use crate::core::context::Context;
 use crate::core::entry::Body;
@@ -38,15 +38,15 @@ use crate::core::request::RequestId;
 pub(super) struct Registrations {
     open: BTreeMap<BallotId, RegistrationBallot>,
     /// The number of ballots in `Stage::Voting`. The seeds are probing those joiners.
-    asked: usize,
+    voting: usize,
     queue: JoinerQueue,
     /// The open ballot of each joiner.
-    by_life: BTreeMap<(Address, Life), BallotId>,
+    by_joiner: BTreeMap<(Address, RunId), BallotId>,
     /// The timeout of each ballot. All ballots last equally long, so the queue is sorted. A closed ballot stays until
     /// it reaches the front, because that is cheaper than searching for it.
     expiry: VecDeque<(Instant, BallotId)>,
     /// The ballots that wait for a lease to end, by the time at which each is repeated.
-    repeats: BTreeSet<(Instant, BallotId)>,
+    retries: BTreeSet<(Instant, BallotId)>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,7 +81,7 @@ impl RegistrationBallot {
 
 /// The immediate result of a registration request.
 #[derive(Debug)]
-pub(crate) enum Opened {
+pub(crate) enum RegistrationStart {
     /// The joiner has an open ballot or is queued, and the requests wait for its result.
     Waits,
     /// No ballot is needed. The caller sends this answer to these requests.
@@ -92,11 +92,11 @@ pub(crate) enum Opened {
 
 /// The result of polling a join ballot.
 #[derive(Debug)]
-pub(crate) enum Settled {
+pub(crate) enum RegistrationOutcome {
     /// The caller has nothing to do: the ballot is pending, proposed or unknown.
     Open,
     /// The join was rejected. The caller answers these requests.
-    Lost(Vec<RequestId>, Refusal),
+    Rejected(Vec<RequestId>, Rejection),
     /// The ballot is out of date. The caller registers the joiner again.
     Outdated(Candidate, Vec<RequestId>),
 }
@@ -111,31 +111,40 @@ impl Registrations {
         registry: &Registry,
         joiner: Candidate,
         requests: Vec<RequestId>,
-    ) -> Opened {
-        let life = (joiner.address, joiner.life);
-        if let Some(ballot) = self.by_life.get(&life).and_then(|id| self.open.get_mut(id)) {
+    ) -> RegistrationStart {
+        let key = (joiner.address, joiner.run_id);
+        if let Some(ballot) = self.by_joiner.get(&key).and_then(|id| self.open.get_mut(id)) {
             join(&mut ballot.requests, &requests);
-            return Opened::Waits;
+            return RegistrationStart::Waits;
         }
-        if let Some(answer) = known(registry, &joiner) {
-            return Opened::Answered(requests, answer);
+        if let Some(answer) = answer_if_member(registry, &joiner) {
+            return RegistrationStart::Answered(requests, answer);
         }
-        if self.queue.join(cx.now, life, &requests) {
-            return Opened::Waits;
+        if self.queue.add_requests(cx.now, key, &requests) {
+            return RegistrationStart::Waits;
         }
-        if let Err(refusal) = self.check_tags(registry, &joiner) {
-            return Opened::Answered(requests, Answer::Refused(refusal));
+        if let Err(rejection) = self.check_tags(registry, &joiner) {
+            return RegistrationStart::Answered(requests, Answer::Rejected(rejection));
         }
         // Checked after membership, so that an existing member gets its answer even under overload.
         if self.len() >= BALLOTS_MAX.get() {
             let detail = format!("too many registrations in progress (limit {BALLOTS_MAX}); retry later");
-            return Opened::Answered(requests, Answer::Refused(Refusal::new(Why::Limit, detail)));
+            return RegistrationStart::Answered(
+                requests,
+                Answer::Rejected(Rejection::new(RejectReason::Limit, detail)),
+            );
         }
-        if self.has_room() && self.queue.len() == 0 {
-            return Opened::Proposed(self.hold(cx, numbers.next(), registry, joiner, requests));
+        if self.has_capacity() && self.queue.len() == 0 {
+            return RegistrationStart::Proposed(self.start_ballot(
+                cx,
+                numbers.next(),
+                registry,
+                joiner,
+                requests,
+            ));
         }
         self.queue.push(cx.now, joiner, requests);
-        Opened::Waits
+        RegistrationStart::Waits
     }
 
     /// Starts the next queued registration if the seeds can probe another joiner. The joiner may be a member by now.
@@ -145,18 +154,20 @@ impl Registrations {
         cx: &Context,
         numbers: &mut BallotNumbers,
         registry: &Registry,
-    ) -> Option<Opened> {
-        let (joiner, requests) = if self.has_room() { self.queue.pop(cx.now)? } else { return None };
-        let refused = || self.check_tags(registry, &joiner).err().map(Answer::Refused);
-        Some(match known(registry, &joiner).or_else(refused) {
-            Some(answer) => Opened::Answered(requests, answer),
-            None => Opened::Proposed(self.hold(cx, numbers.next(), registry, joiner, requests)),
+    ) -> Option<RegistrationStart> {
+        let (joiner, requests) = if self.has_capacity() { self.queue.pop(cx.now)? } else { return None };
+        let rejected = || self.check_tags(registry, &joiner).err().map(Answer::Rejected);
+        Some(match answer_if_member(registry, &joiner).or_else(rejected) {
+            Some(answer) => RegistrationStart::Answered(requests, answer),
+            None => {
+                RegistrationStart::Proposed(self.start_ballot(cx, numbers.next(), registry, joiner, requests))
+            }
         })
     }
 
     /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
     /// members.
-    fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Refusal> {
+    fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Rejection> {
         let asked: usize = self.open.values().map(|open| tag_bytes(&open.joiner.tags)).sum();
         if asked == 0 || joiner.tags.is_empty() {
             Ok(())
@@ -166,12 +177,12 @@ impl Registrations {
     }
 
     /// Returns whether the seeds can probe another joiner.
-    fn has_room(&self) -> bool {
-        self.asked < JOINERS_PROBED_MAX.get()
+    fn has_capacity(&self) -> bool {
+        self.voting < JOINERS_PROBED_MAX.get()
     }
 
     /// Opens a ballot among the current voter sets, and returns its proposal.
-    fn hold(
+    fn start_ballot(
         &mut self,
         cx: &Context,
         id: BallotId,
@@ -180,100 +191,107 @@ impl Registrations {
         requests: Vec<RequestId>,
     ) -> RegisterProposal {
         let replaces = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
-        let ends = cx.now + cx.config.patience.scale(BALLOT_TIME_MAX.get());
-        let ballot = Ballot::new(registry.seed_sets().to_vec(), ends);
-        self.by_life.insert((joiner.address, joiner.life), id);
+        let ends = cx.now + cx.config.timeouts().scale(BALLOT_TIME_MAX.get());
+        let ballot = Ballot::new(registry.voter_sets().to_vec(), ends);
+        self.by_joiner.insert((joiner.address, joiner.run_id), id);
         let open = RegistrationBallot { joiner, replaces, ballot, requests, stage: Stage::Voting };
         let proposal = open.proposal(registry, id);
         self.open.insert(id, open);
-        self.asked += 1;
+        self.voting += 1;
         self.expiry.push_back((ends, id));
         proposal
     }
 
     /// Returns the proposals on which `seed` has not voted yet.
     pub(super) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
-        let awaited =
-            self.open.iter().filter(|(_, open)| open.stage == Stage::Voting && open.ballot.is_owed_by(seed));
+        let awaited = self
+            .open
+            .iter()
+            .filter(|(_, open)| open.stage == Stage::Voting && open.ballot.awaits_vote_from(seed));
         awaited.map(|(id, open)| Proposal::Registration(open.proposal(registry, *id))).collect()
     }
 
     /// Counts a vote if its ballot and subject match, then polls the ballot.
     #[must_use]
-    pub(super) fn count(
+    pub(super) fn count_vote(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
-        on_their_way: &mut OnTheirWay,
+        pending_removals: &mut PendingRemovals,
         reply: VoteReply,
-    ) -> Settled {
+    ) -> RegistrationOutcome {
         let id = reply.vote.ballot;
         // A majority may have decided the ballot before this vote arrived.
-        let Some(open) = self.open.get_mut(&id) else { return Settled::Open };
+        let Some(open) = self.open.get_mut(&id) else { return RegistrationOutcome::Open };
         let expected = Subject::admission(&open.joiner, open.replaces);
         if reply.vote.subject != expected || !open.ballot.vote(cx.now, reply) {
             cx.count("votes_out_of_place");
-            return Settled::Open;
+            return RegistrationOutcome::Open;
         }
-        self.settle(cx, registry, on_their_way, id)
+        self.poll(cx, registry, pending_removals, id)
     }
 
     /// Polls a ballot, and proposes its entry if it has passed.
     #[must_use]
-    pub(super) fn settle(
+    pub(super) fn poll(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
-        on_their_way: &mut OnTheirWay,
+        pending_removals: &mut PendingRemovals,
         id: BallotId,
-    ) -> Settled {
+    ) -> RegistrationOutcome {
         let Some(open) = self.open.get_mut(&id) else {
             // The ballot was closed before its timeout.
-            return Settled::Open;
+            return RegistrationOutcome::Open;
         };
         match open.stage {
             Stage::Voting => {}
-            Stage::WaitsForLease(until) if cx.now >= until => return self.outdated(cx, id),
-            Stage::WaitsForLease(_) | Stage::Proposed => return Settled::Open,
+            Stage::WaitsForLease(until) if cx.now >= until => return self.take_for_retry(cx, id),
+            Stage::WaitsForLease(_) | Stage::Proposed => return RegistrationOutcome::Open,
         }
         match open.ballot.verdict(cx.now) {
-            Verdict::Pending => Settled::Open,
-            Verdict::Carried => {
+            Verdict::Pending => RegistrationOutcome::Open,
+            Verdict::Passed => {
                 open.stage = Stage::Proposed;
-                self.asked -= 1;
+                self.voting -= 1;
                 let candidate = open.joiner.clone();
                 let replaces = open.replaces;
                 let votes = open.ballot.votes();
                 if replaces != Incarnation::NONE {
-                    on_their_way.sets_out(MemberId { address: candidate.address, incarnation: replaces }, id);
+                    pending_removals
+                        .insert(MemberId { address: candidate.address, incarnation: replaces }, id);
                 }
                 cx.propose(Body::Join { ballot: id, candidate, replaces, votes });
-                Settled::Open
+                RegistrationOutcome::Open
             }
             Verdict::Undecided(_) if open.ballot.waits_for_lease() => {
                 let until = cx.now + lease_wait::pause(cx, registry);
                 open.stage = Stage::WaitsForLease(until);
-                self.asked -= 1;
-                self.repeats.insert((until, id));
-                Settled::Open
+                self.voting -= 1;
+                self.retries.insert((until, id));
+                RegistrationOutcome::Open
             }
             // The member at the address changed during the ballot. The joiner cannot act on that, so retry without
             // answering.
-            Verdict::Lost(refusal) if refusal.why == Why::Superseded => self.outdated(cx, id),
+            Verdict::Rejected(rejection) if rejection.reason == RejectReason::Superseded => {
+                self.take_for_retry(cx, id)
+            }
             // An undecided ballot is answered too, because the joiner retries by itself.
-            Verdict::Lost(refusal) | Verdict::Undecided(refusal) => Settled::Lost(self.close(id), refusal),
+            Verdict::Rejected(rejection) | Verdict::Undecided(rejection) => {
+                RegistrationOutcome::Rejected(self.close(id), rejection)
+            }
         }
     }
 
     /// Closes a ballot whose subject changed or whose entry failed, and returns its joiner and requests for a retry.
     #[must_use]
-    pub(super) fn outdated(&mut self, cx: &mut Context, id: BallotId) -> Settled {
+    pub(super) fn take_for_retry(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
         match self.take(id) {
             Some(RegistrationBallot { joiner, requests, .. }) => {
                 cx.count("admissions_held_again");
-                Settled::Outdated(joiner, requests)
+                RegistrationOutcome::Outdated(joiner, requests)
             }
-            None => Settled::Open,
+            None => RegistrationOutcome::Open,
         }
     }
 
@@ -285,23 +303,23 @@ impl Registrations {
     fn take(&mut self, id: BallotId) -> Option<RegistrationBallot> {
         // An applied entry may name a ballot of another leader or term.
         let ballot = self.open.remove(&id)?;
-        let named = self.by_life.remove(&(ballot.joiner.address, ballot.joiner.life));
+        let named = self.by_joiner.remove(&(ballot.joiner.address, ballot.joiner.run_id));
         assert_eq!(named, Some(id), "the ballot about {}", ballot.joiner.address);
-        self.asked -= usize::from(ballot.stage == Stage::Voting);
+        self.voting -= usize::from(ballot.stage == Stage::Voting);
         Some(ballot)
     }
 
     /// Returns whether an open ballot is about a join that would replace `member`.
     pub(super) fn replaces(&self, member: MemberId) -> bool {
-        let at_address = self.by_life.range((member.address, Life(0))..=(member.address, Life(u64::MAX)));
+        let at_address = self.by_joiner.range((member.address, RunId(0))..=(member.address, RunId(u64::MAX)));
         at_address.filter_map(|(_, id)| self.open.get(id)).any(|open| open.replaces == member.incarnation)
     }
 
     /// Returns the next ballot that is due for a retry, has timed out or is closed. It may return a proposed ballot,
     /// for which polling does nothing.
     pub(super) fn next_due(&mut self, now: Instant) -> Option<BallotId> {
-        if self.repeats.first().is_some_and(|(at, _)| *at <= now) {
-            return self.repeats.pop_first().map(|(_, id)| id);
+        if self.retries.first().is_some_and(|(at, _)| *at <= now) {
+            return self.retries.pop_first().map(|(_, id)| id);
         }
         let (at, id) = self.expiry.front().copied()?;
         if at > now && self.open.contains_key(&id) {
@@ -319,31 +337,31 @@ impl Registrations {
     /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
         let open = self.open.len();
-        let lives = self.by_life.len();
-        assert_eq!(open, lives, "ballots and their index differ in size");
-        for (life, id) in &self.by_life {
-            let joiner = self.open.get(id).map(|open| (open.joiner.address, open.joiner.life));
-            assert_eq!(joiner, Some(*life), "ballot {id} is indexed under another joiner");
+        let indexed = self.by_joiner.len();
+        assert_eq!(open, indexed, "ballots and their index differ in size");
+        for (key, id) in &self.by_joiner {
+            let joiner = self.open.get(id).map(|open| (open.joiner.address, open.joiner.run_id));
+            assert_eq!(joiner, Some(*key), "ballot {id} is indexed under another joiner");
         }
         self.open.values().for_each(|open| open.ballot.verify());
         let asked = self.open.values().filter(|open| open.stage == Stage::Voting).count();
-        assert_eq!(asked, self.asked, "wrong count of voting ballots");
+        assert_eq!(asked, self.voting, "wrong count of voting ballots");
         self.queue.verify();
         let waiting = self.queue.len();
         assert!(
-            waiting == 0 || !self.has_room(),
+            waiting == 0 || !self.has_capacity(),
             "{waiting} joiners are queued although only {asked} ballots are voting"
         );
         self.open
             .values()
             .filter(|open| open.stage == Stage::Proposed)
-            .for_each(|open| open.ballot.assert_carried());
-        let unasked = self.open.iter().find(|(_, open)| open.requests.is_empty());
-        assert!(unasked.is_none(), "ballot without a request: {unasked:?}");
+            .for_each(|open| open.ballot.assert_passed());
+        let orphan = self.open.iter().find(|(_, open)| open.requests.is_empty());
+        assert!(orphan.is_none(), "ballot without a request: {orphan:?}");
         let expires: BTreeSet<BallotId> = self.expiry.iter().map(|(_, id)| *id).collect();
         let forgotten = self.open.iter().find(|(id, open)| match open.stage {
             Stage::Voting => !expires.contains(id),
-            Stage::WaitsForLease(until) => !self.repeats.contains(&(until, **id)),
+            Stage::WaitsForLease(until) => !self.retries.contains(&(until, **id)),
             Stage::Proposed => false,
         });
         assert!(forgotten.is_none(), "ballot without a deadline: {forgotten:?}");
@@ -351,14 +369,14 @@ impl Registrations {
 
     /// Returns the earliest timeout or retry of a ballot.
     pub(super) fn deadline(&self) -> Instant {
-        let first = [self.expiry.front(), self.repeats.first()];
+        let first = [self.expiry.front(), self.retries.first()];
         first.into_iter().flatten().map(|(at, _)| *at).min().unwrap_or(Instant::NEVER)
     }
 }
 
 /// Returns the answer for a joiner that is already a member.
-fn known(registry: &Registry, joiner: &Candidate) -> Option<Answer> {
-    let member = registry.at(joiner.address).filter(|member| member.life == joiner.life)?;
+fn answer_if_member(registry: &Registry, joiner: &Candidate) -> Option<Answer> {
+    let member = registry.at(joiner.address).filter(|member| member.life == joiner.run_id)?;
     let incarnation = member.id.incarnation;
     Some(Answer::Admitted { incarnation, index: incarnation.0 })
 }
@@ -369,11 +387,11 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "ballots and their index differ in size")]
-    fn a_life_whose_ballot_is_gone_is_found() {
+    fn verify_detects_stale_joiner_index() {
         let mut registrations = Registrations::default();
         registrations.verify();
-        let life = (Address::new([127, 0, 0, 1].into(), 1), Life(7));
-        registrations.by_life.insert(life, BallotId { term: 1, number: 1 });
+        let key = (Address::new([127, 0, 0, 1].into(), 1), RunId(7));
+        registrations.by_joiner.insert(key, BallotId { term: 1, number: 1 });
         registrations.verify();
     }
 }

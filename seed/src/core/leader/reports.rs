@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use coterie_common::limits::{BALLOTS_MAX, JURY_MAX};
 use coterie_common::message::DeathReport;
-use coterie_common::{MemberId, Refusal, Why};
+use coterie_common::{MemberId, RejectReason, Rejection};
 
 use crate::core::registry::Registry;
 
@@ -22,38 +22,44 @@ pub(super) fn check(
     report: &DeathReport,
     reporter: MemberId,
     open: usize,
-    ended_lately: impl Fn(MemberId) -> bool,
-) -> Result<MemberId, Refusal> {
+    ended_recently: impl Fn(MemberId) -> bool,
+) -> Result<MemberId, Rejection> {
     let dead = report.dead;
     if registry.member(reporter).is_none() {
-        return Err(Why::Stranger.into());
+        return Err(RejectReason::NonMember.into());
     }
     // A reporter is evidently alive. A member removes itself by leaving.
     if dead.address == reporter.address {
-        return Err(Why::Oneself.into());
+        return Err(RejectReason::SelfReport.into());
     }
     if registry.member(dead).is_none() {
-        return Err(Refusal::new(Why::NotMember, format!("{dead} is not a member")));
+        return Err(Rejection::new(RejectReason::NotMember, format!("{dead} is not a member")));
     }
     if report.votes.len() > JURY_MAX.get() {
         return Err(too_many_votes(report));
     }
     // A juror may be a member, a recently removed one, or one whose join is not applied here yet.
-    let may_judge = |juror: MemberId| registry.may_be_member(juror) || ended_lately(juror);
+    let is_eligible = |juror: MemberId| registry.may_be_member(juror) || ended_recently(juror);
     let mut seen = BTreeSet::new();
     for vote in &report.votes {
         // Compare addresses, because only one process can listen on each.
         if !seen.insert(vote.juror.address) {
-            return Err(Refusal::new(Why::BadVotes, format!("{} voted twice", vote.juror.address)));
+            return Err(Rejection::new(
+                RejectReason::BadVotes,
+                format!("{} voted twice", vote.juror.address),
+            ));
         }
-        if vote.juror.address == dead.address || !may_judge(vote.juror) {
-            return Err(Refusal::new(Why::BadVotes, format!("{} is not eligible as a juror", vote.juror)));
+        if vote.juror.address == dead.address || !is_eligible(vote.juror) {
+            return Err(Rejection::new(
+                RejectReason::BadVotes,
+                format!("{} is not eligible as a juror", vote.juror),
+            ));
         }
     }
     // Checked last, so that an invalid report gets its specific reason even under overload.
     if open >= BALLOTS_MAX.get() {
-        return Err(Refusal::new(
-            Why::Limit,
+        return Err(Rejection::new(
+            RejectReason::Limit,
             format!("too many death ballots in progress (limit {BALLOTS_MAX})"),
         ));
     }
@@ -62,7 +68,7 @@ pub(super) fn check(
 
 /// Returns the rejection for a report with more votes than a jury has. The receiving seed checks this too, because the
 /// forwarded report might not fit in a frame.
-pub(crate) fn too_many_votes(report: &DeathReport) -> Refusal {
+pub(crate) fn too_many_votes(report: &DeathReport) -> Rejection {
     let detail = format!("the report has {} votes, but a jury has at most {JURY_MAX}", report.votes.len());
-    Refusal::new(Why::BadVotes, detail)
+    Rejection::new(RejectReason::BadVotes, detail)
 }

@@ -23,7 +23,7 @@ use coterie_common::knob::Knob;
 use coterie_common::limits::SEEDS_MAX;
 use coterie_common::message::{Revocation, SeedChange, SeedId};
 use coterie_common::seed_list::canonical;
-use coterie_common::{Address, Instant, Refusal, Why, majority};
+use coterie_common::{Address, Instant, RejectReason, Rejection, majority};
 
 use crate::core::context::Context;
 use crate::core::effect::Effect;
@@ -33,14 +33,14 @@ use crate::core::request::RequestId;
 
 /// How long a voter change may take before the leader requests it again. It must exceed the 4 s that Raft gives a new
 /// seed to catch up.
-const CHANGE_AGAIN: Knob<Duration> = Knob::new("CHANGE_AGAIN", Duration::from_secs(5));
+const CHANGE_RETRY_AFTER: Knob<Duration> = Knob::new("CHANGE_AGAIN", Duration::from_secs(5));
 
 /// The seed changes and revocations in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeedChanges {
     /// The proposed entries and the requests that wait for them. Several requests may share an entry, for example if an
     /// operator repeats a command at another seed.
-    asked: Vec<(Body, RequestId)>,
+    proposed: Vec<(Body, RequestId)>,
     /// The voter set that Raft was asked to change to, and when to retry.
     changing: Option<(BTreeSet<SeedId>, Instant)>,
     /// Whether the last voter change failed. A new seed that cannot catch up must not block other changes.
@@ -51,23 +51,23 @@ pub(super) struct SeedChanges {
 ///
 /// The receiving seed calls this before it forwards the request, so a typing error is rejected even without a leader.
 /// The leader, whose registry is newer, checks whether an added address is already a seed.
-pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChange, Refusal> {
+pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChange, Rejection> {
     let parsed = canonical(change.address());
-    let address = parsed.map_err(|problem| Refusal::new(Why::BadRequest, problem))?;
+    let address = parsed.map_err(|problem| Rejection::new(RejectReason::BadRequest, problem))?;
     match (&change, registry.seed_at(&address)) {
         // The address may be a seed, but the seeds are not recorded yet.
         (SeedChange::Remove(_) | SeedChange::Replace { .. }, None) if registry.cluster().is_none() => {
-            Err(Refusal::new(Why::NoQuorum, "the cluster has not bootstrapped yet"))
+            Err(Rejection::new(RejectReason::NoQuorum, "the cluster has not bootstrapped yet"))
         }
-        (SeedChange::Remove(_) | SeedChange::Replace { .. }, None) => Err(stranger(&address)),
-        (SeedChange::Add { key, .. }, _) if key.is_some() != registry.is_closed() => {
-            let why = match key {
+        (SeedChange::Remove(_) | SeedChange::Replace { .. }, None) => Err(not_a_seed(&address)),
+        (SeedChange::Add { key, .. }, _) if key.is_some() != registry.is_secure() => {
+            let detail = match key {
                 Some(_) => "this cluster is insecure, so its seeds have no keys; add the seed without a key",
                 None => {
                     "this cluster is secure, so the new seed needs a key; create one with `coterie keygen`"
                 }
             };
-            Err(Refusal::new(Why::BadRequest, why))
+            Err(Rejection::new(RejectReason::BadRequest, detail))
         }
         (SeedChange::Add { .. }, _) | (SeedChange::Remove(_) | SeedChange::Replace { .. }, Some(_)) => {
             Ok(change.at(address))
@@ -75,8 +75,8 @@ pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChang
     }
 }
 
-fn stranger(address: &str) -> Refusal {
-    Refusal::new(Why::Stranger, format!("{address} is not a seed of this cluster"))
+fn not_a_seed(address: &str) -> Rejection {
+    Rejection::new(RejectReason::NonMember, format!("{address} is not a seed of this cluster"))
 }
 
 impl SeedChanges {
@@ -86,15 +86,17 @@ impl SeedChanges {
         cx: &mut Context,
         registry: &Registry,
         is_available: impl Fn(SeedId) -> bool,
-        (change, seat): (SeedChange, Option<SeedId>),
+        (change, target): (SeedChange, Option<SeedId>),
         request: RequestId,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         // A resent request was already validated, and its entry may still commit.
-        if self.asked.iter().any(|(_, asked)| *asked == request) {
+        if self.proposed.iter().any(|(_, asked)| *asked == request) {
             return Ok(true);
         }
-        let leaving = self.asked.iter().filter_map(|(body, _)| leaves(body)).collect();
-        let Some(body) = entry_for(registry, &is_available, change, seat, leaving)? else { return Ok(false) };
+        let leaving = self.proposed.iter().filter_map(|(body, _)| removed_seed(body)).collect();
+        let Some(body) = entry_for(registry, &is_available, change, target, leaving)? else {
+            return Ok(false);
+        };
         check_majority_now(registry, &is_available)?;
         self.propose(cx, body, request);
         Ok(true)
@@ -107,9 +109,9 @@ impl SeedChanges {
 
     /// Proposes `body` unless it is already proposed for another request. One entry answers both.
     fn propose(&mut self, cx: &mut Context, body: Body, request: RequestId) {
-        let is_first = self.asked.iter().all(|(asked, _)| *asked != body);
-        if !self.asked.contains(&(body.clone(), request)) {
-            self.asked.push((body.clone(), request));
+        let is_first = self.proposed.iter().all(|(asked, _)| *asked != body);
+        if !self.proposed.contains(&(body.clone(), request)) {
+            self.proposed.push((body.clone(), request));
         }
         if is_first {
             cx.propose(body);
@@ -118,23 +120,23 @@ impl SeedChanges {
 
     /// Returns the requests that wait here for the entry `body`, which the registry has applied or rejected.
     pub(super) fn close(&mut self, body: &Body) -> Vec<RequestId> {
-        let asked = std::mem::take(&mut self.asked);
+        let asked = std::mem::take(&mut self.proposed);
         let (these, others): (Vec<_>, Vec<_>) = asked.into_iter().partition(|(asked, _)| asked == body);
-        self.asked = others;
+        self.proposed = others;
         these.into_iter().map(|(_, request)| request).collect()
     }
 
     /// Proposes a failed entry again if a request still waits for it. Otherwise an election has cleared the request,
     /// and its seed resends it to the next leader.
-    pub(super) fn failed(&mut self, cx: &mut Context, body: Body) {
-        if self.asked.iter().any(|(asked, _)| *asked == body) {
+    pub(super) fn handle_entry_failed(&mut self, cx: &mut Context, body: Body) {
+        if self.proposed.iter().any(|(asked, _)| *asked == body) {
             cx.propose(body);
         }
     }
 
     /// Starts a voter change if the voters differ from those that the registry calls for. An unavailable new seed does
     /// not become a voter, because later changes might need its vote and it may never return.
-    pub(super) fn settle(
+    pub(super) fn poll_voters(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -143,58 +145,58 @@ impl SeedChanges {
         if self.changing.as_ref().is_some_and(|(_, until)| cx.now < *until) {
             return;
         }
-        let mut wanted = registry.voters_wanted();
-        wanted.retain(|seed| registry.votes(*seed) || is_available(*seed));
+        let mut desired = registry.desired_voters();
+        desired.retain(|seed| registry.is_voter(*seed) || is_available(*seed));
         if std::mem::take(&mut self.has_failed) {
             let without_new: BTreeSet<SeedId> =
-                wanted.iter().copied().filter(|seed| registry.votes(*seed)).collect();
-            if !without_new.is_empty() && registry.seed_sets() != [without_new.clone()] {
-                wanted = without_new;
+                desired.iter().copied().filter(|seed| registry.is_voter(*seed)).collect();
+            if !without_new.is_empty() && registry.voter_sets() != [without_new.clone()] {
+                desired = without_new;
             }
         }
         // The set is empty only before bootstrap. Raft could never commit again without voters.
-        if registry.seed_sets() == [wanted.clone()] || wanted.is_empty() {
+        if registry.voter_sets() == [desired.clone()] || desired.is_empty() {
             return;
         }
         // Seeds may have failed since the change was validated. A joint configuration cannot commit anything without a
         // majority of the new set, not even a rollback, so wait until that majority is available.
-        if !has_majority(&wanted, &is_available) {
+        if !has_majority(&desired, &is_available) {
             return;
         }
         cx.count("voter_changes");
-        self.changing = Some((wanted.clone(), cx.now + CHANGE_AGAIN.get()));
-        cx.want(Effect::ChangeVoters(wanted));
+        self.changing = Some((desired.clone(), cx.now + CHANGE_RETRY_AFTER.get()));
+        cx.emit(Effect::ChangeVoters(desired));
     }
 
     /// Handles committed voter sets. If they complete the requested change, the next change may start immediately. Raft
     /// first adds a new seed as a learner, which changes no set.
-    pub(super) fn voters_are(&mut self, sets: &[BTreeSet<SeedId>]) {
+    pub(super) fn handle_voters_changed(&mut self, sets: &[BTreeSet<SeedId>]) {
         assert!(!sets.is_empty(), "the log has no voters");
         self.changing.take_if(|(asked, _)| *sets == [asked.clone()]);
     }
 
     /// Handles a failed voter change: this seed lost leadership, or a new seed did not catch up.
-    pub(super) fn voters_unchanged(&mut self, cx: &mut Context) {
+    pub(super) fn handle_voters_unchanged(&mut self, cx: &mut Context) {
         cx.count("voter_changes_failed");
         self.has_failed = true;
         // Retry sooner than after a timeout, but not immediately, because the cause probably persists.
         if let Some((_, until)) = &mut self.changing {
-            *until = (*until).min(cx.now + CHANGE_AGAIN.get() / 5);
+            *until = (*until).min(cx.now + CHANGE_RETRY_AFTER.get() / 5);
         }
     }
 }
 
 /// Returns the seed that this entry removes.
-fn leaves(body: &Body) -> Option<SeedId> {
+fn removed_seed(body: &Body) -> Option<SeedId> {
     match body {
         Body::SeedRemove(seed) => Some(*seed),
         Body::SeedAdd { replaces, .. } => *replaces,
-        Body::Found { .. }
+        Body::Bootstrap { .. }
         | Body::SeedDirectory { .. }
         | Body::Join { .. }
         | Body::Own(_)
         | Body::SeedKey { .. }
-        | Body::Close(_)
+        | Body::Secure(_)
         | Body::Revoke(_)
         | Body::Lease(_)
         | Body::Deaths(_) => None,
@@ -209,25 +211,25 @@ fn entry_for(
     registry: &Registry,
     is_available: impl Fn(SeedId) -> bool,
     change: SeedChange,
-    seat: Option<SeedId>,
+    target: Option<SeedId>,
     mut leaving: BTreeSet<SeedId>,
-) -> Result<Option<Body>, Refusal> {
-    let is_another = |id: &SeedId| seat.is_some_and(|seat| seat != *id);
+) -> Result<Option<Body>, Rejection> {
+    let is_another = |id: &SeedId| target.is_some_and(|target| target != *id);
     // Adding or replacing a seed that has not connected yet changes nothing.
     let waits = |id: &SeedId| registry.seeds().get(id).is_some_and(|seed| seed.directory_id.is_none());
     match change {
         SeedChange::Add { address, key } => match registry.seed_at(&address) {
             // If no such seed existed when the request was made, this is a retry after a lost answer.
-            Some(id) if seat.is_none() || waits(&id) && !registry.votes(id) => Ok(None),
-            Some(_) => Err(Refusal::new(Why::Superseded, format!("{address} is already a seed"))),
+            Some(id) if target.is_none() || waits(&id) && !registry.is_voter(id) => Ok(None),
+            Some(_) => Err(Rejection::new(RejectReason::Superseded, format!("{address} is already a seed"))),
             None if address.parse().is_ok_and(|address: Address| registry.at(address).is_some()) => {
-                Err(Refusal::new(
-                    Why::BadRequest,
+                Err(Rejection::new(
+                    RejectReason::BadRequest,
                     format!("{address} is in use by a member; choose another address for the seed"),
                 ))
             }
-            None if registry.seeds().len() >= SEEDS_MAX => Err(Refusal::new(
-                Why::Limit,
+            None if registry.seeds().len() >= SEEDS_MAX => Err(Rejection::new(
+                RejectReason::Limit,
                 format!("the cluster already has the maximum of {SEEDS_MAX} seeds"),
             )),
             None => Ok(Some(Body::SeedAdd { address, key, replaces: None })),
@@ -235,7 +237,7 @@ fn entry_for(
         SeedChange::Remove(address) => match registry.seed_at(&address) {
             Some(id) if is_another(&id) => Ok(None),
             Some(_) if registry.seeds().len() == 1 => {
-                Err(Refusal::new(Why::BadRequest, "the last seed cannot be removed"))
+                Err(Rejection::new(RejectReason::BadRequest, "the last seed cannot be removed"))
             }
             Some(id) => {
                 leaving.insert(id);
@@ -244,21 +246,21 @@ fn entry_for(
             None => Ok(None),
         },
         SeedChange::Replace { address, force } => match registry.seed_at(&address) {
-            Some(id) if is_another(&id) || waits(&id) && !registry.votes(id) => Ok(None),
+            Some(id) if is_another(&id) || waits(&id) && !registry.is_voter(id) => Ok(None),
             Some(id) if is_available(id) && !force => {
                 let detail = format!(
                     "{address} is connected and has its data directory; use --force to replace it anyway"
                 );
-                Err(Refusal::new(Why::BadRequest, detail))
+                Err(Rejection::new(RejectReason::BadRequest, detail))
             }
             Some(id) => {
                 leaving.insert(id);
                 check_majority_without(registry, is_available, &leaving)?;
                 // The replacement has a new data directory but the same key.
-                let key = registry.seeds().get(&id).and_then(|seat| seat.key);
+                let key = registry.seeds().get(&id).and_then(|target| target.key);
                 Ok(Some(Body::SeedAdd { address, key, replaces: Some(id) }))
             }
-            None => Err(stranger(&address)),
+            None => Err(not_a_seed(&address)),
         },
     }
 }
@@ -274,30 +276,30 @@ fn check_majority_without(
     registry: &Registry,
     is_available: impl Fn(SeedId) -> bool,
     leaving: &BTreeSet<SeedId>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     // Count the desired voters rather than the current ones, because an earlier change may be in progress.
-    let left = &registry.voters_wanted() - leaving;
-    if has_majority(&left, &is_available) {
+    let remaining = &registry.desired_voters() - leaving;
+    if has_majority(&remaining, &is_available) {
         return Ok(());
     }
-    let there = left.iter().filter(|id| is_available(**id)).count();
-    let all = left.len();
-    let needed = majority(left.len());
+    let available = remaining.iter().filter(|id| is_available(**id)).count();
+    let all = remaining.len();
+    let needed = majority(remaining.len());
     let detail =
-        format!("only {there} of the {all} remaining seeds are available, but a quorum needs {needed}");
-    Err(Refusal::new(Why::NoQuorum, detail))
+        format!("only {available} of the {all} remaining seeds are available, but a quorum needs {needed}");
+    Err(Rejection::new(RejectReason::NoQuorum, detail))
 }
 
 /// Rejects a change that cannot be committed now. It would otherwise take effect when a seed returns, long after the
 /// operator saw it fail. The seed to be removed counts too, because its vote may be needed.
-fn check_majority_now(registry: &Registry, is_available: impl Fn(SeedId) -> bool) -> Result<(), Refusal> {
-    let Some(set) = registry.seed_sets().iter().find(|set| !has_majority(set, &is_available)) else {
+fn check_majority_now(registry: &Registry, is_available: impl Fn(SeedId) -> bool) -> Result<(), Rejection> {
+    let Some(set) = registry.voter_sets().iter().find(|set| !has_majority(set, &is_available)) else {
         return Ok(());
     };
-    let there = set.iter().filter(|id| is_available(**id)).count();
+    let available = set.iter().filter(|id| is_available(**id)).count();
     let all = set.len();
     let needed = majority(set.len());
     let detail =
-        format!("only {there} of the {all} seeds are available, but a change needs a quorum of {needed}");
-    Err(Refusal::new(Why::NoQuorum, detail))
+        format!("only {available} of the {all} seeds are available, but a change needs a quorum of {needed}");
+    Err(Rejection::new(RejectReason::NoQuorum, detail))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coterie_common::message::SeedId;
-use coterie_common::{Instant, Line, majority};
+use coterie_common::{EventLine, Instant, majority};
 
 use super::Leadership;
 use crate::core::context::Context;
@@ -12,12 +12,12 @@ use crate::core::registry::Registry;
 impl Leadership {
     /// Logs `QUORUM_LOST` or `QUORUM` when the availability of a quorum changes. Only available seeds count, so an
     /// election causes neither event. Called in each upkeep pass.
-    pub(crate) fn note_quorum(&mut self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn poll_quorum(&mut self, cx: &mut Context, registry: &Registry) {
         // In a joint configuration, report the set with the smaller margin.
         let of_set =
             |set: &BTreeSet<SeedId>| (self.available(cx.now, registry, set), majority(set.len()), set.len());
         let spare = |(available, needed, _): &(usize, usize, usize)| *available as i64 - *needed as i64;
-        let sets = registry.seed_sets().iter().map(of_set);
+        let sets = registry.voter_sets().iter().map(of_set);
         let Some((available, needed, seeds)) = sets.min_by_key(spare) else { return };
         let has_quorum = available >= needed;
         let event = match (self.had_quorum, has_quorum) {
@@ -28,38 +28,44 @@ impl Leadership {
             (Some(false), true) => "QUORUM",
         };
         self.had_quorum = Some(has_quorum);
-        cx.log(Line::new(event).with("available", available).with("needed", needed).with("seeds", seeds));
+        cx.log(
+            EventLine::new(event).with("available", available).with("needed", needed).with("seeds", seeds),
+        );
     }
 
     /// Sets or clears the warnings about commits and voter changes. Called in each upkeep pass.
-    pub(crate) fn note_troubles(&self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn poll_warnings(&self, cx: &mut Context, registry: &Registry) {
         // Before the bootstrap, the shell reports what the seed is waiting for.
-        let undecided = registry.cluster().is_some().then(|| self.undecided(cx.now, registry)).flatten();
-        cx.trouble("this seed cannot commit changes", undecided);
+        let blocker = registry.cluster().is_some().then(|| self.commit_blocker(cx.now, registry)).flatten();
+        cx.set_warning("this seed cannot commit changes", blocker);
         // Every seed reports this, so that the operator sees it on any of them. A removed seed must keep running until
         // the change completes.
-        let wanted = registry.voters_wanted();
-        let is_changing = registry.cluster().is_some() && registry.seed_sets() != [wanted.clone()];
-        let waits = is_changing.then(|| self.lacks(cx.now, registry, &wanted)).flatten();
-        cx.trouble("a change of voters is blocked", waits);
+        let desired = registry.desired_voters();
+        let is_changing = registry.cluster().is_some() && registry.voter_sets() != [desired.clone()];
+        let blocked = is_changing.then(|| self.missing_quorum(cx.now, registry, &desired)).flatten();
+        cx.set_warning("a change of voters is blocked", blocked);
     }
 
     /// Describes the missing seeds if `voters` has no available quorum.
-    fn lacks(&self, now: Instant, registry: &Registry, voters: &BTreeSet<SeedId>) -> Option<String> {
+    fn missing_quorum(&self, now: Instant, registry: &Registry, voters: &BTreeSet<SeedId>) -> Option<String> {
         let available = self.available(now, registry, voters);
         let needed = majority(voters.len());
-        let away = voters.iter().filter(|seed| !self.is_available(now, registry, **seed));
-        let away: Vec<String> = away.map(|seed| self.name(registry, *seed)).collect();
+        let missing = voters.iter().filter(|seed| !self.is_available(now, registry, **seed));
+        let missing: Vec<String> = missing.map(|seed| self.name(registry, *seed)).collect();
         (available < needed).then(|| {
-            let away = away.join(", ");
+            let missing = missing.join(", ");
             let all = voters.len();
-            format!("{available} of {all} voters are available, but a quorum needs {needed}; missing {away}")
+            format!(
+                "{available} of {all} voters are available, but a quorum needs {needed}; missing {missing}"
+            )
         })
     }
 
     /// Returns why this seed cannot commit changes, or `None` if it can.
-    fn undecided(&self, now: Instant, registry: &Registry) -> Option<String> {
-        if let Some(text) = registry.seed_sets().iter().find_map(|set| self.lacks(now, registry, set)) {
+    fn commit_blocker(&self, now: Instant, registry: &Registry) -> Option<String> {
+        if let Some(text) =
+            registry.voter_sets().iter().find_map(|set| self.missing_quorum(now, registry, set))
+        {
             return Some(text);
         }
         let Some(leader) = self.leader else { return Some("no leader is elected".to_owned()) };
@@ -72,7 +78,7 @@ impl Leadership {
                     .to_owned(),
             );
         }
-        let Some(late) = self.progress.lacks(now) else { return self.commit_stall.clone() };
+        let Some(late) = self.progress.overdue_index(now) else { return self.commit_stall.clone() };
         Some(format!(
             "entry {late} is committed, but this seed has applied only up to entry {}",
             registry.applied()

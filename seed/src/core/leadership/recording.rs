@@ -13,7 +13,7 @@ impl Leadership {
     /// bootstrap. Such a seed receives no entries until then.
     ///
     /// Called in each upkeep pass, so a pending entry may be proposed twice. The duplicate has no effect.
-    pub(crate) fn record_directories(&mut self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn propose_directories(&mut self, cx: &mut Context, registry: &Registry) {
         if !self.leads() {
             return;
         }
@@ -30,24 +30,26 @@ impl Leadership {
     /// Proposes the seeds' key rotations, because a seed cannot vote with a key that the log does not record. Also
     /// makes an insecure cluster secure once the leader's seed list has a key for every seed. Duplicates have no
     /// effect.
-    pub(crate) fn record_keys(&self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn propose_keys(&self, cx: &mut Context, registry: &Registry) {
         if !self.leads() || registry.cluster().is_none() {
             return;
         }
         let listed = &cx.config.keys.listed;
-        if !registry.is_closed() && !listed.is_empty() {
+        if !registry.is_secure() && !listed.is_empty() {
             let without = registry.seeds().iter().find(|(seed, _)| !listed.contains_key(seed));
-            let why = without.map(|(_, seat)| format!("the seed list has no key for {}", seat.address));
-            if why.is_none() {
-                cx.propose(Body::Close(listed.clone()));
+            let reason =
+                without.map(|(_, record)| format!("the seed list has no key for {}", record.address));
+            if reason.is_none() {
+                cx.propose(Body::Secure(listed.clone()));
             }
-            return cx.trouble("the cluster is not secure yet", why);
+            return cx.set_warning("the cluster is not secure yet", reason);
         }
         let own = cx.config.keys.own.iter().map(|key| (self.me, &key.changes));
         let known = self.others.iter().map(|(id, other)| (*id, &other.key_changes)).chain(own);
         let next = |(seed, changes): (SeedId, &Vec<KeyChange>)| {
             let key = registry.seeds().get(&seed)?.key?;
-            let change = changes.iter().find(|change| change.former == key && change.is_genuine())?;
+            let change =
+                changes.iter().find(|change| change.former == key && change.has_valid_signature())?;
             Some(Body::SeedKey { seed, change: *change })
         };
         let due: Vec<Body> = known.filter_map(next).collect();
@@ -56,7 +58,7 @@ impl Leadership {
 
     /// Proposes the configured lease duration if it exceeds the recorded one, because seeds grant no lease longer than
     /// the log allows. Duplicates have no effect.
-    pub(crate) fn record_lease(&self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn propose_lease(&self, cx: &mut Context, registry: &Registry) {
         if self.leads() && registry.lease() < cx.config.lease {
             cx.propose(Body::Lease(cx.config.lease));
         }

@@ -17,7 +17,7 @@ use coterie_common::{Backoff, Instant, MemberId};
 /// The minimum and maximum backoff before a rejected ballot on an absent member is retried. The backoff stops live
 /// members from keeping the seeds busy. The maximum bounds the time to detect a later death that no peer reports.
 /// Neither value is measured.
-const AGAIN: Knob<(Duration, Duration)> =
+const RETRY_BACKOFF: Knob<(Duration, Duration)> =
     Knob::new("seed/absence/AGAIN", (Duration::from_secs(1), Duration::from_secs(15)));
 
 /// The members that have sessions at each seed, and those that have none.
@@ -28,14 +28,14 @@ pub(super) struct Absences {
     absent: BTreeMap<MemberId, Absence>,
     /// The end of the grace period after an election, in which peers reopen their sessions. Absences are timed during
     /// it, so that a death is found as soon as it ends.
-    acted_on_from: Instant,
+    grace_until: Instant,
 }
 
 #[derive(Clone, Debug)]
 struct Absence {
     since: Instant,
     /// The time of the next ballot, after one was rejected.
-    again: Option<Instant>,
+    retry_at: Option<Instant>,
     /// The backoff between ballots. It resets when the member has a session again.
     backoff: Backoff,
 }
@@ -48,12 +48,18 @@ impl Absences {
     }
 
     /// Starts the grace period that follows an election.
-    pub(super) fn be_graceful(&mut self, now: Instant) {
-        self.acted_on_from = now + ABSENCE_GRACE.get();
+    pub(super) fn start_grace_period(&mut self, now: Instant) {
+        self.grace_until = now + ABSENCE_GRACE.get();
     }
 
     /// Applies a seed's report of its sessions. If `whole` is set, the report replaces the earlier ones.
-    pub(super) fn take(&mut self, from: SeedId, whole: bool, held: Vec<MemberId>, lost: Vec<MemberId>) {
+    pub(super) fn apply_report(
+        &mut self,
+        from: SeedId,
+        whole: bool,
+        held: Vec<MemberId>,
+        lost: Vec<MemberId>,
+    ) {
         let held_by = self.held_by.entry(from).or_default();
         if whole {
             held_by.clear();
@@ -70,12 +76,12 @@ impl Absences {
     }
 
     /// Forgets the sessions of a seed that has disconnected.
-    pub(super) fn seed_down(&mut self, seed: SeedId) {
+    pub(super) fn forget_seed(&mut self, seed: SeedId) {
         self.held_by.remove(&seed);
     }
 
     /// Forgets the sessions of removed seeds, which will never retract their last report.
-    pub(super) fn leave_out(&mut self, is_gone: impl Fn(SeedId) -> bool) {
+    pub(super) fn forget_removed_seeds(&mut self, is_gone: impl Fn(SeedId) -> bool) {
         self.held_by.retain(|seed, _| !is_gone(*seed));
     }
 
@@ -86,16 +92,16 @@ impl Absences {
 
     /// Updates the absences, counting only seeds that are available. Returns the members that have had no session for
     /// `time` and are not in backoff. Call it regularly, because it also clears the absences that have ended.
-    pub(super) fn over(
+    pub(super) fn poll_overdue(
         &mut self,
         now: Instant,
         members: impl Iterator<Item = MemberId>,
         time: Duration,
-        is_there: impl Fn(SeedId) -> bool,
+        is_available: impl Fn(SeedId) -> bool,
     ) -> Vec<MemberId> {
-        let mut over = Vec::new();
-        let there = self.held_by.iter().filter(|(seed, _)| is_there(**seed));
-        let held: Vec<&BTreeSet<MemberId>> = there.map(|(_, held)| held).collect();
+        let mut overdue = Vec::new();
+        let available = self.held_by.iter().filter(|(seed, _)| is_available(**seed));
+        let held: Vec<&BTreeSet<MemberId>> = available.map(|(_, held)| held).collect();
         for member in members {
             if held.iter().any(|held| held.contains(&member)) {
                 self.absent.remove(&member);
@@ -103,19 +109,19 @@ impl Absences {
             }
             let absence = self.absent.entry(member).or_insert_with(|| Absence {
                 since: now,
-                again: None,
-                backoff: Backoff::new(AGAIN.get().0, AGAIN.get().1),
+                retry_at: None,
+                backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
             });
-            if now >= absence.again.unwrap_or(absence.since + time) {
-                over.push(member);
+            if now >= absence.retry_at.unwrap_or(absence.since + time) {
+                overdue.push(member);
             }
         }
         // The loop runs during the grace period too, so that `since` is correct when it ends.
-        if now < self.acted_on_from { Vec::new() } else { over }
+        if now < self.grace_until { Vec::new() } else { overdue }
     }
 
     /// Whether `member` had no session at the last poll.
-    pub(super) fn is_missed(&self, member: MemberId) -> bool {
+    pub(super) fn is_absent(&self, member: MemberId) -> bool {
         self.absent.contains_key(&member)
     }
 
@@ -125,15 +131,15 @@ impl Absences {
     /// If an invariant is violated.
     pub(super) fn verify(&self) {
         let early =
-            self.absent.iter().find(|(_, absence)| absence.again.is_some_and(|at| at < absence.since));
+            self.absent.iter().find(|(_, absence)| absence.retry_at.is_some_and(|at| at < absence.since));
         assert!(early.is_none(), "a ballot is scheduled before its absence began: {early:?}");
     }
 
     /// Schedules a retry after a rejected ballot. Does nothing if the member is not absent, because the ballot then
     /// came from a report. `jitter`, between 0 and 1, spreads out the retries of members that are absent together.
-    pub(super) fn rejected(&mut self, now: Instant, member: MemberId, chance: f64) {
+    pub(super) fn schedule_retry(&mut self, now: Instant, member: MemberId, jitter: f64) {
         if let Some(absence) = self.absent.get_mut(&member) {
-            absence.again = Some(now + absence.backoff.pause_with_jitter(chance));
+            absence.retry_at = Some(now + absence.backoff.next_delay_with_jitter(jitter));
         }
     }
 }
@@ -144,34 +150,35 @@ mod tests {
     use coterie_common::{Address, Incarnation};
 
     #[test]
-    fn a_member_is_absent_when_no_seed_held_it_for_a_while_and_again_less_and_less_often() {
+    fn absence_is_reported_with_backoff() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let at = |ms| Instant::START + Duration::from_millis(ms);
         let mut absences = Absences::default();
         let time = Duration::from_secs(2);
-        absences.take(SeedId(1), false, vec![id], vec![]);
-        let over = |absences: &mut Absences, ms| absences.over(at(ms), [id].into_iter(), time, |_| true);
-        assert_eq!(over(&mut absences, 0), []);
-        absences.seed_down(SeedId(1));
-        assert_eq!(over(&mut absences, 1000), []);
-        assert_eq!(over(&mut absences, 3000), [id]);
-        absences.rejected(at(3000), id, 1.0);
-        assert_eq!(over(&mut absences, 3999), []);
-        assert_eq!(over(&mut absences, 4000), [id]);
-        absences.rejected(at(4000), id, 1.0);
-        assert_eq!(over(&mut absences, 5999), []);
+        absences.apply_report(SeedId(1), false, vec![id], vec![]);
+        let overdue =
+            |absences: &mut Absences, ms| absences.poll_overdue(at(ms), [id].into_iter(), time, |_| true);
+        assert_eq!(overdue(&mut absences, 0), []);
+        absences.forget_seed(SeedId(1));
+        assert_eq!(overdue(&mut absences, 1000), []);
+        assert_eq!(overdue(&mut absences, 3000), [id]);
+        absences.schedule_retry(at(3000), id, 1.0);
+        assert_eq!(overdue(&mut absences, 3999), []);
+        assert_eq!(overdue(&mut absences, 4000), [id]);
+        absences.schedule_retry(at(4000), id, 1.0);
+        assert_eq!(overdue(&mut absences, 5999), []);
     }
 
     #[test]
     #[should_panic(expected = "scheduled before its absence began")]
-    fn an_absence_that_would_be_voted_on_before_it_began_is_found() {
+    fn verify_detects_retry_before_absence() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut absences = Absences::default();
         let at = Instant::START + Duration::from_secs(5);
         let time = Duration::from_secs(2);
-        absences.over(at, [id].into_iter(), time, |_| true);
+        absences.poll_overdue(at, [id].into_iter(), time, |_| true);
         absences.verify();
-        absences.rejected(Instant::START, id, 1.0);
+        absences.schedule_retry(Instant::START, id, 1.0);
         absences.verify();
     }
 }

@@ -22,13 +22,13 @@ pub fn components(links: &BTreeMap<Address, Vec<Address>>) -> Vec<Vec<Address>> 
             parent[a.max(b)] = a.min(b);
         }
     }
-    let mut pieces: BTreeMap<usize, Vec<Address>> = BTreeMap::new();
+    let mut groups: BTreeMap<usize, Vec<Address>> = BTreeMap::new();
     for (index, node) in nodes.iter().enumerate() {
-        pieces.entry(root(&mut parent, index)).or_default().push(*node);
+        groups.entry(root(&mut parent, index)).or_default().push(*node);
     }
-    let mut pieces: Vec<Vec<Address>> = pieces.into_values().collect();
-    pieces.sort_by_key(|piece| std::cmp::Reverse(piece.len()));
-    pieces
+    let mut groups: Vec<Vec<Address>> = groups.into_values().collect();
+    groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+    groups
 }
 
 /// Returns the root of the component of `node`, with path halving (Tarjan and van Leeuwen, 1984).
@@ -45,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_found_from_links_that_either_end_tells_of() {
+    fn one_sided_links_connect_components() {
         let address = |port| Address::new([127, 0, 0, 1].into(), port);
         let links = [(1, vec![2]), (2, vec![]), (3, vec![2]), (4, vec![5, 99]), (5, vec![]), (6, vec![])];
         let links: BTreeMap<Address, Vec<Address>> =
             links.into_iter().map(|(a, to)| (address(a), to.into_iter().map(address).collect())).collect();
         let ports: Vec<Vec<u16>> =
-            components(&links).iter().map(|piece| piece.iter().map(|a| a.port()).collect()).collect();
+            components(&links).iter().map(|group| group.iter().map(|a| a.port()).collect()).collect();
         assert_eq!(ports, [vec![1, 2, 3], vec![4, 5], vec![6]]);
     }
 }

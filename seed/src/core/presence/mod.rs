@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{ABSENCE_TIME, FRAME_BYTES_MAX, SOFT_STATE_EVERY};
-use coterie_common::message::{Links, Means, SeedId, SoftState};
+use coterie_common::message::{Links, ProbeCapacity, SeedId, SoftState};
 use coterie_common::{Address, Instant, MemberId, Timestamp};
 use rand::RngExt;
 
@@ -32,10 +32,10 @@ use crate::core::context::Context;
 use crate::core::registry::Registry;
 
 /// The time for which the vote of a removed juror still counts.
-const ENDED_LATELY: Knob<Duration> = Knob::new("ENDED_LATELY", Duration::from_secs(2));
+const REMOVED_JUROR_GRACE: Knob<Duration> = Knob::new("ENDED_LATELY", Duration::from_secs(2));
 
 /// The maximum size of one soft state message, which is half a frame.
-const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+const FRAGMENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// An upper bound on the encoded size of one member or one link.
 const MEMBER_BYTES: usize = 32;
@@ -54,21 +54,21 @@ pub(crate) struct Presence {
     absences: Absences,
     repair: Repair,
     /// The members with sessions here, as last reported to the leader. The next report is a difference from this set.
-    told_held: BTreeSet<MemberId>,
+    reported_held: BTreeSet<MemberId>,
     /// Whether the next report must be complete, because the leader's copy is unknown.
     whole_is_due: bool,
     /// The probe capacity that was last reported to the leader.
-    told_means: Option<Means>,
+    reported_capacity: Option<ProbeCapacity>,
     /// At the leader, the probe capacity of each seed.
-    means: BTreeMap<SeedId, Means>,
+    capacities: BTreeMap<SeedId, ProbeCapacity>,
     /// At the leader, the timestamp of each seed's latest report, by the sender's clock. An older report can still
     /// arrive on a connection that the sender has abandoned.
-    told_at: BTreeMap<SeedId, Timestamp>,
-    tell_next: Instant,
+    reported_at: BTreeMap<SeedId, Timestamp>,
+    next_report: Instant,
     /// Soft state for a term that this seed has not seen yet.
     early: Vec<(SeedId, SoftState)>,
     /// Recently removed members and their removal times. Reports that name them as jurors are still valid.
-    ended: BTreeMap<MemberId, Instant>,
+    recently_removed: BTreeMap<MemberId, Instant>,
 }
 
 impl Presence {
@@ -86,18 +86,18 @@ impl Presence {
     }
 
     /// Records a member's removal, so that its jury votes count for a short time more.
-    pub(crate) fn life_ended(&mut self, now: Instant, member: MemberId) {
-        self.ended.insert(member, now);
+    pub(crate) fn record_removal(&mut self, now: Instant, member: MemberId) {
+        self.recently_removed.insert(member, now);
     }
 
     /// Whether `member` was removed recently.
-    pub(crate) fn ended_lately(&self, member: MemberId) -> bool {
-        self.ended.contains_key(&member)
+    pub(crate) fn was_recently_removed(&self, member: MemberId) -> bool {
+        self.recently_removed.contains_key(&member)
     }
 
     /// Forgets the removals that are older than `REMOVED_JUROR_GRACE`.
     pub(crate) fn expire(&mut self, now: Instant) {
-        self.ended.retain(|_, at| now.since(*at) <= ENDED_LATELY.get());
+        self.recently_removed.retain(|_, at| now.since(*at) <= REMOVED_JUROR_GRACE.get());
     }
 
     // ---- links ----
@@ -105,14 +105,14 @@ impl Presence {
     /// Stores a member's link report if it is allowed and within the capacity. Returns whether it was stored. A dropped
     /// report needs no reply, because a peer reports its links again when they change.
     #[must_use]
-    pub(crate) fn told_of_links(&mut self, registry: &Registry, member: MemberId, links: Links) -> bool {
-        let has_room = self.topology.len() < registry.members().len() + EARLY_LINKS_MAX.get();
-        let is_welcome =
-            registry.may_tell_of_links(member) && (has_room || registry.member(member).is_some());
-        if is_welcome {
-            self.topology.told(member, links);
+    pub(crate) fn handle_link_report(&mut self, registry: &Registry, member: MemberId, links: Links) -> bool {
+        let has_capacity = self.topology.len() < registry.members().len() + EARLY_LINKS_MAX.get();
+        let is_accepted =
+            registry.may_report_links(member) && (has_capacity || registry.member(member).is_some());
+        if is_accepted {
+            self.topology.handle_link_report(member, links);
         }
-        is_welcome
+        is_accepted
     }
 
     /// Returns the neighbours that each member has reported.
@@ -130,27 +130,27 @@ impl Presence {
     /// Makes the next report complete, because the leader has changed or reconnected and differences may have been
     /// lost. In a new term, also forgets the other seeds' reports. Within a term they are kept, because no seed would
     /// repeat them.
-    pub(crate) fn tell_anew(&mut self, is_new_term: bool) {
+    pub(crate) fn schedule_full_report(&mut self, is_new_term: bool) {
         self.whole_is_due = true;
         if is_new_term {
             self.absences.clear();
-            self.means.clear();
+            self.capacities.clear();
         }
     }
 
     /// Handles an election: starts the grace period for absences and makes a report due.
-    pub(crate) fn new_leader(&mut self, now: Instant) {
-        self.absences.be_graceful(now);
-        self.repair.begin_anew();
-        self.tell_next = now;
+    pub(crate) fn handle_new_leader(&mut self, now: Instant) {
+        self.absences.start_grace_period(now);
+        self.repair.reset();
+        self.next_report = now;
     }
 
     /// Returns whether a report to the leader is due, and if so schedules the next one.
     #[must_use]
-    pub(crate) fn is_time_to_tell(&mut self, now: Instant) -> bool {
-        let is_time = now >= self.tell_next;
+    pub(crate) fn poll_report_due(&mut self, now: Instant) -> bool {
+        let is_time = now >= self.next_report;
         if is_time {
-            self.tell_next = now + SOFT_STATE_EVERY.get();
+            self.next_report = now + SOFT_STATE_EVERY.get();
         }
         is_time
     }
@@ -158,10 +158,10 @@ impl Presence {
     /// Returns the fragments of the next report to the leader, or none if nothing has changed. A complete report is
     /// sent even if it is empty, because it replaces the leader's copy.
     #[must_use]
-    pub(crate) fn news(
+    pub(crate) fn build_report(
         &mut self,
         held: BTreeSet<MemberId>,
-        own_means: Means,
+        own_capacity: ProbeCapacity,
         (term, at): (u64, Timestamp),
     ) -> Vec<SoftState> {
         let whole = std::mem::take(&mut self.whole_is_due);
@@ -169,17 +169,18 @@ impl Presence {
             (held.iter().copied().collect(), Vec::new())
         } else {
             (
-                held.difference(&self.told_held).copied().collect(),
-                self.told_held.difference(&held).copied().collect(),
+                held.difference(&self.reported_held).copied().collect(),
+                self.reported_held.difference(&held).copied().collect(),
             )
         };
-        let links = self.topology.news(whole, &held);
-        self.told_held = held;
-        let known = self.told_means.replace(own_means).filter(|_| !whole);
-        let means = Some(own_means).filter(|own| known != Some(*own));
-        let anything = whole || !new.is_empty() || !lost.is_empty() || !links.is_empty() || means.is_some();
-        if anything {
-            in_pieces(SoftState { whole, held: new, lost, links, term, at, means })
+        let links = self.topology.take_reports(whole, &held);
+        self.reported_held = held;
+        let known = self.reported_capacity.replace(own_capacity).filter(|_| !whole);
+        let capacity = Some(own_capacity).filter(|own| known != Some(*own));
+        let has_changes =
+            whole || !new.is_empty() || !lost.is_empty() || !links.is_empty() || capacity.is_some();
+        if has_changes {
+            split_into_fragments(SoftState { whole, held: new, lost, links, term, at, capacity })
         } else {
             Vec::new()
         }
@@ -188,42 +189,42 @@ impl Presence {
     // ---- at the leader ----
 
     /// Applies another seed's report, ignoring the links of members that have been removed since.
-    pub(crate) fn take(&mut self, registry: &Registry, from: SeedId, state: SoftState) {
-        self.absorb(from, state, |member| registry.may_tell_of_links(member));
+    pub(crate) fn apply_report(&mut self, registry: &Registry, from: SeedId, state: SoftState) {
+        self.merge_report(from, state, |member| registry.may_report_links(member));
     }
 
     /// Applies the leader's own report. Its links were validated when the members reported them.
-    pub(crate) fn take_own(&mut self, me: SeedId, state: SoftState) {
-        self.absorb(me, state, |_| true);
+    pub(crate) fn apply_own_report(&mut self, me: SeedId, state: SoftState) {
+        self.merge_report(me, state, |_| true);
     }
 
-    fn absorb(&mut self, from: SeedId, state: SoftState, is_welcome: impl Fn(MemberId) -> bool) {
-        let SoftState { whole, held, lost, links, term: _, at, means } = state;
-        let last = self.told_at.entry(from).or_default();
+    fn merge_report(&mut self, from: SeedId, state: SoftState, is_accepted: impl Fn(MemberId) -> bool) {
+        let SoftState { whole, held, lost, links, term: _, at, capacity } = state;
+        let last = self.reported_at.entry(from).or_default();
         if at >= *last {
             *last = at;
-            self.absences.take(from, whole, held, lost);
-            self.means.extend(means.map(|means| (from, means)));
+            self.absences.apply_report(from, whole, held, lost);
+            self.capacities.extend(capacity.map(|capacity| (from, capacity)));
         }
         // Link reports have sequence numbers, so they need no timestamp check.
-        for (member, links) in links.into_iter().filter(|(member, _)| is_welcome(*member)) {
+        for (member, links) in links.into_iter().filter(|(member, _)| is_accepted(*member)) {
             self.topology.put(member, links);
         }
     }
 
     /// Buffers a report for a term that this seed has not seen yet.
-    pub(crate) fn keep_early(&mut self, from: SeedId, state: SoftState) {
+    pub(crate) fn buffer_early(&mut self, from: SeedId, state: SoftState) {
         if self.early.len() < EARLY_MAX.get() {
             self.early.push((from, state));
         }
     }
 
     /// Applies the buffered reports of `term`, and drops those of earlier terms.
-    pub(crate) fn take_early(&mut self, registry: &Registry, term: u64) {
+    pub(crate) fn apply_early(&mut self, registry: &Registry, term: u64) {
         for (from, state) in std::mem::take(&mut self.early) {
             match state.term.cmp(&term) {
                 Ordering::Less => {}
-                Ordering::Equal => self.take(registry, from, state),
+                Ordering::Equal => self.apply_report(registry, from, state),
                 Ordering::Greater => self.early.push((from, state)),
             }
         }
@@ -231,58 +232,58 @@ impl Presence {
 
     /// Forgets the sessions and the probe capacity of a disconnected seed. Its link reports are kept, because links do
     /// not depend on seeds.
-    pub(crate) fn seed_down(&mut self, seed: SeedId) {
-        self.absences.seed_down(seed);
-        self.means.remove(&seed);
-        self.told_at.remove(&seed);
+    pub(crate) fn handle_seed_down(&mut self, seed: SeedId) {
+        self.absences.forget_seed(seed);
+        self.capacities.remove(&seed);
+        self.reported_at.remove(&seed);
         // Do the same in the seed's buffered reports.
         for (_, state) in self.early.iter_mut().filter(|(from, _)| *from == seed) {
             state.held.clear();
-            state.means = None;
+            state.capacity = None;
         }
     }
 
     /// Returns the probe capacities that `seeds` have reported.
-    pub(crate) fn means_of(&self, seeds: &[SeedId]) -> Vec<Means> {
-        seeds.iter().filter_map(|seed| self.means.get(seed).copied()).collect()
+    pub(crate) fn capacities_of(&self, seeds: &[SeedId]) -> Vec<ProbeCapacity> {
+        seeds.iter().filter_map(|seed| self.capacities.get(seed).copied()).collect()
     }
 
     /// Returns the members that have been absent for too long, on which the caller opens ballots. A member is returned
     /// again until its ballot is rejected or it has a session. Only available seeds count, because a stalled seed's
     /// report is stale.
     #[must_use]
-    pub(crate) fn absent(
+    pub(crate) fn poll_absent(
         &mut self,
         cx: &Context,
         registry: &Registry,
-        is_there: impl Fn(SeedId) -> bool,
+        is_available: impl Fn(SeedId) -> bool,
     ) -> Vec<MemberId> {
-        let time = cx.config.patience.scale(ABSENCE_TIME.get());
-        self.absences.leave_out(|seed| registry.is_gone(seed));
-        self.absences.over(cx.now, registry.members().map(|member| member.id), time, is_there)
+        let time = cx.config.timeouts().scale(ABSENCE_TIME.get());
+        self.absences.forget_removed_seeds(|seed| registry.is_gone(seed));
+        self.absences.poll_overdue(cx.now, registry.members().map(|member| member.id), time, is_available)
     }
 
     /// Whether `member` had no session with any seed at the last poll.
-    pub(crate) fn is_missed(&self, member: MemberId) -> bool {
-        self.absences.is_missed(member)
+    pub(crate) fn is_absent(&self, member: MemberId) -> bool {
+        self.absences.is_absent(member)
     }
 
     /// Backs off after a rejected ballot on an absent member.
-    pub(crate) fn absence_rejected(&mut self, cx: &mut Context, member: MemberId) {
-        self.absences.rejected(cx.now, member, cx.rng.random());
+    pub(crate) fn handle_absence_rejected(&mut self, cx: &mut Context, member: MemberId) {
+        self.absences.schedule_retry(cx.now, member, cx.rng.random());
     }
 
     /// Returns the dials that would reconnect a split overlay. Orders are routed only through seeds that satisfy
     /// `is_reachable`.
     #[must_use]
-    pub(crate) fn dial_orders(
+    pub(crate) fn poll_dial_orders(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
-        can_tell: impl Fn(SeedId) -> bool,
+        is_reachable: impl Fn(SeedId) -> bool,
     ) -> Vec<DialOrder> {
-        let holder = |member| self.absences.holders(member).find(|seed| can_tell(*seed));
-        self.repair.orders(cx.now, registry, &self.topology, holder, &mut cx.rng)
+        let holder = |member| self.absences.holders(member).find(|seed| is_reachable(*seed));
+        self.repair.poll_orders(cx.now, registry, &self.topology, holder, &mut cx.rng)
     }
 
     /// Checks the invariants that hold between steps.
@@ -302,35 +303,36 @@ impl Presence {
 
 /// Splits a report into fragments that each fit in a frame. If `whole` is set, the first fragment replaces the earlier
 /// state and the others add to it. All are sent together, so a member in a later fragment does not time out as absent.
-fn in_pieces(state: SoftState) -> Vec<SoftState> {
-    let SoftState { whole, held, lost, links, term, at, means } = state;
-    let piece = SoftState { whole: false, held: Vec::new(), lost, links: Vec::new(), term, at, means: None };
-    let mut pieces = vec![SoftState { whole, means, ..piece }];
+fn split_into_fragments(state: SoftState) -> Vec<SoftState> {
+    let SoftState { whole, held, lost, links, term, at, capacity } = state;
+    let fragment =
+        SoftState { whole: false, held: Vec::new(), lost, links: Vec::new(), term, at, capacity: None };
+    let mut fragments = vec![SoftState { whole, capacity, ..fragment }];
     let mut bytes = 0;
-    let mut room_for = |pieces: &mut Vec<SoftState>, more: usize| {
+    let mut reserve = |fragments: &mut Vec<SoftState>, more: usize| {
         bytes += more;
-        if bytes > PIECE_BYTES_MAX {
+        if bytes > FRAGMENT_BYTES_MAX {
             bytes = more;
-            pieces.push(SoftState { term, at, ..SoftState::default() });
+            fragments.push(SoftState { term, at, ..SoftState::default() });
         }
     };
     for member in held {
-        room_for(&mut pieces, MEMBER_BYTES);
-        pieces
+        reserve(&mut fragments, MEMBER_BYTES);
+        fragments
             .last_mut()
             .unwrap_or_else(|| unreachable!("the list starts with one fragment"))
             .held
             .push(member);
     }
     for (member, to) in links {
-        room_for(&mut pieces, MEMBER_BYTES + MEMBER_BYTES * to.to.len());
-        pieces
+        reserve(&mut fragments, MEMBER_BYTES + MEMBER_BYTES * to.to.len());
+        fragments
             .last_mut()
             .unwrap_or_else(|| unreachable!("the list starts with one fragment"))
             .links
             .push((member, to));
     }
-    pieces
+    fragments
 }
 
 #[cfg(test)]
@@ -348,68 +350,73 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_are_told_and_everything_to_a_new_leader() {
+    fn reports_are_deltas_until_leader_changes() {
         let mut presence = Presence::default();
-        presence.topology.told(id(1), links(1, &[2]));
-        let well = Means { probes: 64, is_cut_off: false };
-        let ill = Means { probes: 8, is_cut_off: true };
-        let told = |presence: &mut Presence, held: &[u16], means| {
+        presence.topology.handle_link_report(id(1), links(1, &[2]));
+        let healthy = ProbeCapacity { probes: 64, is_cut_off: false };
+        let degraded = ProbeCapacity { probes: 8, is_cut_off: true };
+        let next_report = |presence: &mut Presence, held: &[u16], capacity| {
             let held = held.iter().map(|port| id(*port)).collect();
-            let mut pieces = presence.news(held, means, (1, Timestamp::default()));
-            assert!(pieces.len() <= 1, "{pieces:?}");
-            pieces.pop()
+            let mut fragments = presence.build_report(held, capacity, (1, Timestamp::default()));
+            assert!(fragments.len() <= 1, "{fragments:?}");
+            fragments.pop()
         };
-        let news = told(&mut presence, &[1, 2], well).unwrap();
-        assert_eq!((news.held.len(), news.links.len(), news.whole), (2, 1, false));
-        assert_eq!(told(&mut presence, &[1, 2], well), None);
-        assert_eq!(told(&mut presence, &[1, 2], ill).unwrap().means, Some(ill));
-        let news = told(&mut presence, &[1], ill).unwrap();
-        assert_eq!((news.held, news.lost, news.means), (vec![], vec![id(2)], None));
-        presence.tell_anew(true);
-        let news = told(&mut presence, &[1], ill).unwrap();
-        assert_eq!(news.means, Some(ill));
-        assert_eq!((news.whole, news.held, news.links.len()), (true, vec![id(1)], 1));
+        let report = next_report(&mut presence, &[1, 2], healthy).unwrap();
+        assert_eq!((report.held.len(), report.links.len(), report.whole), (2, 1, false));
+        assert_eq!(next_report(&mut presence, &[1, 2], healthy), None);
+        assert_eq!(next_report(&mut presence, &[1, 2], degraded).unwrap().capacity, Some(degraded));
+        let report = next_report(&mut presence, &[1], degraded).unwrap();
+        assert_eq!((report.held, report.lost, report.capacity), (vec![], vec![id(2)], None));
+        presence.schedule_full_report(true);
+        let report = next_report(&mut presence, &[1], degraded).unwrap();
+        assert_eq!(report.capacity, Some(degraded));
+        assert_eq!((report.whole, report.held, report.links.len()), (true, vec![id(1)], 1));
     }
 
     /// A report that exceeds a frame would not be sent, and all its members would count as absent.
     #[test]
-    fn what_ten_thousand_sessions_tell_is_told_in_pieces_that_fit_a_frame() {
+    fn large_report_splits_into_frames() {
         const MEMBERS: u16 = 10_000;
         let mut presence = Presence::default();
         for port in 0..MEMBERS {
             let to: Vec<u16> = (1..=20).map(|step| (port + step) % MEMBERS).collect();
-            presence.topology.told(id(port), links(u64::MAX, &to));
+            presence.topology.handle_link_report(id(port), links(u64::MAX, &to));
         }
-        presence.tell_anew(true);
-        let means = Means { probes: 64, is_cut_off: false };
-        let pieces = presence.news((0..MEMBERS).map(id).collect(), means, (3, Timestamp::default()));
-        assert!(pieces.len() > 1, "the report was not split");
-        assert!(pieces.iter().all(|piece| to_bytes(piece).len() <= FRAME_BYTES_MAX && piece.term == 3));
+        presence.schedule_full_report(true);
+        let capacity = ProbeCapacity { probes: 64, is_cut_off: false };
+        let fragments =
+            presence.build_report((0..MEMBERS).map(id).collect(), capacity, (3, Timestamp::default()));
+        assert!(fragments.len() > 1, "the report was not split");
+        assert!(
+            fragments
+                .iter()
+                .all(|fragment| to_bytes(fragment).len() <= FRAME_BYTES_MAX && fragment.term == 3)
+        );
         let firsts: Vec<(bool, bool)> =
-            pieces.iter().map(|piece| (piece.whole, piece.means.is_some())).collect();
+            fragments.iter().map(|fragment| (fragment.whole, fragment.capacity.is_some())).collect();
         assert!(firsts[0] == (true, true) && firsts[1..].iter().all(|other| *other == (false, false)));
         let mut leader = Presence::default();
-        pieces.into_iter().for_each(|piece| leader.take_own(SeedId(1), piece));
+        fragments.into_iter().for_each(|fragment| leader.apply_own_report(SeedId(1), fragment));
         let all: Vec<MemberId> = (0..MEMBERS).map(id).collect();
-        let over = |leader: &mut Presence, seconds| {
+        let overdue = |leader: &mut Presence, seconds| {
             let now = Instant::START + Duration::from_secs(seconds);
-            leader.absences.over(now, all.iter().copied(), Duration::ZERO, |_| true)
+            leader.absences.poll_overdue(now, all.iter().copied(), Duration::ZERO, |_| true)
         };
-        assert_eq!(over(&mut leader, 100), []);
+        assert_eq!(overdue(&mut leader, 100), []);
         assert!((0..MEMBERS).all(|port| leader.degree(id(port).address) == 20));
     }
 
     /// A seed that was partitioned reports old links. If the leader accepted them, a split overlay could look connected
     /// for ever.
     #[test]
-    fn what_a_seed_tells_late_does_not_undo_what_is_newer() {
+    fn stale_link_report_is_ignored() {
         let mut presence = Presence::default();
-        presence.topology.told(id(1), links(2, &[2]));
+        presence.topology.handle_link_report(id(1), links(2, &[2]));
         let late = SoftState { links: vec![(id(1), links(1, &[3]))], ..SoftState::default() };
-        presence.take_own(SeedId(1), late);
+        presence.apply_own_report(SeedId(1), late);
         assert_eq!([2, 3].map(|port| presence.degree(id(port).address)), [1, 0]);
-        let next_life = MemberId { incarnation: Incarnation(9), ..id(1) };
-        presence.topology.told(next_life, links(1, &[3]));
+        let next_incarnation = MemberId { incarnation: Incarnation(9), ..id(1) };
+        presence.topology.handle_link_report(next_incarnation, links(1, &[3]));
         assert_eq!([2, 3].map(|port| presence.degree(id(port).address)), [0, 1]);
         presence.forget(id(1));
         assert_eq!(presence.degree(id(3).address), 1, "a removal drops only that incarnation's links");
@@ -418,26 +425,26 @@ mod tests {
     /// An old report can arrive on an abandoned connection after a newer complete one. If the leader accepted it, a
     /// dead member would appear to have a session for ever.
     #[test]
-    fn old_news_of_a_seed_that_comes_late_undoes_nothing() {
+    fn stale_session_report_is_ignored() {
         let mut leader = Presence::default();
-        let tell = |leader: &mut Presence, at, whole, held: &[u16]| {
+        let send = |leader: &mut Presence, at, whole, held: &[u16]| {
             let at = Timestamp::from_micros(at);
             let held = held.iter().map(|port| id(*port)).collect();
-            leader.take_own(SeedId(1), SoftState { whole, held, at, ..SoftState::default() });
+            leader.apply_own_report(SeedId(1), SoftState { whole, held, at, ..SoftState::default() });
         };
-        tell(&mut leader, 5, true, &[1]);
-        tell(&mut leader, 4, false, &[2]);
+        send(&mut leader, 5, true, &[1]);
+        send(&mut leader, 4, false, &[2]);
         assert_eq!([1, 2].map(|port| leader.absences.holders(id(port)).count()), [1, 0]);
-        leader.seed_down(SeedId(1));
-        tell(&mut leader, 3, true, &[2]);
+        leader.handle_seed_down(SeedId(1));
+        send(&mut leader, 3, true, &[2]);
         assert_eq!(leader.absences.holders(id(2)).count(), 1, "a restarted seed may have an earlier clock");
     }
 
     #[test]
-    fn a_program_that_tells_of_no_links_has_those_that_others_tell_of() {
+    fn json_member_degree_comes_from_neighbours() {
         let mut presence = Presence::default();
-        presence.topology.told(id(1), links(1, &[9]));
-        presence.topology.told(id(2), links(1, &[9, 1]));
+        presence.topology.handle_link_report(id(1), links(1, &[9]));
+        presence.topology.handle_link_report(id(2), links(1, &[9, 1]));
         assert_eq!([1, 2, 9].map(|port| presence.degree(id(port).address)), [1, 2, 2]);
         presence.forget(id(2));
         assert_eq!([1, 2, 9].map(|port| presence.degree(id(port).address)), [1, 0, 1]);

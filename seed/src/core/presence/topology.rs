@@ -17,7 +17,7 @@ pub(super) struct Topology {
     /// The number of reports that name each address. It gives the degree of JSON members, which send no reports.
     ///
     /// Invariant: the counts match `links`, and none is 0.
-    named: BTreeMap<Address, u32>,
+    inbound_counts: BTreeMap<Address, u32>,
     /// The members whose links have changed since the last report to the leader.
     changed: BTreeSet<Address>,
 }
@@ -29,7 +29,7 @@ impl Topology {
     }
 
     /// Stores a report that came directly from a member, and queues it for the leader.
-    pub(super) fn told(&mut self, member: MemberId, links: Links) {
+    pub(super) fn handle_link_report(&mut self, member: MemberId, links: Links) {
         // Forward it even if the links are unchanged, because the leader may have received different ones in between.
         if self.put(member, links) {
             self.changed.insert(member.address);
@@ -44,28 +44,28 @@ impl Topology {
         if known.is_some_and(|(id, known)| order(id, known) >= order(&member, &links)) {
             return false;
         }
-        links.to.iter().for_each(|to| *self.named.entry(*to).or_insert(0) += 1);
+        links.to.iter().for_each(|to| *self.inbound_counts.entry(*to).or_insert(0) += 1);
         let before = self.links.insert(member.address, (member, links));
-        self.unname(before);
+        self.uncount(before);
         true
     }
 
-    fn unname(&mut self, before: Option<(MemberId, Links)>) {
+    fn uncount(&mut self, before: Option<(MemberId, Links)>) {
         for to in before.map(|(_, links)| links.to).unwrap_or_default() {
-            let count = self.named.get_mut(&to);
+            let count = self.inbound_counts.get_mut(&to);
             let Some(count) = count else { panic!("the link to {to} was never counted") };
             *count -= 1;
             if *count == 0 {
-                self.named.remove(&to);
+                self.inbound_counts.remove(&to);
             }
         }
     }
 
     /// Drops any report that another incarnation made for the address of a newly admitted member.
     pub(super) fn admit(&mut self, member: MemberId) {
-        if self.links.get(&member.address).is_some_and(|(told, _)| *told != member) {
+        if self.links.get(&member.address).is_some_and(|(reporter, _)| *reporter != member) {
             let before = self.links.remove(&member.address);
-            self.unname(before);
+            self.uncount(before);
         }
     }
 
@@ -73,7 +73,7 @@ impl Topology {
     pub(super) fn forget(&mut self, member: MemberId) {
         if self.links.get(&member.address).is_some_and(|(known, _)| *known == member) {
             let before = self.links.remove(&member.address);
-            self.unname(before);
+            self.uncount(before);
             self.changed.remove(&member.address);
         }
     }
@@ -87,7 +87,7 @@ impl Topology {
     pub(super) fn degree(&self, member: Address) -> u32 {
         // Take the larger count, because the member's own report may be delayed or missing.
         let own = self.links.get(&member).map_or(0, |(_, links)| links.to.len() as u32);
-        own.max(self.named.get(&member).copied().unwrap_or(0))
+        own.max(self.inbound_counts.get(&member).copied().unwrap_or(0))
     }
 
     /// Checks the invariants that hold between steps.
@@ -95,17 +95,17 @@ impl Topology {
     /// # Panics
     /// If an invariant is violated.
     pub(super) fn verify(&self) {
-        let mut named: BTreeMap<Address, u32> = BTreeMap::new();
+        let mut inbound_counts: BTreeMap<Address, u32> = BTreeMap::new();
         for (address, (member, links)) in &self.links {
             assert_eq!(*address, member.address, "a link report is stored under the wrong address");
-            links.to.iter().for_each(|to| *named.entry(*to).or_insert(0) += 1);
+            links.to.iter().for_each(|to| *inbound_counts.entry(*to).or_insert(0) += 1);
         }
-        assert_eq!(self.named, named, "the link counts do not match the reports");
+        assert_eq!(self.inbound_counts, inbound_counts, "the link counts do not match the reports");
     }
 
     /// Returns the link reports for the leader: all those of the `held` members if `whole` is set, otherwise the
     /// changed ones. A change is sent only once. If it is lost, the next connection starts with a complete report.
-    pub(super) fn news(&mut self, whole: bool, held: &BTreeSet<MemberId>) -> Vec<(MemberId, Links)> {
+    pub(super) fn take_reports(&mut self, whole: bool, held: &BTreeSet<MemberId>) -> Vec<(MemberId, Links)> {
         let changed = std::mem::take(&mut self.changed);
         if whole {
             self.links.values().filter(|(member, _)| held.contains(member)).cloned().collect()
@@ -121,11 +121,11 @@ mod tests {
     use coterie_common::Incarnation;
 
     #[test]
-    fn what_another_told_of_links_at_a_members_address_ends_with_its_admission() {
+    fn admission_drops_other_incarnations_links() {
         let at = |port| Address::new([127, 0, 0, 1].into(), port);
         let member = |incarnation| MemberId { address: at(1), incarnation: Incarnation(incarnation) };
         let mut topology = Topology::default();
-        topology.told(member(4), Links { number: 1, to: vec![at(2), at(3)] });
+        topology.handle_link_report(member(4), Links { number: 1, to: vec![at(2), at(3)] });
         topology.admit(member(4));
         assert_eq!(
             (topology.degree(at(1)), topology.degree(at(2))),

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::LET_IN_KEPT;
-use coterie_common::message::{Candidate, Seat, SeedId};
-use coterie_common::{Address, Refusal, Timestamp, Token, TokenId, Why};
+use coterie_common::limits::ADMISSIONS_KEPT;
+use coterie_common::message::{Candidate, SeedId, SeedRecord};
+use coterie_common::{Address, RejectReason, Rejection, Timestamp, Token, TokenId};
 use serde::{Deserialize, Serialize};
 
 const REVOKED: &str = "the token was revoked";
@@ -17,100 +17,100 @@ const REVOKED: &str = "the token was revoked";
 pub(super) struct Admissions {
     /// Ordered by expiry, so that the token that expires first is evicted first.
     tokens: BTreeMap<TokenId, UsedToken>,
-    /// The total number of stored addresses and revocations. At most `LET_IN_KEPT`.
+    /// The total number of stored addresses and revocations. At most `ADMISSIONS_KEPT`.
     count: usize,
 }
 
 /// The addresses that a token has admitted, and whether it is revoked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct UsedToken {
-    let_in: BTreeSet<Address>,
+    admitted: BTreeSet<Address>,
     /// A revoked token admits no new address.
     is_revoked: bool,
 }
 
 impl UsedToken {
     fn count(&self) -> usize {
-        self.let_in.len() + usize::from(self.is_revoked)
+        self.admitted.len() + usize::from(self.is_revoked)
     }
 }
 
 impl Admissions {
     /// Returns whether `token` has admitted `address` before.
-    fn knows(&self, token: &Token, address: Address) -> bool {
-        self.tokens.get(&token.id()).is_some_and(|used| used.let_in.contains(&address))
+    fn has_admitted(&self, token: &Token, address: Address) -> bool {
+        self.tokens.get(&token.id()).is_some_and(|used| used.admitted.contains(&address))
     }
 
     /// Returns whether `token` has admitted `address` before and is not revoked.
-    pub(super) fn still_knows(&self, token: &Token, address: Address) -> bool {
-        self.knows(token, address) && self.tokens.get(&token.id()).is_some_and(|used| !used.is_revoked)
+    pub(super) fn has_admitted_unrevoked(&self, token: &Token, address: Address) -> bool {
+        self.has_admitted(token, address) && self.tokens.get(&token.id()).is_some_and(|used| !used.is_revoked)
     }
 
     /// Checks a joiner's token at time `now`. Each voter calls this. The registry checks the use limit again when it
     /// applies the entry.
-    pub(super) fn judge(
+    pub(super) fn check_joiner(
         &self,
-        seeds: &BTreeMap<SeedId, Seat>,
+        seeds: &BTreeMap<SeedId, SeedRecord>,
         joiner: &Candidate,
         now: Timestamp,
-    ) -> Result<(), Refusal> {
-        let refused = |why: String| Err(Refusal::new(Why::NotAllowed, why));
+    ) -> Result<(), Rejection> {
+        let reject = |detail: String| Err(Rejection::new(RejectReason::NotAllowed, detail));
         let Some(token) = joiner.token.as_deref() else {
-            return refused(
+            return reject(
                 "this cluster is secure and requires a token; create one with `coterie token`".to_owned(),
             );
         };
-        if self.knows(token, joiner.address) {
+        if self.has_admitted(token, joiner.address) {
             return Ok(());
         }
-        self.is_good(seeds, token, now)?;
-        self.check(token, joiner.address)
+        self.check_valid(seeds, token, now)?;
+        self.check_uses(token, joiner.address)
     }
 
     /// Checks that a seed signed `token`, and that it is neither expired nor revoked.
-    pub(super) fn is_good(
+    pub(super) fn check_valid(
         &self,
-        seeds: &BTreeMap<SeedId, Seat>,
+        seeds: &BTreeMap<SeedId, SeedRecord>,
         token: &Token,
         now: Timestamp,
-    ) -> Result<(), Refusal> {
-        let refused = |why: String| Err(Refusal::new(Why::NotAllowed, why));
-        if !seeds.values().any(|seat| seat.key == Some(token.seed)) || !token.is_genuine() {
-            return refused("the token was not signed by a seed of this cluster".to_owned());
+    ) -> Result<(), Rejection> {
+        let reject = |detail: String| Err(Rejection::new(RejectReason::NotAllowed, detail));
+        if !seeds.values().any(|seat| seat.key == Some(token.seed)) || !token.has_valid_signature() {
+            return reject("the token was not signed by a seed of this cluster".to_owned());
         }
         if token.until < now {
-            return refused(format!(
+            return reject(format!(
                 "the token expired at {}; create a new one with `coterie token`",
                 token.until
             ));
         }
         if self.tokens.get(&token.id()).is_some_and(|used| used.is_revoked) {
-            refused(REVOKED.to_owned())
+            reject(REVOKED.to_owned())
         } else {
             Ok(())
         }
     }
 
     /// Checks that `token` has already admitted `address`, or has uses left and is not revoked.
-    pub(super) fn check(&self, token: &Token, address: Address) -> Result<(), Refusal> {
-        let refused = |why: String| Err(Refusal::new(Why::NotAllowed, why));
-        let Some(UsedToken { let_in, is_revoked }) = self.tokens.get(&token.id()) else { return Ok(()) };
+    pub(super) fn check_uses(&self, token: &Token, address: Address) -> Result<(), Rejection> {
+        let reject = |detail: String| Err(Rejection::new(RejectReason::NotAllowed, detail));
+        let Some(UsedToken { admitted, is_revoked }) = self.tokens.get(&token.id()) else { return Ok(()) };
         let may = usize::try_from(token.uses).unwrap_or(usize::MAX);
-        if let_in.contains(&address) || !is_revoked && let_in.len() < may {
+        if admitted.contains(&address) || !is_revoked && admitted.len() < may {
             Ok(())
         } else if *is_revoked {
-            refused(REVOKED.to_owned())
+            reject(REVOKED.to_owned())
         } else {
-            refused(format!(
+            reject(format!(
                 "the token has reached its use limit ({}); create a new one with `coterie token`",
-                let_in.len()
+                admitted.len()
             ))
         }
     }
 
     /// Records that `token` has admitted `address`.
     pub(super) fn add(&mut self, token: &Token, address: Address) {
-        self.change(token.id(), |used| used.let_in.insert(address));
+        self.change(token.id(), |used| used.admitted.insert(address));
     }
 
     /// Stops `token` from admitting new addresses.
@@ -120,20 +120,20 @@ impl Admissions {
 
     /// Revokes every token that admitted `address`. Those tokens also stop readmitting `address` and the other ports of
     /// its host, except for the current `members`.
-    pub(super) fn forbid(&mut self, address: Address, members: &BTreeSet<Address>) {
-        let by = self.tokens.iter().filter(|(_, used)| used.let_in.contains(&address));
-        let is_out =
+    pub(super) fn ban(&mut self, address: Address, members: &BTreeSet<Address>) {
+        let by = self.tokens.iter().filter(|(_, used)| used.admitted.contains(&address));
+        let is_banned =
             |other: &Address| other.ip() == address.ip() && (*other == address || !members.contains(other));
         for token in by.map(|(token, _)| *token).collect::<Vec<_>>() {
             self.revoke(token);
-            self.change(token, |used| used.let_in.retain(|other| !is_out(other)));
+            self.change(token, |used| used.admitted.retain(|other| !is_banned(other)));
         }
     }
 
     /// Checks that the stored count is correct and within the limit.
     pub(super) fn check_count(&self) -> Result<(), String> {
         let count: usize = self.tokens.values().map(UsedToken::count).sum();
-        if count == self.count && count <= LET_IN_KEPT {
+        if count == self.count && count <= ADMISSIONS_KEPT {
             Ok(())
         } else {
             Err(format!("invalid token record count: stored {}, actual {count}", self.count))
@@ -145,18 +145,18 @@ impl Admissions {
         self.count -= used.count();
         change(used);
         self.count += used.count();
-        while self.count > LET_IN_KEPT
-            && let Some((_, forgotten)) = self.tokens.pop_first()
+        while self.count > ADMISSIONS_KEPT
+            && let Some((_, evicted)) = self.tokens.pop_first()
         {
             assert!(
-                forgotten.count() <= self.count,
+                evicted.count() <= self.count,
                 "evicting {} of only {} records",
-                forgotten.count(),
+                evicted.count(),
                 self.count
             );
-            self.count -= forgotten.count();
+            self.count -= evicted.count();
         }
-        assert!(self.count <= LET_IN_KEPT, "{} token records, limit {LET_IN_KEPT}", self.count);
+        assert!(self.count <= ADMISSIONS_KEPT, "{} token records, limit {ADMISSIONS_KEPT}", self.count);
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
     use coterie_common::SecretKey;
 
     #[test]
-    fn the_token_whose_time_is_over_first_is_forgotten_first() {
+    fn earliest_expiring_token_is_evicted_first() {
         let until = |micros| {
             Token::signed(&SecretKey::from_bytes([1; 32]), 1, Timestamp::from_micros(micros), u32::MAX)
         };
@@ -178,14 +178,14 @@ mod tests {
         };
         let mut admissions = Admissions::default();
         admissions.add(&first, address(0));
-        (1..LET_IN_KEPT).for_each(|number| admissions.add(&second, address(number)));
-        assert!(admissions.knows(&first, address(0)));
-        admissions.add(&second, address(LET_IN_KEPT));
-        assert!(!admissions.knows(&first, address(0)) && admissions.knows(&second, address(1)));
+        (1..ADMISSIONS_KEPT).for_each(|number| admissions.add(&second, address(number)));
+        assert!(admissions.has_admitted(&first, address(0)));
+        admissions.add(&second, address(ADMISSIONS_KEPT));
+        assert!(!admissions.has_admitted(&first, address(0)) && admissions.has_admitted(&second, address(1)));
     }
 
     #[test]
-    fn a_token_that_was_revoked_lets_in_nobody_new() {
+    fn revoked_token_admits_no_new_address() {
         let [one, other] = [1, 2].map(|number| {
             Token::signed(&SecretKey::from_bytes([1; 32]), number, Timestamp::from_micros(9), 3)
         });
@@ -194,8 +194,8 @@ mod tests {
         admissions.add(&one, first);
         admissions.add(&one, second);
         admissions.revoke(other.id());
-        admissions.forbid(first, &BTreeSet::new());
-        let may = |token, address| admissions.check(token, address).is_ok();
+        admissions.ban(first, &BTreeSet::new());
+        let may = |token, address| admissions.check_uses(token, address).is_ok();
         assert!(may(&one, second), "an admitted address may rejoin");
         assert!(!may(&one, first) && !may(&one, third) && !may(&other, third));
         assert_eq!(admissions.count, 3);

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 
 use coterie_common::limits::{ALL_TAGS_BYTES_MAX, REVOCATIONS_KEPT};
-use coterie_common::{Address, Member, Refusal, Why, tag_bytes};
+use coterie_common::{Address, Member, RejectReason, Rejection, tag_bytes};
 
 use super::{Registry, revocations};
 
 impl Registry {
     /// Checks that additional bytes of tags fit within the cluster's limit. The limit exists because every new member
     /// receives all tags.
-    pub fn check_all_tags(&self, many: usize) -> Result<(), Refusal> {
-        if self.tag_bytes + many > ALL_TAGS_BYTES_MAX {
-            Err(Refusal::new(
-                Why::Limit,
+    pub fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
+        if self.tag_bytes + additional > ALL_TAGS_BYTES_MAX {
+            Err(Rejection::new(
+                RejectReason::Limit,
                 format!("the tags of all members would exceed the limit of {ALL_TAGS_BYTES_MAX} bytes"),
             ))
         } else {
@@ -32,7 +32,7 @@ impl Registry {
         };
         let misplaced = self.members.iter().find(is_misplaced);
         // A removed run ID must never be admitted again.
-        let came_back = self.members.values().find(|m| self.is_ended(m.id.address, m.life));
+        let readmitted = self.members.values().find(|m| self.is_ended(m.id.address, m.life));
         let tags: usize = self.members.values().map(|member| tag_bytes(&member.tags)).sum();
         if self.tag_bytes != tags {
             Err(format!("tag size mismatch: stored {} bytes, actual {tags}", self.tag_bytes))
@@ -45,9 +45,9 @@ impl Registry {
                 "member {} at {address} has a wrong address or is newer than the last applied entry {}",
                 member.id, self.applied
             ))
-        } else if let Some(member) = came_back {
+        } else if let Some(member) = readmitted {
             Err(format!("{} was removed but is still a member", member.id))
-        } else if revocations::most_of_one_seed(self) > REVOCATIONS_KEPT {
+        } else if revocations::max_per_seed(self) > REVOCATIONS_KEPT {
             Err(format!("too many pending revocations ({})", self.revocations.len()))
         } else {
             self.ended.check().and_then(|()| self.admissions.check_count())

@@ -11,11 +11,11 @@
 mod admissions;
 mod check;
 mod deaths;
-mod ended_lives;
 mod own_requests;
 mod revocations;
-mod seats;
+mod seed_set;
 mod succession;
+mod tombstones;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,18 +23,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::limits::EPOCHS_KEPT;
-use coterie_common::message::{BallotId, Candidate, ClusterId, Pass, Revoked, Seat, SeedId, Subject, Vote};
+use coterie_common::message::{
+    BallotId, Candidate, ClusterId, Credentials, Revoked, SeedId, SeedRecord, Subject, Vote,
+};
 use coterie_common::{
-    Address, Change, Ended, Ending, Epoch, Event, Incarnation, Life, Member, MemberId, Past, PublicKey,
-    Refusal, Timestamp, View, Why, tag_bytes,
+    Address, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Past, PublicKey,
+    RejectReason, Rejection, RunId, Timestamp, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
 
-pub(super) use seats::Seats;
-pub use succession::succeed;
+pub(super) use seed_set::SeedSet;
+pub use succession::successor_of;
 
 use admissions::Admissions;
-use ended_lives::{EndedLife, EndedLives};
+use tombstones::{Tombstone, Tombstones};
 use voters::Voters;
 
 use crate::core::entry::{Applied, Body, DeathRecord, Entry, Outcome};
@@ -48,20 +50,20 @@ pub struct Registry {
     applied: u64,
     epoch: Epoch,
     voters: Voters,
-    seeds: BTreeMap<SeedId, Seat>,
+    seeds: BTreeMap<SeedId, SeedRecord>,
     /// The removed seeds and their directory IDs. They are kept forever, because an old directory may reappear at any
     /// time.
     removed_seeds: BTreeMap<SeedId, Option<u64>>,
     members: BTreeMap<Address, Arc<Member>>,
     /// The total size of all members' tags, in bytes. Cached, because every join is checked against the limit.
     tag_bytes: usize,
-    ended: EndedLives,
+    ended: Tombstones,
     admissions: Admissions,
     /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
     deaths: VecDeque<Death>,
     /// The timestamps of the most recent epochs. Informational only.
-    made: VecDeque<(Epoch, Timestamp)>,
+    epoch_times: VecDeque<(Epoch, Timestamp)>,
 }
 
 /// A death with its evidence.
@@ -79,41 +81,43 @@ impl Registry {
         self.applied = index;
         let mut changes = Vec::new();
         let applied = match &entry.body {
-            Body::Found { cluster, seeds } => self.found(*cluster, seeds),
-            _ if self.cluster.is_none() => refused(Why::BadRequest, "the cluster has not bootstrapped"),
+            Body::Bootstrap { cluster, seeds } => self.bootstrap(*cluster, seeds),
+            _ if self.cluster.is_none() => {
+                rejected(RejectReason::BadRequest, "the cluster has not bootstrapped")
+            }
             body @ (Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)
             | Body::SeedKey { .. }
-            | Body::Close(_)) => {
-                let applied = self.seats().apply(index, body);
+            | Body::Secure(_)) => {
+                let applied = self.seed_set().apply(index, body);
                 let applied = applied.unwrap_or_else(|| unreachable!("not a seed entry: {body:?}"));
                 if applied == Applied::KeysRecorded {
                     self.voters.changed_at = index;
                 }
                 applied
             }
-            Body::Revoke(revocation) => revocations::hear(self, index, revocation, &mut changes),
+            Body::Revoke(revocation) => revocations::apply(self, index, revocation, &mut changes),
             Body::Join { ballot, candidate, replaces, votes } => {
                 self.join(index, (*ballot, candidate, *replaces, votes), &mut changes)
             }
-            Body::Own(request) => own_requests::grant(self, index, request, &mut changes),
+            Body::Own(request) => own_requests::apply(self, index, request, &mut changes),
             Body::Deaths(records) => deaths::record(self, index, records, &mut changes),
-            Body::Lease(time) => self.voters.may_promise(*time),
+            Body::Lease(time) => self.voters.record_lease(*time),
         };
         if !changes.is_empty() {
             assert!(self.epoch.0 < index, "epoch {} is followed by {index}", self.epoch);
             self.epoch = Epoch(index);
-            self.made.push_back((self.epoch, entry.at));
-            if self.made.len() > EPOCHS_KEPT {
-                self.made.pop_front();
+            self.epoch_times.push_back((self.epoch, entry.at));
+            if self.epoch_times.len() > EPOCHS_KEPT {
+                self.epoch_times.pop_front();
             }
         }
         Outcome { applied, changes }
     }
 
     /// Applies Raft's membership entry, which sets the voter sets from `index` on.
-    pub fn set_seeds(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
+    pub fn set_voter_sets(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
         self.applied = index;
         self.voters.set(sets);
         if self.cluster.is_some() {
@@ -126,17 +130,17 @@ impl Registry {
         self.applied = index;
     }
 
-    fn found(&mut self, cluster: ClusterId, seeds: &BTreeMap<SeedId, Seat>) -> Applied {
+    fn bootstrap(&mut self, cluster: ClusterId, seeds: &BTreeMap<SeedId, SeedRecord>) -> Applied {
         if self.cluster.is_some() {
-            return refused(Why::Superseded, "the cluster has already bootstrapped");
+            return rejected(RejectReason::Superseded, "the cluster has already bootstrapped");
         }
         self.cluster = Some(cluster);
         self.seeds = seeds.clone();
-        Applied::Founded
+        Applied::Bootstrapped
     }
 
-    fn seats(&mut self) -> Seats<'_> {
-        Seats { taken: &mut self.seeds, left: &mut self.removed_seeds }
+    fn seed_set(&mut self) -> SeedSet<'_> {
+        SeedSet { current: &mut self.seeds, removed: &mut self.removed_seeds }
     }
 
     fn join(
@@ -147,30 +151,38 @@ impl Registry {
     ) -> Applied {
         let address = candidate.address;
         let present = self.members.get(&address);
-        if let Some(member) = present.filter(|m| m.life == candidate.life) {
+        if let Some(member) = present.filter(|m| m.life == candidate.run_id) {
             // A duplicate join is idempotent.
-            return Applied::Known(member.id.incarnation);
+            return Applied::AlreadyMember(member.id.incarnation);
         }
-        if self.is_ended(address, candidate.life) {
-            return Applied::Refused(Why::Ended.into());
+        if self.is_ended(address, candidate.run_id) {
+            return Applied::Rejected(RejectReason::Ended.into());
         }
         if present.map_or(Incarnation::NONE, |m| m.id.incarnation) != replaces {
-            return refused(Why::Superseded, "the member at this address changed during the ballot");
+            return rejected(
+                RejectReason::Superseded,
+                "the member at this address changed during the ballot",
+            );
         }
-        if !self.carry(ballot, &Subject::admission(candidate, replaces), votes) {
-            return Applied::Refused(Why::BadVotes.into());
+        if !self.is_valid_quorum(ballot, &Subject::admission(candidate, replaces), votes) {
+            return Applied::Rejected(RejectReason::BadVotes.into());
         }
         if let Some(token) = &candidate.token {
-            if let Err(refusal) = self.admissions.check(token, address) {
-                return Applied::Refused(refusal);
+            if let Err(rejection) = self.admissions.check_uses(token, address) {
+                return Applied::Rejected(rejection);
             }
             self.admissions.add(token, address);
         }
         let id = MemberId { address, incarnation: Incarnation(index) };
         let tags = candidate.tags.clone();
-        let new =
-            Arc::new(Member { id, life: candidate.life, wire: candidate.wire, tags, updated: Epoch(index) });
-        let event = match self.end(address, Epoch(index), Ending::Replaced) {
+        let new = Arc::new(Member {
+            id,
+            life: candidate.run_id,
+            wire: candidate.wire,
+            tags,
+            updated: Epoch(index),
+        });
+        let event = match self.remove_member(address, Epoch(index), Ending::Replaced) {
             Some(old) => Event::Replaced { old, new: new.clone() },
             None => Event::Joined(new.clone()),
         };
@@ -182,15 +194,15 @@ impl Registry {
     }
 
     /// Returns whether `votes` form a quorum for `subject` in `ballot`, and have valid signatures.
-    fn carry(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
-        self.voters.carry(ballot, subject, votes) && votes.iter().all(|vote| self.is_genuine(vote))
+    fn is_valid_quorum(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
+        self.voters.is_quorum(ballot, subject, votes) && votes.iter().all(|vote| self.is_authentic(vote))
     }
 
     /// Removes the member at `address`, if there is one, and leaves a tombstone.
-    fn end(&mut self, address: Address, epoch: Epoch, how: Ending) -> Option<MemberId> {
+    fn remove_member(&mut self, address: Address, epoch: Epoch, ending: Ending) -> Option<MemberId> {
         let member = self.members.remove(&address)?;
         self.tag_bytes -= tag_bytes(&member.tags);
-        self.ended.add(&member, epoch, how);
+        self.ended.add(&member, epoch, ending);
         Some(member.id)
     }
 
@@ -227,13 +239,13 @@ impl Registry {
     }
 
     /// Returns the voter sets. There are two during joint consensus.
-    pub fn seed_sets(&self) -> &[BTreeSet<SeedId>] {
+    pub fn voter_sets(&self) -> &[BTreeSet<SeedId>] {
         self.voters.sets()
     }
 
     /// Returns whether `seed` is in a voter set.
-    pub fn votes(&self, seed: SeedId) -> bool {
-        self.voters.has(seed)
+    pub fn is_voter(&self, seed: SeedId) -> bool {
+        self.voters.contains(seed)
     }
 
     /// Returns the union of the voter sets.
@@ -248,58 +260,63 @@ impl Registry {
     }
 
     /// Returns the seeds that should vote: the current seeds that already vote or have a recorded directory ID.
-    pub fn voters_wanted(&self) -> BTreeSet<SeedId> {
-        let wanted = self.seeds.iter().filter(|(id, seed)| seed.directory_id.is_some() || self.votes(**id));
+    pub fn desired_voters(&self) -> BTreeSet<SeedId> {
+        let wanted =
+            self.seeds.iter().filter(|(id, seed)| seed.directory_id.is_some() || self.is_voter(**id));
         wanted.map(|(id, _)| *id).collect()
     }
 
     /// Returns whether the seeds have keys, in which case votes must be signed.
-    pub fn is_closed(&self) -> bool {
-        self.seeds.values().any(|seat| seat.key.is_some())
+    pub fn is_secure(&self) -> bool {
+        self.seeds.values().any(|record| record.key.is_some())
     }
 
     /// Returns whether `vote` is signed by the seed that it names. Always `true` in an insecure cluster.
-    pub fn is_genuine(&self, vote: &Vote) -> bool {
-        let key = self.seeds.get(&vote.seed).and_then(|seat| seat.key);
+    pub fn is_authentic(&self, vote: &Vote) -> bool {
+        let key = self.seeds.get(&vote.seed).and_then(|record| record.key);
         match (self.cluster, key) {
             (Some(cluster), Some(key)) => vote.is_signed_by(cluster, key),
-            (Some(_) | None, _) => !self.is_closed(),
+            (Some(_) | None, _) => !self.is_secure(),
         }
     }
 
     /// Checks that the joiner's token admits it at time `now`.
-    pub fn check_token(&self, joiner: &Candidate, now: Timestamp) -> Result<(), Refusal> {
-        self.admissions.judge(&self.seeds, joiner, now)
+    pub fn check_token(&self, joiner: &Candidate, now: Timestamp) -> Result<(), Rejection> {
+        self.admissions.check_joiner(&self.seeds, joiner, now)
     }
 
     /// Checks that a client that has proved `key` and presents `pass` may send requests. It must be a member, or have a
     /// token that is valid or has admitted it before.
-    pub fn may_ask(&self, key: PublicKey, pass: &Pass, now: Timestamp) -> Result<(), Refusal> {
+    pub fn check_access(&self, key: PublicKey, pass: &Credentials, now: Timestamp) -> Result<(), Rejection> {
         let is_member =
-            |address: Address| self.at(address).is_some_and(|member| member.life == key.life(address));
+            |address: Address| self.at(address).is_some_and(|member| member.life == key.run_id(address));
         match &pass.token {
             _ if pass.member.is_some_and(is_member) => Ok(()),
-            Some(token) => self.admissions.is_good(&self.seeds, token, now).or_else(|refusal| {
-                let is_known = pass.member.is_some_and(|address| self.admissions.still_knows(token, address));
-                if is_known { Ok(()) } else { Err(refusal) }
+            Some(token) => self.admissions.check_valid(&self.seeds, token, now).or_else(|rejection| {
+                let is_known =
+                    pass.member.is_some_and(|address| self.admissions.has_admitted_unrevoked(token, address));
+                if is_known { Ok(()) } else { Err(rejection) }
             }),
-            None => Err(Refusal::new(Why::NotAllowed, "the client is not a member and has no token")),
+            None => {
+                Err(Rejection::new(RejectReason::NotAllowed, "the client is not a member and has no token"))
+            }
         }
     }
 
     /// Returns whether `seed` supports a revocation of `revoked` that still lacks a majority.
-    pub fn was_told_to_revoke(&self, seed: SeedId, revoked: Revoked) -> bool {
-        self.revocations.iter().any(|(other, told)| *other == revoked && told.contains(&seed))
+    pub fn supports_revocation(&self, seed: SeedId, revoked: Revoked) -> bool {
+        self.revocations.iter().any(|(other, supporters)| *other == revoked && supporters.contains(&seed))
     }
 
     /// Returns how many more seeds must support the revocation. Zero if it has taken effect or no seed supports it.
     pub fn missing_to_revoke(&self, revoked: Revoked) -> u32 {
-        let told = self.revocations.iter().find(|(other, _)| *other == revoked);
-        told.map_or(0, |(_, told)| u32::try_from(self.voters.missing(told)).unwrap_or(u32::MAX))
+        let supporters = self.revocations.iter().find(|(other, _)| *other == revoked);
+        supporters
+            .map_or(0, |(_, supporters)| u32::try_from(self.voters.missing(supporters)).unwrap_or(u32::MAX))
     }
 
     /// Returns the records of the current seeds.
-    pub fn seeds(&self) -> &BTreeMap<SeedId, Seat> {
+    pub fn seeds(&self) -> &BTreeMap<SeedId, SeedRecord> {
         &self.seeds
     }
 
@@ -317,7 +334,7 @@ impl Registry {
     /// Returns whether `seed` was removed and no longer votes. A removed seed votes until Raft's membership entry
     /// follows.
     pub fn is_gone(&self, seed: SeedId) -> bool {
-        self.removed_seeds.contains_key(&seed) && !self.votes(seed)
+        self.removed_seeds.contains_key(&seed) && !self.is_voter(seed)
     }
 
     /// Returns the seed with this address.
@@ -332,7 +349,7 @@ impl Registry {
 
     /// Returns whether to accept link reports from `id`. It must be a member, or a possible member whose address is
     /// free in this registry.
-    pub fn may_tell_of_links(&self, id: MemberId) -> bool {
+    pub fn may_report_links(&self, id: MemberId) -> bool {
         match self.at(id.address) {
             Some(member) => member.id == id,
             None => self.may_be_member(id),
@@ -360,8 +377,8 @@ impl Registry {
     }
 
     /// Returns whether this run was a member and has been removed. Always `false` for a member without a run ID.
-    pub fn is_ended(&self, address: Address, life: Life) -> bool {
-        self.ended.has(address, life)
+    pub fn is_ended(&self, address: Address, run_id: RunId) -> bool {
+        self.ended.contains(address, run_id)
     }
 
     /// Returns the most recently removed members, oldest first.
@@ -373,12 +390,12 @@ impl Registry {
     pub fn past(&self) -> impl Iterator<Item = Past> {
         let past = |epoch| Past { epoch, at: None, ended: Vec::new() };
         let mut all: BTreeMap<Epoch, Past> = BTreeMap::new();
-        for (epoch, at) in &self.made {
+        for (epoch, at) in &self.epoch_times {
             all.entry(*epoch).or_insert_with_key(|epoch| past(*epoch)).at = Some(*at);
         }
-        for EndedLife { ended, tags, .. } in &self.ended.lives {
-            let its = all.entry(ended.epoch).or_insert_with_key(|epoch| past(*epoch));
-            its.ended.push((*ended, tags.clone()));
+        for Tombstone { ended, tags, .. } in &self.ended.entries {
+            let record = all.entry(ended.epoch).or_insert_with_key(|epoch| past(*epoch));
+            record.ended.push((*ended, tags.clone()));
         }
         all.into_values()
     }
@@ -389,8 +406,8 @@ impl Registry {
     }
 }
 
-fn refused(why: Why, detail: &str) -> Applied {
-    Applied::Refused(Refusal::new(why, detail))
+fn rejected(reason: RejectReason, detail: &str) -> Applied {
+    Applied::Rejected(Rejection::new(reason, detail))
 }
 
 #[cfg(test)]

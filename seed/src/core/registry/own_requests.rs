@@ -2,37 +2,37 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::{OwnRequest, OwnWish, TagUpdate};
-use coterie_common::{Change, Ending, Epoch, Event, Member, Why, tag_bytes};
+use coterie_common::message::{OwnAction, OwnRequest, TagUpdate};
+use coterie_common::{Change, Ending, Epoch, Event, Member, RejectReason, tag_bytes};
 
-use super::{Registry, refused};
+use super::{Registry, rejected};
 use crate::core::entry::Applied;
 
 /// Applies a member's own request. In a secure cluster the member must have signed it, so that no seed can forge one.
-pub(super) fn grant(
+pub(super) fn apply(
     registry: &mut Registry,
     index: u64,
     request: &OwnRequest,
     changes: &mut Vec<Change>,
 ) -> Applied {
     let Some(member) = registry.member(request.member()).cloned() else {
-        return Applied::Refused(Why::NotMember.into());
+        return Applied::Rejected(RejectReason::NotMember.into());
     };
-    if registry.is_closed() && !request.is_of(member.life) {
-        return refused(Why::NotAllowed, "the request is not signed by this member");
+    if registry.is_secure() && !request.is_signed_by(member.life) {
+        return rejected(RejectReason::NotAllowed, "the request is not signed by this member");
     }
-    match &request.wish {
-        OwnWish::Leave(id) => {
-            let ended = registry.end(id.address, Epoch(index), Ending::Left);
+    match &request.action {
+        OwnAction::Leave(id) => {
+            let ended = registry.remove_member(id.address, Epoch(index), Ending::Left);
             assert_eq!(ended, Some(*id), "removed the wrong member");
             changes.push(Change { epoch: Epoch(index), event: Event::Left(*id) });
             Applied::Left
         }
-        OwnWish::Update(update) => relabel(registry, index, (member, update), changes),
+        OwnAction::Update(update) => update_tags(registry, index, (member, update), changes),
     }
 }
 
-fn relabel(
+fn update_tags(
     registry: &mut Registry,
     index: u64,
     (member, update): (Member, &TagUpdate),
@@ -42,12 +42,12 @@ fn relabel(
         return Applied::Updated;
     }
     if member.updated != update.after {
-        return refused(Why::Superseded, "the member's tags changed after this update was made");
+        return rejected(RejectReason::Superseded, "the member's tags changed after this update was made");
     }
     let new = tag_bytes(&update.tags);
     let old = tag_bytes(&member.tags);
-    if let Err(refusal) = registry.check_all_tags(new.saturating_sub(old)) {
-        return Applied::Refused(refusal);
+    if let Err(rejection) = registry.check_all_tags(new.saturating_sub(old)) {
+        return Applied::Rejected(rejection);
     }
     let id = member.id;
     let updated = Arc::new(Member { tags: update.tags.clone(), updated: Epoch(index), ..member });

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::REVOCATIONS_KEPT;
 use coterie_common::message::{Revocation, Revoked, SeedId};
-use coterie_common::{Address, Change, Ending, Epoch, Event, Why};
+use coterie_common::{Address, Change, Ending, Epoch, Event, RejectReason};
 
-use super::{Registry, refused};
+use super::{Registry, rejected};
 use crate::core::entry::Applied;
 
 /// Records one seed's support for a revocation, and executes the revocation if that completes a majority.
-pub(super) fn hear(
+pub(super) fn apply(
     registry: &mut Registry,
     index: u64,
     revocation: &Revocation,
@@ -18,35 +18,35 @@ pub(super) fn hear(
 ) -> Applied {
     let seed = revocation.seed;
     let revoked = revocation.revoked;
-    let key = registry.seeds.get(&seed).and_then(|seat| seat.key);
+    let key = registry.seeds.get(&seed).and_then(|record| record.key);
     let is_signed = |(cluster, key)| revocation.is_signed_by(cluster, key);
     if !registry.cluster.zip(key).is_some_and(is_signed) {
-        return refused(Why::NotAllowed, "the revocation is not signed by the seed that it names");
+        return rejected(RejectReason::NotAllowed, "the revocation is not signed by the seed that it names");
     }
     if let Revoked::Member(id) = revoked
         && registry.member(id).is_none()
     {
-        return Applied::Refused(Why::NotMember.into());
+        return Applied::Rejected(RejectReason::NotMember.into());
     }
     let place = registry.revocations.iter().position(|(other, _)| *other == revoked);
-    let mut told =
+    let mut supporters =
         place.and_then(|place| registry.revocations.remove(place)).map_or_else(BTreeSet::new, |it| it.1);
-    told.insert(seed);
-    if registry.voters.missing(&told) > 0 {
-        registry.revocations.push_back((revoked, told));
-        make_room(registry, seed);
+    supporters.insert(seed);
+    if registry.voters.missing(&supporters) > 0 {
+        registry.revocations.push_back((revoked, supporters));
+        enforce_limit(registry, seed);
     } else {
-        carry_out(registry, index, revoked, changes);
+        execute(registry, index, revoked, changes);
     }
-    let most = most_of_one_seed(registry);
-    assert!(most <= REVOCATIONS_KEPT, "one seed supports {most} pending revocations");
-    Applied::RevocationHeard
+    let max = max_per_seed(registry);
+    assert!(max <= REVOCATIONS_KEPT, "one seed supports {max} pending revocations");
+    Applied::RevocationRecorded
 }
 
 /// Returns the largest number of pending revocations that a single seed supports.
-pub(super) fn most_of_one_seed(registry: &Registry) -> usize {
+pub(super) fn max_per_seed(registry: &Registry) -> usize {
     let mut counts = BTreeMap::<SeedId, usize>::new();
-    for seed in registry.revocations.iter().flat_map(|(_, told)| told) {
+    for seed in registry.revocations.iter().flat_map(|(_, supporters)| supporters) {
         *counts.entry(*seed).or_default() += 1;
     }
     counts.into_values().max().unwrap_or(0)
@@ -54,27 +54,28 @@ pub(super) fn most_of_one_seed(registry: &Registry) -> usize {
 
 /// Enforces the limit on the pending revocations of `seed`. The limit is per seed, so that one seed cannot evict the
 /// revocations of another.
-fn make_room(registry: &mut Registry, seed: SeedId) {
+fn enforce_limit(registry: &mut Registry, seed: SeedId) {
     let Registry { revocations, seeds, .. } = registry;
-    let its = revocations.iter().filter(|(_, told)| told.contains(&seed)).count();
+    let count = revocations.iter().filter(|(_, supporters)| supporters.contains(&seed)).count();
     // Only one was added, so evicting the oldest is enough.
-    if its > REVOCATIONS_KEPT
-        && let Some((_, told)) = revocations.iter_mut().find(|(_, told)| told.contains(&seed))
+    if count > REVOCATIONS_KEPT
+        && let Some((_, supporters)) =
+            revocations.iter_mut().find(|(_, supporters)| supporters.contains(&seed))
     {
-        told.remove(&seed);
+        supporters.remove(&seed);
     }
     // Also drop the revocations that only removed seeds support.
-    revocations.retain(|(_, told)| told.iter().any(|seed| seeds.contains_key(seed)));
+    revocations.retain(|(_, supporters)| supporters.iter().any(|seed| seeds.contains_key(seed)));
 }
 
-fn carry_out(registry: &mut Registry, index: u64, revoked: Revoked, changes: &mut Vec<Change>) {
+fn execute(registry: &mut Registry, index: u64, revoked: Revoked, changes: &mut Vec<Change>) {
     match revoked {
         Revoked::Token(token) => registry.admissions.revoke(token),
         Revoked::Member(id) => {
-            let there = Address::new(id.address.ip(), 0)..=Address::new(id.address.ip(), u16::MAX);
-            let members = registry.members.range(there).map(|(address, _)| *address).collect();
-            registry.admissions.forbid(id.address, &members);
-            let ended = registry.end(id.address, Epoch(index), Ending::Left);
+            let host_range = Address::new(id.address.ip(), 0)..=Address::new(id.address.ip(), u16::MAX);
+            let members = registry.members.range(host_range).map(|(address, _)| *address).collect();
+            registry.admissions.ban(id.address, &members);
+            let ended = registry.remove_member(id.address, Epoch(index), Ending::Left);
             assert_eq!(ended, Some(id), "removed the wrong member");
             changes.push(Change { epoch: Epoch(index), event: Event::Left(id) });
         }
@@ -88,48 +89,48 @@ mod tests {
 
     use super::*;
     use crate::core::entry::{Body, Entry};
-    use crate::core::registry::tests::{admit, closed};
+    use crate::core::registry::tests::{admit, secure_cluster};
 
     #[test]
-    fn no_seed_revokes_anybody_alone() {
-        let (mut registry, keys) = closed();
+    fn revocation_needs_a_majority() {
+        let (mut registry, keys) = secure_cluster();
         admit(&mut registry, &keys);
         let member = registry.members().next().unwrap().id;
         let revoked = Revoked::Member(member);
-        let mut tell = |seed: u64, key: &SecretKey, revoked| {
+        let mut revoke = |seed: u64, key: &SecretKey, revoked| {
             let revocation = Revocation::new(ClusterId([7; 16]), key, SeedId(seed), revoked);
             let index = registry.applied() + 1;
             let applied = registry.apply(index, &Entry::new(Body::Revoke(revocation))).applied;
             (
-                applied == Applied::RevocationHeard,
+                applied == Applied::RevocationRecorded,
                 registry.missing_to_revoke(revoked),
                 registry.members().len(),
             )
         };
-        assert_eq!(tell(0, &keys[0], revoked), (true, 1, 1));
-        assert_eq!(tell(0, &keys[0], revoked), (true, 1, 1), "a seed counts once");
-        assert_eq!(tell(1, &keys[0], revoked), (false, 1, 1), "a seed cannot sign for another");
+        assert_eq!(revoke(0, &keys[0], revoked), (true, 1, 1));
+        assert_eq!(revoke(0, &keys[0], revoked), (true, 1, 1), "a seed counts once");
+        assert_eq!(revoke(1, &keys[0], revoked), (false, 1, 1), "a seed cannot sign for another");
         let other = MemberId { incarnation: Incarnation(1), ..member };
-        assert_eq!(tell(1, &keys[1], Revoked::Member(other)), (false, 0, 1), "wrong incarnation");
-        assert_eq!(tell(1, &keys[1], revoked), (true, 0, 0));
-        assert_eq!(tell(2, &keys[2], revoked), (false, 0, 0), "already removed");
+        assert_eq!(revoke(1, &keys[1], Revoked::Member(other)), (false, 0, 1), "wrong incarnation");
+        assert_eq!(revoke(1, &keys[1], revoked), (true, 0, 0));
+        assert_eq!(revoke(2, &keys[2], revoked), (false, 0, 0), "already removed");
     }
 
     #[test]
-    fn of_too_many_of_which_one_seed_was_told_its_oldest_is_forgotten_and_no_other_seeds() {
-        let (mut registry, keys) = closed();
+    fn pending_revocations_are_limited_per_seed() {
+        let (mut registry, keys) = secure_cluster();
         let token = |number: u64| {
             let until = Timestamp::from_micros(9);
             Revoked::Token(Token::signed(&keys[0], number, until, 1).id())
         };
-        let mut tell = |seed: u64, number| {
+        let mut revoke = |seed: u64, number| {
             let key = &keys[seed as usize];
             let revocation = Revocation::new(ClusterId([7; 16]), key, SeedId(seed), token(number));
             registry.apply(registry.applied() + 1, &Entry::new(Body::Revoke(revocation)));
         };
-        tell(1, 1_000);
+        revoke(1, 1_000);
         for number in 0..=REVOCATIONS_KEPT as u64 {
-            tell(0, number);
+            revoke(0, number);
         }
         let missing =
             [0, 1, REVOCATIONS_KEPT as u64, 1_000].map(|number| registry.missing_to_revoke(token(number)));

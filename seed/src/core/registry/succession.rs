@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use coterie_common::Epoch;
 use coterie_common::limits::PREDECESSORS_KEPT;
-use coterie_common::message::{ClusterId, Seat};
+use coterie_common::message::{ClusterId, SeedRecord};
 
 use super::Registry;
-use super::seats::added_seed;
+use super::seed_set::added_seed;
 
 /// Returns the registry of the successor cluster, which has the same members and `seed` as its only seed.
 ///
@@ -17,19 +17,19 @@ use super::seats::added_seed;
 /// # Panics
 /// If the cluster has not bootstrapped, `seed` has no directory ID, or `index` is not above the applied index.
 #[must_use]
-pub fn succeed(mut registry: Registry, seed: Seat, index: u64) -> Registry {
+pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Registry {
     let applied = registry.applied;
     assert!(index > applied, "successor index {index} is not above the applied index {applied}");
     let Some(former) = registry.cluster else { panic!("no cluster to recover") };
     let Some(directory_id) = seed.directory_id else { panic!("{} has no directory ID", seed.address) };
     for id in registry.seeds.keys().copied().collect::<Vec<_>>() {
-        registry.seats().leave(id);
+        registry.seed_set().retire(id);
     }
     registry.predecessors.push(former);
     if registry.predecessors.len() > PREDECESSORS_KEPT {
         registry.predecessors.remove(0);
     }
-    registry.cluster = Some(ClusterId::succeeding(former, directory_id));
+    registry.cluster = Some(ClusterId::successor(former, directory_id));
     let id = added_seed(index);
     registry.seeds.insert(id, seed);
     registry.voters.set(vec![BTreeSet::from([id])]);

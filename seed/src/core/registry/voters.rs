@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::limits::LEASES;
+use coterie_common::limits::LEASE_RANGE;
 use coterie_common::majority;
 use coterie_common::message::{BallotId, SeedId, Subject, Vote};
 use serde::{Deserialize, Serialize};
@@ -29,8 +29,8 @@ impl Voters {
     }
 
     /// Raises the longest lease to `lease`. The value is capped, whatever the leader proposed.
-    pub(super) fn may_promise(&mut self, lease: Duration) -> Applied {
-        self.lease = self.lease.max(lease.min(*LEASES.end()));
+    pub(super) fn record_lease(&mut self, lease: Duration) -> Applied {
+        self.lease = self.lease.max(lease.min(*LEASE_RANGE.end()));
         Applied::LeaseRecorded
     }
 
@@ -38,18 +38,18 @@ impl Voters {
         &self.sets
     }
 
-    pub(super) fn has(&self, seed: SeedId) -> bool {
+    pub(super) fn contains(&self, seed: SeedId) -> bool {
         self.sets.iter().any(|set| set.contains(&seed))
     }
 
     /// Returns whether `votes` come from distinct voters, form a majority of each set, and all name this ballot and
     /// subject.
-    pub(super) fn carry(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
+    pub(super) fn is_quorum(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
         let voters: BTreeSet<SeedId> = votes.iter().map(|v| v.seed).collect();
         let distinct = voters.len() == votes.len();
-        let to_the_point = votes.iter().all(|v| v.ballot == ballot && v.subject == *subject);
-        let no_strangers = voters.iter().all(|voter| self.has(*voter));
-        distinct && to_the_point && no_strangers && !self.sets.is_empty() && self.missing(&voters) == 0
+        let matches_ballot = votes.iter().all(|v| v.ballot == ballot && v.subject == *subject);
+        let only_voters = voters.iter().all(|voter| self.contains(*voter));
+        distinct && matches_ballot && only_voters && !self.sets.is_empty() && self.missing(&voters) == 0
     }
 
     /// Returns the minimum number of additional seeds that `seeds` needs for a majority of each set.

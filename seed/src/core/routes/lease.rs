@@ -20,7 +20,7 @@ use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
 use coterie_common::message::{
     Cause, Lease, MeshMessage, Revoked, SeedId, SessionMessage, Subject, VoteReply,
 };
-use coterie_common::{Address, MemberId, Refusal, Why, Wire};
+use coterie_common::{Address, MemberId, RejectReason, Rejection, Wire};
 
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
@@ -28,7 +28,7 @@ use crate::core::effect::{Effect, SessionId};
 /// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
 /// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
 /// may still be in transit.
-const DOUBTED_AFTER: Knob<u32> = Knob::new("DOUBTED_AFTER", 3).at_least(2);
+const SUSPECT_AFTER_PINGS: Knob<u32> = Knob::new("DOUBTED_AFTER", 3).at_least(2);
 
 impl Seed {
     /// Returns the lease that this seed grants. It never exceeds the lease in the log, from which a restarted seed
@@ -39,18 +39,17 @@ impl Seed {
 
     /// Sends a lease message in response to a ping, if leases are enabled. It contains a grant if this seed may give
     /// one.
-    pub(super) fn promise(&mut self, to: SessionId, wire: Wire, nonce: u64) {
+    pub(super) fn send_lease(&mut self, to: SessionId, wire: Wire, nonce: u64) {
         let time = self.lease();
         let me = self.leadership.me();
         if time.is_zero() || wire != Wire::Native {
             return;
         }
         let member = self.sessions.member_on(to).filter(|member| self.can_hold_lease(*member));
-        let promised = member.filter(|member| self.registry.votes(me) && self.may_promise(*member, time));
-        let voters = self.registry.seed_sets().to_vec();
-        let lease =
-            Lease { nonce, time, promised: promised.map(|member| member.incarnation), by: me, voters };
-        self.cx.want(Effect::Promise { to, lease });
+        let granted = member.filter(|member| self.registry.is_voter(me) && self.try_grant(*member, time));
+        let voters = self.registry.voter_sets().to_vec();
+        let lease = Lease { nonce, time, granted: granted.map(|member| member.incarnation), by: me, voters };
+        self.cx.emit(Effect::Grant { to, lease });
     }
 
     /// Returns the longest lease that this seed may have granted, also in an earlier run with other options.
@@ -66,22 +65,22 @@ impl Seed {
 
     /// Returns whether `member` may still hold a grant from this seed.
     fn has_granted(&self, member: MemberId) -> bool {
-        self.can_hold_lease(member) && self.voter.is_bound(self.cx.now, member, self.longest_lease())
+        self.can_hold_lease(member) && self.voter.has_granted(self.cx.now, member, self.longest_lease())
     }
 
     /// Grants `member` a lease if possible, and returns whether it did. Queries the leader first if necessary.
-    fn may_promise(&mut self, member: MemberId, time: Duration) -> bool {
+    fn try_grant(&mut self, member: MemberId, time: Duration) -> bool {
         if self.voter.is_revoking(member) {
             return false;
         }
-        let Err(number) = self.voter.promise(&self.cx, time, member) else { return true };
+        let Err(number) = self.voter.grant_lease(&self.cx, time, member) else { return true };
         match self.leadership.leader() {
             Some(leader) if leader == self.leadership.me() => {
-                self.on_vote_pending(leader, member, number);
-                self.voter.promise(&self.cx, time, member).is_ok()
+                self.handle_vote_pending(leader, member, number);
+                self.voter.grant_lease(&self.cx, time, member).is_ok()
             }
             Some(leader) => {
-                self.cx.tell_seed(leader, MeshMessage::VotePending { member, number });
+                self.cx.send_to_seed(leader, MeshMessage::VotePending { member, number });
                 false
             }
             None => false,
@@ -90,51 +89,55 @@ impl Seed {
 
     /// Handles a seed's query whether its vote can still remove `member`, and answers only if it cannot. The leader
     /// knows, because it has applied an entry of its own term and therefore all entries of earlier leaders.
-    pub(super) fn on_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64) {
+    pub(super) fn handle_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64) {
         let is_member = self.leadership.leads() && self.registry.member(member).is_some();
         // A seed that restarts forgets that it supports a revocation. The log and the leader remember.
-        let has_revoked = self.registry.was_told_to_revoke(from, Revoked::Member(member))
+        let has_revoked = self.registry.supports_revocation(from, Revoked::Member(member))
             || self.leader.is_revocation_pending(from, member);
         if !is_member || has_revoked || self.leader.is_removal_pending(member) {
             return;
         }
         let term = self.leadership.term();
         if from == self.leadership.me() {
-            self.voter.may_promise(self.cx.now, (member, number), term);
+            self.voter.allow_grant(self.cx.now, (member, number), term);
         } else {
-            self.cx.tell_seed(from, MeshMessage::NoVotePending { member, number, term });
+            self.cx.send_to_seed(from, MeshMessage::NoVotePending { member, number, term });
         }
     }
 
     /// Handles the leader's answer. Ignores a former leader, which may not know of this seed's last vote.
-    pub(super) fn on_no_vote_pending(&mut self, from: SeedId, (member, number, term): (MemberId, u64, u64)) {
+    pub(super) fn handle_no_vote_pending(
+        &mut self,
+        from: SeedId,
+        (member, number, term): (MemberId, u64, u64),
+    ) {
         let is_latest = self.leadership.leader() == Some(from) && self.leadership.term() == term;
         if is_latest && self.registry.member(member).is_some() {
-            self.voter.may_promise(self.cx.now, (member, number), term);
+            self.voter.allow_grant(self.cx.now, (member, number), term);
         }
     }
 
-    /// Turns a yes vote that would remove a member into [`Why::Promised`] while this seed's grant to it lasts.
+    /// Turns a yes vote that would remove a member into [`Why::LeaseGranted`] while this seed's grant to it lasts.
     /// Stops renewing the grant in either case.
-    pub(super) fn as_promised(&mut self, mut reply: VoteReply) -> VoteReply {
+    pub(super) fn withhold_if_granted(&mut self, mut reply: VoteReply) -> VoteReply {
         let removed = match reply.vote.subject {
             Subject::Death(dead) => dead,
             Subject::Admission { address, replaces, .. } => MemberId { address, incarnation: replaces },
         };
         // A vote counts even if this seed runs without leases: it may grant them once the log records one.
-        if reply.refusal.is_some() || self.registry.member(removed).is_none() {
+        if reply.rejection.is_some() || self.registry.member(removed).is_none() {
             return reply;
         }
         if self.has_granted(removed) {
             self.cx.count("votes_withheld");
-            reply.refusal = Some(Why::Promised.into());
+            reply.rejection = Some(RejectReason::LeaseGranted.into());
         }
-        self.voter.spoke_against(removed, reply.vote.ballot);
+        self.voter.record_removal_vote(removed, reply.vote.ballot);
         reply
     }
 
     /// Stops renewing the lease of a member that an operator revokes. Returns whether the revocation has to wait for
-    /// the grant to end. In that case the operator gets [`Why::Promised`] now and the result later, on the same
+    /// the grant to end. In that case the operator gets [`Why::LeaseGranted`] now and the result later, on the same
     /// session.
     pub(super) fn withhold_revocation(&mut self, session: SessionId, member: MemberId) -> bool {
         self.voter.stop_granting(member);
@@ -142,14 +145,14 @@ impl Seed {
             return false;
         }
         self.cx.count("votes_withheld");
-        self.voter.withhold_revocation(member, session, |session| self.sessions.is_there(session));
+        self.voter.withhold_revocation(member, session, |session| self.sessions.contains(session));
         let lease = self.longest_lease();
         let detail = format!(
             "{} may hold a lease; this seed records the revocation when the lease ends, within {lease:?}",
             member.address
         );
-        let refusal = SessionMessage::Revocation(Err(Refusal::new(Why::Promised, detail)));
-        self.sessions.send(&mut self.cx, session, refusal);
+        let rejection = SessionMessage::Revocation(Err(Rejection::new(RejectReason::LeaseGranted, detail)));
+        self.sessions.send(&mut self.cx, session, rejection);
         true
     }
 
@@ -158,19 +161,19 @@ impl Seed {
         for member in self.voter.withheld_revocations() {
             if !self.has_granted(member) {
                 for session in self.voter.release_revocation(member) {
-                    self.on_revoke(session, Revoked::Member(member));
+                    self.handle_revoke(session, Revoked::Member(member));
                 }
             }
         }
     }
 
     /// Returns the rejection for an undecided join at `address`, if the likely cause is the previous member's lease.
-    pub(super) fn lease_delays_join(&self, address: Address) -> Option<Refusal> {
+    pub(super) fn lease_delays_join(&self, address: Address) -> Option<Rejection> {
         let previous = self.registry.at(address)?.id;
-        (self.takes_part() && self.has_granted(previous)).then(|| {
+        (self.is_ready() && self.has_granted(previous)).then(|| {
             let lease = self.longest_lease();
-            Refusal::new(
-                Why::Promised,
+            Rejection::new(
+                RejectReason::LeaseGranted,
                 format!("the previous member at {address} may hold a lease of {lease:?}"),
             )
         })
@@ -178,12 +181,14 @@ impl Seed {
 
     /// Opens a ballot about each member that has stopped renewing its lease at the leader. Starting early shortens
     /// failover, because a successor must wait for both the lease to end and the removal.
-    pub(super) fn doubt_the_lapsing(&mut self) {
+    pub(super) fn suspect_lapsing_members(&mut self) {
         let lease = self.lease();
         if lease.is_zero() {
             return;
         }
-        for member in self.voter.lapsing(self.cx.now, lease * DOUBTED_AFTER.get() / PINGS_PER_LEASE) {
+        for member in
+            self.voter.poll_lapsing(self.cx.now, lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE)
+        {
             if !self.leader.has_death_open(member) && self.leader.open_deaths() < BALLOTS_MAX.get() {
                 self.cx.count("doubts_by_lease");
                 self.open_death((member, Cause::Lapsing), None);

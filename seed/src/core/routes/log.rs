@@ -1,25 +1,25 @@
 //! Routes for inputs from Raft: committed entries, snapshots, failed proposals and leader changes.
 
 use coterie_common::message::{Answer, BallotId, ClusterId, OwnRequest, SeedId, Stages};
-use coterie_common::{Change, Event, KeyChange, Line, MemberId, Tally, Why};
+use coterie_common::{Change, Event, EventLine, KeyChange, MemberId, RejectReason, Tally};
 
 use crate::core::Seed;
 use crate::core::effect::{Commit, Payload};
 use crate::core::entry::{Applied, Body, DeathRecord, Entry};
 use crate::core::registry::Registry;
 
-use super::seats::closed_line;
+use super::seed_set::secured_line;
 
 impl Seed {
-    pub(super) fn on_committed(&mut self, commits: Vec<Commit>) {
+    pub(super) fn handle_committed(&mut self, commits: Vec<Commit>) {
         for Commit { index, payload } in commits {
             match payload {
                 Payload::Entry(entry) => self.apply(index, &entry),
-                Payload::Seeds(sets) => self.on_voters(index, sets),
+                Payload::Seeds(sets) => self.handle_voters_changed(index, sets),
                 Payload::Blank => self.registry.skip(index),
             }
         }
-        self.catch_up();
+        self.after_apply();
     }
 
     /// Resumes the work that waited for the registry to advance.
@@ -27,57 +27,57 @@ impl Seed {
     /// It runs once per batch, so that one push carries the whole batch and votes see all of it. The order here does
     /// not ensure that a session learns of a removal before its consequences; each answer does that by flushing the
     /// pending changes.
-    fn catch_up(&mut self) {
-        self.tell_missed();
-        self.sessions.tell_seeds_to_all(&mut self.cx, &self.registry);
+    fn after_apply(&mut self) {
+        self.log_missed();
+        self.sessions.send_voters_to_all(&mut self.cx, &self.registry);
         self.sessions.push(&mut self.cx, &self.registry, &self.presence);
         self.deliver_answers();
         self.sessions.answer_reads(&mut self.cx, &self.registry, &self.presence);
         for (leader, proposal) in self.voter.take_ahead() {
-            self.consider(leader, proposal);
+            self.vote_on_proposal(leader, proposal);
         }
-        self.leadership.found_if_first(&mut self.cx, &self.registry);
+        self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
     }
 
     fn apply(&mut self, index: u64, entry: &Entry) {
         let outcome = self.registry.apply(index, entry);
-        let is_its_own = outcome.changes.iter().all(|change| change.epoch.0 == index);
-        assert!(is_its_own, "entry {index} made changes of another epoch: {:?}", outcome.changes);
-        self.leader.entry_resolved(&entry.body);
+        let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
+        assert!(has_entry_epoch, "entry {index} made changes of another epoch: {:?}", outcome.changes);
+        self.leader.handle_entry_resolved(&entry.body);
         self.log_changes(index, &outcome.changes);
         // Record the changes before anything is answered, because an answer flushes the recorded changes.
-        self.sessions.note(&outcome.changes);
+        self.sessions.record_changes(&outcome.changes);
         for change in &outcome.changes {
-            self.end_lives(change);
+            self.update_soft_state(change);
         }
         let registry = &self.registry;
         let presence = &self.presence;
-        self.sessions.close_ended_json(&mut self.cx, registry, presence, &outcome.changes);
+        self.sessions.close_removed_json(&mut self.cx, registry, presence, &outcome.changes);
         match &entry.body {
             Body::Join { ballot, candidate, .. } => {
                 if let Applied::Joined(_) = outcome.applied
                     && self.leadership.leads()
                 {
                     let members = self.registry.members().len();
-                    self.leader.admitted(&mut self.cx, candidate.address, members);
+                    self.leader.record_join(&mut self.cx, candidate.address, members);
                 }
-                self.on_registration_applied((*ballot, index), &outcome.applied);
+                self.handle_registration_applied((*ballot, index), &outcome.applied);
             }
-            Body::Deaths(records) => self.on_deaths_applied(records, &outcome.applied),
+            Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
             Body::Lease(_) => {}
-            Body::Own(request) => self.on_own_request_applied(index, request, outcome.applied),
-            Body::Found { cluster, .. } => {
-                self.on_cluster_known(*cluster);
+            Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
+            Body::Bootstrap { cluster, .. } => {
+                self.handle_cluster_known(*cluster);
                 // Requests may have waited for the bootstrap, and this seed's list may lack some of the seeds.
-                self.forward_again();
-                self.tell_shell_of_seeds();
+                self.resend_requests();
+                self.emit_seeds();
             }
             Body::SeedDirectory { .. } => {}
-            Body::SeedKey { .. } | Body::Close(_) => {
-                self.on_keys_applied(index, &entry.body, &outcome.applied);
+            Body::SeedKey { .. } | Body::Secure(_) => {
+                self.handle_keys_applied(index, &entry.body, &outcome.applied);
             }
             body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_)) => {
-                self.on_seed_change_applied(index, body, &outcome.applied);
+                self.handle_seed_change_applied(index, body, &outcome.applied);
             }
         }
     }
@@ -85,13 +85,13 @@ impl Seed {
     /// Logs each new change. Changes that this seed missed are only counted, for one summary line once it has caught
     /// up. Changes that an earlier run logged are skipped.
     fn log_changes(&mut self, index: u64, changes: &[Change]) {
-        if self.leadership.is_news(index) {
+        if self.leadership.is_new_entry(index) {
             for change in changes {
                 let line = self.change_line(change);
                 self.cx.log(line);
                 if let Event::Died(dead, _) = change.event {
-                    let now = self.cx.wall(self.cx.now);
-                    self.cx.confirmed.note(dead, now);
+                    let now = self.cx.wall_time(self.cx.now);
+                    self.cx.confirmed.record(dead, now);
                 }
             }
         } else if index > self.cx.config.printed {
@@ -99,21 +99,21 @@ impl Seed {
         }
     }
 
-    fn tell_missed(&mut self) {
-        if self.missed != Tally::default() && self.leadership.is_news(self.registry.applied() + 1) {
+    fn log_missed(&mut self) {
+        if self.missed != Tally::default() && self.leadership.is_new_entry(self.registry.applied() + 1) {
             let missed = std::mem::take(&mut self.missed);
             self.cx.log(self.registry.view().line(missed));
         }
     }
 
-    fn change_line(&self, change: &Change) -> Line {
+    fn change_line(&self, change: &Change) -> EventLine {
         let (line, id) = match &change.event {
             Event::Joined(new) | Event::Replaced { new, .. } => {
-                (Line::new("REGISTERED").with("peer", new.id.address), new.id)
+                (EventLine::new("REGISTERED").with("peer", new.id.address), new.id)
             }
-            Event::Died(id, _) => (Line::new("DEAD_CONFIRMED").with("dead", id.address), *id),
-            Event::Left(id) => (Line::new("LEFT").with("peer", id.address), *id),
-            Event::Updated(member) => (Line::new("UPDATED").with("peer", member.id.address), member.id),
+            Event::Died(id, _) => (EventLine::new("DEAD_CONFIRMED").with("dead", id.address), *id),
+            Event::Left(id) => (EventLine::new("LEFT").with("peer", id.address), *id),
+            Event::Updated(member) => (EventLine::new("UPDATED").with("peer", member.id.address), member.id),
         };
         let line = line.with("incarnation", id.incarnation).with("epoch", change.epoch);
         match &change.event {
@@ -123,17 +123,17 @@ impl Seed {
     }
 
     /// Drops the soft state of a removed member, and creates that of a new one.
-    fn end_lives(&mut self, change: &Change) {
+    fn update_soft_state(&mut self, change: &Change) {
         match &change.event {
             Event::Joined(new) => self.presence.admit(new.id),
             Event::Replaced { old, new } => {
                 self.presence.forget(*old);
                 self.presence.admit(new.id);
-                self.on_life_ended(*old, change.epoch.0);
+                self.handle_member_removed(*old, change.epoch.0);
             }
             Event::Left(id) | Event::Died(id, _) => {
                 self.presence.forget(*id);
-                self.on_life_ended(*id, change.epoch.0);
+                self.handle_member_removed(*id, change.epoch.0);
             }
             Event::Updated(_) => {}
         }
@@ -141,74 +141,76 @@ impl Seed {
 
     /// Answers the handshakes that arrived before this seed knew its cluster. Drops the requests from members of other
     /// clusters, because their incarnations refer to another log.
-    fn on_cluster_known(&mut self, cluster: ClusterId) {
+    fn handle_cluster_known(&mut self, cluster: ClusterId) {
         if self.leadership.learn_cluster(cluster) {
-            let others = self.sessions.cluster_known(&mut self.cx, &self.registry, cluster);
+            let others = self.sessions.answer_pending_handshakes(&mut self.cx, &self.registry, cluster);
             self.forwarding.drop_requests_of(&others);
         }
     }
 
     /// Drops the state of a removed member, and answers the reports that wait for its death ballot.
-    fn on_life_ended(&mut self, id: MemberId, index: u64) {
-        self.presence.life_ended(self.cx.now, id);
-        self.voter.life_ended(id);
+    fn handle_member_removed(&mut self, id: MemberId, index: u64) {
+        self.presence.record_removal(self.cx.now, id);
+        self.voter.handle_member_removed(id);
         if let Some(closed) = self.leader.close_death(id) {
             self.reply_to_all(closed.requests, &Answer::Recorded { index });
         }
     }
 
     /// Replaces the registry with a snapshot, and sends sessions the changes that can be derived from it.
-    pub(super) fn on_restored(&mut self, registry: Registry) {
+    pub(super) fn handle_restored(&mut self, registry: Registry) {
         let before = self.registry.view();
         let ended: Vec<_> = registry.ended().copied().collect();
         let changes = before.difference(&registry.view(), &ended);
-        let was_open = self.registry.cluster().is_some() && !self.registry.is_closed();
-        if self.registry.seed_sets() != registry.seed_sets() {
-            self.voter.voters_changed(self.cx.now);
+        let was_insecure = self.registry.cluster().is_some() && !self.registry.is_secure();
+        if self.registry.voter_sets() != registry.voter_sets() {
+            self.voter.handle_voters_changed(self.cx.now);
         }
         self.registry = registry;
         if let Some(cluster) = self.registry.cluster() {
-            self.on_cluster_known(cluster);
+            self.handle_cluster_known(cluster);
         }
-        self.sessions.begin_anew(&self.registry);
+        self.sessions.reset_changes(&self.registry);
         self.cx.log(self.registry.view().line(Tally::of(&changes)));
-        if was_open && self.registry.is_closed() {
-            self.cx.log(closed_line(self.registry.seeds().len()));
+        if was_insecure && self.registry.is_secure() {
+            self.cx.log(secured_line(self.registry.seeds().len()));
         }
         for change in &changes {
-            self.end_lives(change);
+            self.update_soft_state(change);
         }
         // Send JSON clients the changes before `after_apply` pushes. Otherwise they would lag behind the new history
         // and need a whole view, which JSON cannot express. Close removed ones last, after they have learned of their
         // removal.
-        self.sessions.tell_json_difference(&mut self.cx, &self.registry, &changes);
-        self.tell_shell_of_seeds();
-        self.catch_up();
+        self.sessions.send_json_difference(&mut self.cx, &self.registry, &changes);
+        self.emit_seeds();
+        self.after_apply();
         let registry = &self.registry;
         let presence = &self.presence;
-        self.sessions.close_ended_json(&mut self.cx, registry, presence, &changes);
+        self.sessions.close_removed_json(&mut self.cx, registry, presence, &changes);
     }
 
     // ---- outcomes of entries ----
 
     /// Answers the requests for an applied join entry, or retries its ballot.
-    fn on_registration_applied(&mut self, (ballot, index): (BallotId, u64), applied: &Applied) {
+    fn handle_registration_applied(&mut self, (ballot, index): (BallotId, u64), applied: &Applied) {
         let answer = match applied {
-            Applied::Joined(incarnation) | Applied::Known(incarnation) => {
+            Applied::Joined(incarnation) | Applied::AlreadyMember(incarnation) => {
                 Answer::Admitted { incarnation: *incarnation, index }
             }
             // Another joiner took the address or the voters changed, so retry the ballot.
-            Applied::Refused(refusal) if matches!(refusal.why, Why::Superseded | Why::BadVotes) => {
-                let settled = self.leader.registration_outdated(&mut self.cx, ballot);
-                return self.on_settled(settled);
+            Applied::Rejected(rejection)
+                if matches!(rejection.reason, RejectReason::Superseded | RejectReason::BadVotes) =>
+            {
+                let outcome = self.leader.retry_registration(&mut self.cx, ballot);
+                return self.handle_registration_outcome(outcome);
             }
-            Applied::Refused(refusal) => Answer::Refused(refusal.clone()),
-            Applied::Founded
+            Applied::Rejected(rejection) => Answer::Rejected(rejection.clone()),
+            Applied::Bootstrapped
             | Applied::DirectoryRecorded
             | Applied::KeysRecorded
             | Applied::SeedAdded(_)
             | Applied::SeedRemoved
-            | Applied::RevocationHeard
+            | Applied::RevocationRecorded
             | Applied::LeaseRecorded
             | Applied::Left
             | Applied::Updated
@@ -221,100 +223,99 @@ impl Seed {
     /// Records the duration of each stage of a death that this leader decided. The first two timestamps are from the
     /// reporter's clock, and the others from this seed's.
     fn measure_death(&mut self, stages: &Stages) {
-        let Stages { suspected, reported, opened, carried, proposed } = *stages;
-        assert!(
-            opened <= carried && carried <= proposed,
-            "the stages of a death are out of order: {stages:?}"
-        );
+        let Stages { suspected, reported, opened, carried: passed, proposed } = *stages;
+        assert!(opened <= passed && passed <= proposed, "the stages of a death are out of order: {stages:?}");
         if let (Some(suspected), Some(reported)) = (suspected, reported) {
             self.cx.measure("death_jury", reported.since(suspected));
         }
-        self.cx.measure("death_ballot", carried.since(opened));
-        self.cx.measure("death_waits_for_others", proposed.since(carried));
-        self.cx.measure("death_commit", self.cx.wall(self.cx.now).since(proposed));
+        self.cx.measure("death_ballot", passed.since(opened));
+        self.cx.measure("death_waits_for_others", proposed.since(passed));
+        self.cx.measure("death_commit", self.cx.wall_time(self.cx.now).since(proposed));
     }
 
     /// Records metrics for the applied deaths, and retries or rejects the invalid ones. `handle_member_removed` has
     /// already closed the ballots of the valid ones.
-    fn on_deaths_applied(&mut self, records: &[DeathRecord], applied: &Applied) {
-        let left_out = match applied {
-            Applied::Died { left_out } => left_out,
+    fn handle_deaths_applied(&mut self, records: &[DeathRecord], applied: &Applied) {
+        let rejected = match applied {
+            Applied::Died { rejected } => rejected,
             // The entry precedes the bootstrap.
-            Applied::Refused(_) => return,
-            Applied::Founded
+            Applied::Rejected(_) => return,
+            Applied::Bootstrapped
             | Applied::DirectoryRecorded
             | Applied::KeysRecorded
             | Applied::SeedAdded(_)
             | Applied::SeedRemoved
-            | Applied::RevocationHeard
+            | Applied::RevocationRecorded
             | Applied::LeaseRecorded
             | Applied::Joined(_)
-            | Applied::Known(_)
+            | Applied::AlreadyMember(_)
             | Applied::Left
             | Applied::Updated => panic!("unexpected outcome of a deaths entry: {applied:?}"),
         };
         if self.leadership.leads() {
-            let is_removed = |record: &&DeathRecord| left_out.iter().all(|(dead, _)| *dead != record.dead);
-            self.leader.removed(self.cx.now, records.iter().filter(is_removed));
+            let is_removed = |record: &&DeathRecord| rejected.iter().all(|(dead, _)| *dead != record.dead);
+            self.leader.record_deaths(self.cx.now, records.iter().filter(is_removed));
             let term = self.leadership.term();
             let is_own = |record: &&DeathRecord| is_removed(record) && record.ballot.term == term;
             records.iter().filter(is_own).for_each(|record| self.measure_death(&record.stages));
         }
-        for (dead, refusal) in left_out {
+        for (dead, rejection) in rejected {
             // Act only if the record is from the current round. It may come from an earlier round or another leader.
             let record = records.iter().find(|record| record.dead == *dead);
-            let held = record.filter(|record| self.leader.holds_death(*dead, record.ballot));
-            match held {
+            let current = record.filter(|record| self.leader.is_current_death_round(*dead, record.ballot));
+            match current {
                 // The voters changed after the ballot, so retry it.
-                Some(record) if refusal.why == Why::BadVotes => {
-                    self.leader.death_failed(&mut self.cx, *dead, record.ballot);
+                Some(record) if rejection.reason == RejectReason::BadVotes => {
+                    self.leader.handle_death_failed(&mut self.cx, *dead, record.ballot);
                 }
-                Some(_) => self.reject_death(*dead, refusal),
+                Some(_) => self.reject_death(*dead, rejection),
                 None => {}
             }
         }
     }
 
     /// Retries the work behind a failed proposal, if this seed still leads.
-    pub(super) fn on_proposal_failed(&mut self, entry: Entry) {
+    pub(super) fn handle_proposal_failed(&mut self, entry: Entry) {
         self.cx.count("proposals_failed");
         if !self.leadership.leads() {
             return;
         }
         match entry.body {
             Body::Join { ballot, .. } => {
-                let settled = self.leader.registration_outdated(&mut self.cx, ballot);
-                self.on_settled(settled);
+                let outcome = self.leader.retry_registration(&mut self.cx, ballot);
+                self.handle_registration_outcome(outcome);
             }
             Body::Deaths(records) => {
                 for record in records {
-                    self.leader.death_failed(&mut self.cx, record.dead, record.ballot);
+                    self.leader.handle_death_failed(&mut self.cx, record.dead, record.ballot);
                 }
             }
-            Body::Own(request) => self.on_own_request_failed(&request),
-            Body::Found { .. } => self.leadership.founding_failed(),
+            Body::Own(request) => self.handle_own_request_failed(&request),
+            Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // Upkeep proposes it again.
-            Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Close(_) | Body::Lease(_) => {}
+            Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Secure(_) | Body::Lease(_) => {}
             body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_)) => {
-                self.leader.seed_change_failed(&mut self.cx, body);
+                self.leader.handle_seed_change_failed(&mut self.cx, body);
             }
         }
     }
 
     /// Answers a member's applied leave or tag change. Only an exceeded limit is reported as a rejection. The member
     /// sees every other outcome in its view, and retries if necessary.
-    fn on_own_request_applied(&mut self, index: u64, wish: &OwnRequest, applied: Applied) {
-        let requests = self.leader.close_own_request(wish);
+    fn handle_own_request_applied(&mut self, index: u64, own_request: &OwnRequest, applied: Applied) {
+        let requests = self.leader.close_own_request(own_request);
         let answer = match applied {
-            Applied::Refused(refusal) if refusal.why == Why::Limit => Answer::Refused(refusal),
+            Applied::Rejected(rejection) if rejection.reason == RejectReason::Limit => {
+                Answer::Rejected(rejection)
+            }
             _ => Answer::Recorded { index },
         };
         self.reply_to_all(requests, &answer);
     }
 
-    fn on_own_request_failed(&mut self, wish: &OwnRequest) {
-        for request in self.leader.close_own_request(wish) {
-            self.open_own_request(wish.clone(), request);
+    fn handle_own_request_failed(&mut self, own_request: &OwnRequest) {
+        for request in self.leader.close_own_request(own_request) {
+            self.open_own_request(own_request.clone(), request);
         }
     }
 
@@ -322,16 +323,16 @@ impl Seed {
 
     /// Handles a leader or term change by dropping proposals, hints, ballots and members' own requests. Probes and the
     /// list of recently removed members stay, because they do not depend on the term.
-    pub(super) fn on_leader(&mut self, leader: Option<SeedId>, term: u64) {
-        let Some(election) = self.leadership.follow(leader, term) else {
+    pub(super) fn handle_leader(&mut self, leader: Option<SeedId>, term: u64) {
+        let Some(election) = self.leadership.handle_leader(leader, term) else {
             return;
         };
-        self.voter.begin_anew(leader, term);
-        self.leader.begin_anew(election.is_new_term.then_some(term));
-        self.presence.tell_anew(election.is_new_term);
+        self.voter.handle_election(leader, term);
+        self.leader.reset(election.is_new_term.then_some(term));
+        self.presence.schedule_full_report(election.is_new_term);
         // This must follow the reset of the soft state, and precede its use.
-        self.presence.take_early(&self.registry, term);
-        self.presence.new_leader(self.cx.now);
+        self.presence.apply_early(&self.registry, term);
+        self.presence.handle_new_leader(self.cx.now);
         let Some(leader) = leader else {
             return;
         };
@@ -340,23 +341,23 @@ impl Seed {
             self.forwarding.take_early();
         }
         let name = self.leadership.name(&self.registry, leader);
-        self.cx.log(Line::new("LEADER").with("leader", name).with("term", term));
-        self.leadership.found_if_first(&mut self.cx, &self.registry);
-        self.forward_again();
+        self.cx.log(EventLine::new("LEADER").with("leader", name).with("term", term));
+        self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
+        self.resend_requests();
     }
 
     /// Handles a new connection to another seed. Messages on the old one may be lost, so this resends votes and
     /// proposals. The leader also gets the pending requests and the full soft state, which is otherwise sent as deltas.
-    pub(super) fn on_seed_up(&mut self, seed: SeedId, tells: (u64, String, Vec<KeyChange>)) {
-        self.leadership.seed_up(&mut self.cx, &self.registry, seed, tells);
-        self.leadership.record_directories(&mut self.cx, &self.registry);
-        self.leadership.record_keys(&mut self.cx, &self.registry);
+    pub(super) fn handle_seed_up(&mut self, seed: SeedId, handshake: (u64, String, Vec<KeyChange>)) {
+        self.leadership.handle_seed_up(&mut self.cx, &self.registry, seed, handshake);
+        self.leadership.propose_directories(&mut self.cx, &self.registry);
+        self.leadership.propose_keys(&mut self.cx, &self.registry);
         if self.leadership.leader() == Some(seed) {
-            self.presence.tell_anew(false);
-            self.forward_again();
+            self.presence.schedule_full_report(false);
+            self.resend_requests();
         }
         // The seed may be the leader, even if this seed does not know that yet.
-        self.cast_again(seed);
-        self.ask_again(seed);
+        self.resend_votes(seed);
+        self.resend_proposals(seed);
     }
 }

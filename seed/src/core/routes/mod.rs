@@ -7,13 +7,13 @@
 mod ballot;
 mod lease;
 mod log;
-mod questions;
-mod seats;
+mod queries;
+mod seed_set;
 mod session;
 mod upkeep;
 
 use coterie_common::message::{Answer, ForwardedRequest, MeshMessage};
-use coterie_common::{Refusal, Why};
+use coterie_common::{RejectReason, Rejection};
 
 use super::Seed;
 use super::effect::Input;
@@ -22,38 +22,40 @@ use super::request::RequestId;
 
 impl Seed {
     /// Dispatches an input to its handler.
-    pub(super) fn take(&mut self, input: Input) {
+    pub(super) fn handle_input(&mut self, input: Input) {
         match input {
             Input::Wake => {}
-            Input::Session { session, wire, message } => self.on_session(session, wire, message),
+            Input::Session { session, wire, message } => self.handle_session(session, wire, message),
             Input::SessionDrained(session) => {
-                self.sessions.drained(&mut self.cx, &self.registry, &self.presence, session);
+                self.sessions.handle_drained(&mut self.cx, &self.registry, &self.presence, session);
             }
             Input::SessionClosed(session) => self.sessions.forget(session),
             Input::SeedUp { seed, directory_id, address, key_changes } => {
-                self.on_seed_up(seed, (directory_id, address, key_changes));
+                self.handle_seed_up(seed, (directory_id, address, key_changes));
             }
-            Input::DecidedBefore { cluster, index } => self.leadership.learn_decided(cluster, index),
-            Input::SeedDown(seed) => self.leadership.seed_down(&mut self.cx, &self.registry, seed),
-            Input::SeedSilent(seed) => self.presence.seed_down(seed),
+            Input::CommittedBefore { cluster, index } => {
+                self.leadership.mark_committed_before(cluster, index)
+            }
+            Input::SeedDown(seed) => self.leadership.handle_seed_down(&mut self.cx, &self.registry, seed),
+            Input::SeedSilent(seed) => self.presence.handle_seed_down(seed),
             Input::SeedRefuses { seed, last } => {
-                self.leadership.refuses(&mut self.cx, &self.registry, seed, last);
+                self.leadership.handle_port_refused(&mut self.cx, &self.registry, seed, last);
             }
-            Input::Mesh { from, message } => self.on_mesh(from, message),
-            Input::Leader { leader, term } => self.on_leader(leader, term),
-            Input::Committed(commits) => self.on_committed(commits),
-            Input::Restored(registry) => self.on_restored(*registry),
+            Input::Mesh { from, message } => self.handle_mesh_message(from, message),
+            Input::Leader { leader, term } => self.handle_leader(leader, term),
+            Input::Committed(commits) => self.handle_committed(commits),
+            Input::Restored(registry) => self.handle_restored(*registry),
             Input::ProposalFailed(entry) => {
-                self.leader.entry_resolved(&entry.body);
-                self.on_proposal_failed(entry);
+                self.leader.handle_entry_resolved(&entry.body);
+                self.handle_proposal_failed(entry);
             }
-            Input::ProposalLost(entry) => self.on_proposal_failed(entry),
-            Input::VotersUnchanged => self.leader.voters_unchanged(&mut self.cx),
-            Input::Forms(founding) => self.leadership.forms(founding),
-            Input::IdAssigned { id, seeds } => self.leadership.take_id(id, seeds),
-            Input::Probed { target, finding, host } => self.on_probed((target, finding, host)),
+            Input::ProposalLost(entry) => self.handle_proposal_failed(entry),
+            Input::VotersUnchanged => self.leader.handle_voters_unchanged(&mut self.cx),
+            Input::Bootstrap(bootstrap) => self.leadership.bootstrap(bootstrap),
+            Input::IdAssigned { id, seeds } => self.leadership.adopt_id(id, seeds),
+            Input::Probed { target, finding, host } => self.handle_probe_result((target, finding, host)),
             Input::ReadReady { read, index } => {
-                self.sessions.read_ready(&mut self.cx, &self.registry, &self.presence, (read, index));
+                self.sessions.handle_read_index(&mut self.cx, &self.registry, &self.presence, (read, index));
             }
             Input::Register { request, candidate } => self.register_local(request, candidate),
             Input::Stop => self.sessions.close_all(&mut self.cx),
@@ -69,12 +71,12 @@ impl Seed {
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_) => {
-                    let most = coterie_common::limits::FORWARDED_MAX.get();
-                    let refusal = Refusal::new(
-                        Why::Limit,
-                        format!("too many requests in progress (limit {most}); retry later"),
+                    let max = coterie_common::limits::FORWARDED_MAX.get();
+                    let rejection = Rejection::new(
+                        RejectReason::Limit,
+                        format!("too many requests in progress (limit {max}); retry later"),
                     );
-                    self.answer(PendingRequest { forwarded, caller }, Answer::Refused(refusal));
+                    self.answer(PendingRequest { forwarded, caller }, Answer::Rejected(rejection));
                 }
                 // The peer would mistake a rejection for a decision. It retries by itself.
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {
@@ -90,11 +92,11 @@ impl Seed {
     /// after the election or the bootstrap.
     fn send_to_leader(&mut self, number: u64, forwarded: ForwardedRequest) {
         match self.leadership.leader() {
-            Some(leader) if self.leadership.is_ready(&self.registry) => {
+            Some(leader) if self.leadership.accepts_requests(&self.registry) => {
                 if self.leadership.leads() {
-                    self.on_request(RequestId { seed: leader, number }, forwarded);
+                    self.handle_request(RequestId { seed: leader, number }, forwarded);
                 } else {
-                    self.cx.tell_seed(leader, MeshMessage::Request { number, forwarded });
+                    self.cx.send_to_seed(leader, MeshMessage::Request { number, forwarded });
                 }
             }
             Some(_) | None => {}
@@ -103,28 +105,28 @@ impl Seed {
 
     /// Resends the unanswered requests once a leader is reachable. One batch goes now, and the rest with the following
     /// upkeeps. A new leader first handles the requests that it buffered.
-    fn forward_again(&mut self) {
+    fn resend_requests(&mut self) {
         if self.leadership.leads() && self.registry.cluster().is_some() {
             for (request, forwarded) in self.forwarding.take_early() {
-                self.on_request(request, forwarded);
+                self.handle_request(request, forwarded);
             }
         }
-        self.forwarding.ask_anew(self.cx.now);
-        self.forward_due();
+        self.forwarding.resend_all(self.cx.now);
+        self.poll_resends();
     }
 
-    fn forward_due(&mut self) {
-        for (number, forwarded) in self.forwarding.due_again(self.cx.now) {
+    fn poll_resends(&mut self) {
+        for (number, forwarded) in self.forwarding.poll_resends(self.cx.now) {
             self.send_to_leader(number, forwarded);
         }
     }
 
     /// Handles the leader's answer. An answer about an entry waits until that entry is applied here, so that a client
     /// never learns more than this seed's registry shows.
-    fn on_answered(&mut self, number: u64, answer: Answer) {
+    fn handle_answer(&mut self, number: u64, answer: Answer) {
         let index = match &answer {
             Answer::Admitted { index, .. } | Answer::Recorded { index } => *index,
-            Answer::Refused(_) => 0,
+            Answer::Rejected(_) => 0,
         };
         self.forwarding.answered(number, index, answer);
         self.deliver_answers();
@@ -132,7 +134,7 @@ impl Seed {
 
     /// Delivers the answers whose entries are applied here.
     fn deliver_answers(&mut self) {
-        for (request, answer) in self.forwarding.due(self.registry.applied()) {
+        for (request, answer) in self.forwarding.take_ready_answers(self.registry.applied()) {
             self.answer(request, answer);
         }
     }
@@ -143,9 +145,9 @@ impl Seed {
     fn reply(&mut self, request: RequestId, answer: Answer) {
         let RequestId { seed, number } = request;
         if seed == self.leadership.me() {
-            self.on_answered(number, answer);
+            self.handle_answer(number, answer);
         } else {
-            self.cx.tell_seed(seed, MeshMessage::Reply { number, answer });
+            self.cx.send_to_seed(seed, MeshMessage::Reply { number, answer });
         }
     }
 

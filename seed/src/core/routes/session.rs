@@ -6,38 +6,39 @@
 
 use coterie_common::limits::{JURY_MAX, LINKS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{
-    Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, OwnRequest, OwnWish,
+    Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, OwnAction, OwnRequest,
     Registration, SessionMessage,
 };
 use coterie_common::{
-    Address, Epoch, Incarnation, Life, Line, MemberId, Message, Refusal, Why, Wire, tag_bytes,
+    Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Wire,
+    tag_bytes,
 };
 
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::forwarding::{Caller, PendingRequest};
 use crate::core::leader::too_many_votes;
-use crate::core::sessions::{MEMBERS_TOLD_PER_SECOND, REGISTRATIONS_PER_SECOND, VIEWS_PER_SECOND};
+use crate::core::sessions::{MEMBERS_LISTED_PER_SECOND, REGISTRATIONS_PER_SECOND, VIEWS_PER_SECOND};
 use crate::core::voter::check_tags;
 
 impl Seed {
-    pub(super) fn on_session(&mut self, id: SessionId, wire: Wire, message: Message) {
-        self.sessions.heard(self.cx.now, id, wire);
+    pub(super) fn handle_session(&mut self, id: SessionId, wire: Wire, message: Message) {
+        self.sessions.record_frame(self.cx.now, id, wire);
         match message {
             Message::Ping { nonce } => {
                 let leads = self.leadership.leads();
                 let registry = &self.registry;
-                self.sessions.pinged(&mut self.cx, registry, &self.presence, (id, leads));
-                self.cx.want(Effect::Send { to: id, message: self.pong(nonce) });
-                self.promise(id, wire, nonce);
+                self.sessions.handle_ping(&mut self.cx, registry, &self.presence, (id, leads));
+                self.cx.emit(Effect::Send { to: id, message: self.pong(nonce) });
+                self.send_lease(id, wire, nonce);
             }
             Message::Pong { .. } => {}
             Message::Close(_) => self.sessions.close(&mut self.cx, id, CloseReason::ShuttingDown),
-            Message::Session(message) => self.on_session_message(id, message),
+            Message::Session(message) => self.handle_session_message(id, message),
             Message::ConfirmedRequest(dead) => {
-                let at = self.cx.confirmed.when(dead);
-                let clock = self.cx.wall(self.cx.now);
-                self.cx.want(Effect::Send { to: id, message: Message::ConfirmedAt { at, clock } });
+                let at = self.cx.confirmed.confirmed_at(dead);
+                let clock = self.cx.wall_time(self.cx.now);
+                self.cx.emit(Effect::Send { to: id, message: Message::ConfirmedAt { at, clock } });
             }
             Message::Link(_) | Message::Mesh(_) | Message::Log(_) | Message::ConfirmedAt { .. } => {
                 self.cx.count("frames_out_of_place");
@@ -50,14 +51,14 @@ impl Seed {
     /// Builds a pong. Its `ready` flag means that this seed can get a decision, not merely that it listens.
     fn pong(&self, nonce: u64) -> Message {
         let address = self.cx.config.address;
-        let ready = self.takes_part();
-        Message::Pong { nonce, address, life: None, incarnation: None, ready }
+        let ready = self.is_ready();
+        Message::Pong { nonce, address, run_id: None, incarnation: None, ready }
     }
 
     /// Applies the rate limits to a request for a list or a view, which is expensive. Returns the reason if a limit is
     /// exceeded.
-    fn asks_too_often(&mut self, id: SessionId, message: &SessionMessage) -> Option<String> {
-        let asks_for_all = matches!(
+    fn check_view_rate_limit(&mut self, id: SessionId, message: &SessionMessage) -> Option<String> {
+        let is_full_request = matches!(
             message,
             SessionMessage::ListRequest { .. }
                 | SessionMessage::Observe { .. }
@@ -65,65 +66,66 @@ impl Seed {
                 | SessionMessage::PastRequest
                 | SessionMessage::ProgressRequest
         );
-        let asks_for_some = matches!(message, SessionMessage::Open { .. } | SessionMessage::ChangesSince(_));
-        if (asks_for_all || asks_for_some) && !self.sessions.may_have_view(self.cx.now, id) {
+        let is_delta_request =
+            matches!(message, SessionMessage::Open { .. } | SessionMessage::ChangesSince(_));
+        if (is_full_request || is_delta_request) && !self.sessions.allow_view(self.cx.now, id) {
             return Some(format!(
                 "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
             ));
         }
         let members = self.registry.members().len();
-        let is_too_much = asks_for_all && !self.sessions.may_ask_for_all(self.cx.now, id, members);
+        let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);
         is_too_much.then(|| {
             format!(
-                "rate limit exceeded: this seed lists at most {MEMBERS_TOLD_PER_SECOND} members per second \
+                "rate limit exceeded: this seed lists at most {MEMBERS_LISTED_PER_SECOND} members per second \
                  to all clients; retry later"
             )
         })
     }
 
-    fn on_session_message(&mut self, id: SessionId, message: SessionMessage) {
-        if let Some(why) = self.asks_too_often(id, &message) {
-            return self.sessions.close(&mut self.cx, id, CloseReason::Refused(why));
+    fn handle_session_message(&mut self, id: SessionId, message: SessionMessage) {
+        if let Some(reason) = self.check_view_rate_limit(id, &message) {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
         }
         match message {
             SessionMessage::Cluster(theirs) => {
                 let own = self.leadership.cluster();
-                if self.sessions.greeted(&mut self.cx, &self.registry, own, id, theirs) {
+                if self.sessions.handle_handshake(&mut self.cx, &self.registry, own, id, theirs) {
                     self.forwarding.drop_requests_of(&[id].into());
                 }
             }
-            SessionMessage::Register(joiner) => self.on_register(id, joiner),
-            SessionMessage::Open { member, life, epoch } => self.on_open(id, (member, life), epoch),
-            SessionMessage::Observe { linearizable } => self.on_observe(id, linearizable),
-            SessionMessage::ListRequest { asker } => self.on_list_request(id, asker),
-            SessionMessage::Confirm(member) => self.on_confirm(id, member),
-            SessionMessage::ChangesSince(epoch) => self.on_changes_since(id, epoch),
-            SessionMessage::Hint { suspect, cause } => self.on_hint(id, suspect, cause),
+            SessionMessage::Register(joiner) => self.handle_register(id, joiner),
+            SessionMessage::Open { member, run_id, epoch } => self.handle_open(id, (member, run_id), epoch),
+            SessionMessage::Observe { linearizable } => self.handle_observe(id, linearizable),
+            SessionMessage::ListRequest { requester: asker } => self.handle_list_request(id, asker),
+            SessionMessage::Confirm(member) => self.handle_confirm(id, member),
+            SessionMessage::ChangesSince(epoch) => self.handle_changes_since(id, epoch),
+            SessionMessage::Hint { suspect, cause } => self.handle_hint(id, suspect, cause),
             // The peer retries these by itself.
-            SessionMessage::Report(_) | SessionMessage::Own(_) if !self.may_ask(id) => {
+            SessionMessage::Report(_) | SessionMessage::Own(_) if !self.try_acquire_request(id) => {
                 self.cx.count("requests_dropped");
             }
-            SessionMessage::Report(report) => self.on_report(id, report),
-            SessionMessage::Own(request) => self.on_own_request(id, request),
-            SessionMessage::Neighbours(links) => self.on_links(id, links),
-            SessionMessage::Say { content, via } => self.on_say(id, content, via),
-            SessionMessage::ChangeSeeds(change) => self.on_change_seeds(id, change),
-            SessionMessage::Revoke(revoked) => self.on_revoke(id, revoked),
-            SessionMessage::EvidenceRequest(dead) => self.on_evidence_request(id, dead),
-            SessionMessage::OverlayRequest => self.on_overlay_request(id),
-            SessionMessage::ProgressRequest => self.on_progress_request(id),
-            SessionMessage::PastRequest => self.on_past_request(id),
-            SessionMessage::Unwell(score) => self.sessions.unwell(id, score),
-            SessionMessage::StatusRequest => self.on_status_request(id),
+            SessionMessage::Report(report) => self.handle_report(id, report),
+            SessionMessage::Own(request) => self.handle_own_request(id, request),
+            SessionMessage::Neighbours(links) => self.handle_links(id, links),
+            SessionMessage::Broadcast { content, via } => self.handle_broadcast(id, content, via),
+            SessionMessage::ChangeSeeds(change) => self.handle_change_seeds(id, change),
+            SessionMessage::Revoke(revoked) => self.handle_revoke(id, revoked),
+            SessionMessage::EvidenceRequest(dead) => self.handle_evidence_request(id, dead),
+            SessionMessage::OverlayRequest => self.handle_overlay_request(id),
+            SessionMessage::ProgressRequest => self.handle_progress_request(id),
+            SessionMessage::PastRequest => self.handle_past_request(id),
+            SessionMessage::HealthScore(score) => self.sessions.set_health_score(id, score),
+            SessionMessage::StatusRequest => self.handle_status_request(id),
             // The shell checks the pass, because it knows the connection's origin.
-            SessionMessage::Show(_) => {}
+            SessionMessage::Authorize(_) => {}
             SessionMessage::Registered(_)
             | SessionMessage::List(_)
             | SessionMessage::Changes { .. }
             | SessionMessage::Whole { .. }
             | SessionMessage::Rejected { .. }
             | SessionMessage::Dial(_)
-            | SessionMessage::Said(_)
+            | SessionMessage::BroadcastResult(_)
             | SessionMessage::Evidence(_)
             | SessionMessage::Overlay(_)
             | SessionMessage::Progress(_)
@@ -134,67 +136,67 @@ impl Seed {
             | SessionMessage::SilenceMax(_)
             | SessionMessage::PingEvery(_)
             | SessionMessage::Leads(_)
-            | SessionMessage::TagsRefused { .. }
+            | SessionMessage::TagsRejected { .. }
             | SessionMessage::Confirmed { .. }
             | SessionMessage::Lease(_)
             | SessionMessage::Status(_) => self.cx.count("frames_out_of_place"),
         }
     }
 
-    pub(super) fn may_ask(&mut self, id: SessionId) -> bool {
-        self.sessions.may_ask(self.cx.now, &self.registry, id)
+    pub(super) fn try_acquire_request(&mut self, id: SessionId) -> bool {
+        self.sessions.allow_request(self.cx.now, &self.registry, id)
     }
 
     // ---- members ----
 
-    fn on_register(&mut self, id: SessionId, joiner: Candidate) {
-        self.cx.log(Line::new("REGISTER_REQUEST").with("peer", joiner.address));
-        let checked = if self.sessions.may_register(self.cx.now, id) {
+    fn handle_register(&mut self, id: SessionId, joiner: Candidate) {
+        self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
+        let checked = if self.sessions.allow_registration(self.cx.now, id) {
             check_tags(&joiner)
         } else {
-            let most = REGISTRATIONS_PER_SECOND.get();
+            let max = REGISTRATIONS_PER_SECOND.get();
             let detail =
-                format!("rate limit exceeded: at most {most} registrations per second on one session");
-            Err(Refusal::new(Why::TooOften, detail))
+                format!("rate limit exceeded: at most {max} registrations per second on one session");
+            Err(Rejection::new(RejectReason::TooOften, detail))
         };
         let forwarded = ForwardedRequest::Register(joiner);
         let caller = Caller::Session(id);
         match checked {
             Ok(()) => self.forward(forwarded, caller),
-            Err(refusal) => self.answer(PendingRequest { forwarded, caller }, Answer::Refused(refusal)),
+            Err(rejection) => self.answer(PendingRequest { forwarded, caller }, Answer::Rejected(rejection)),
         }
     }
 
     /// Handles a registration from within this process, without a session.
     pub(super) fn register_local(&mut self, request: u64, joiner: Candidate) {
-        self.cx.log(Line::new("REGISTER_REQUEST").with("peer", joiner.address));
+        self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
         self.forward(ForwardedRequest::Register(joiner), Caller::Local(request));
     }
 
-    fn on_open(&mut self, id: SessionId, (member, life): (MemberId, Life), epoch: Epoch) {
-        if self.sessions.may_open(&mut self.cx, &self.registry, id, (member, life)) {
+    fn handle_open(&mut self, id: SessionId, (member, run_id): (MemberId, RunId), epoch: Epoch) {
+        if self.sessions.check_open(&mut self.cx, &self.registry, id, (member, run_id)) {
             let registry = &self.registry;
             let presence = &self.presence;
-            self.sessions.opened(&mut self.cx, registry, presence, (id, member, epoch));
+            self.sessions.handle_open(&mut self.cx, registry, presence, (id, member, epoch));
         }
     }
 
     /// Handles a hint. Only members may send one, because it costs a probe. Dropping a hint is harmless, because the
     /// report follows.
-    fn on_hint(&mut self, id: SessionId, suspect: MemberId, cause: Cause) {
-        let is_allowed = self.sessions.may_hint(self.cx.now, id);
+    fn handle_hint(&mut self, id: SessionId, suspect: MemberId, cause: Cause) {
+        let is_allowed = self.sessions.allow_hint(self.cx.now, id);
         let member = self.sessions.member_on(id);
         if !is_allowed || member.is_none_or(|m| self.registry.member(m).is_none()) {
             return self.cx.count("hints_dropped");
         }
-        self.voter.hint(&mut self.cx, &self.registry, suspect, cause);
+        self.voter.handle_hint(&mut self.cx, &self.registry, suspect, cause);
     }
 
-    fn on_report(&mut self, id: SessionId, mut report: DeathReport) {
+    fn handle_report(&mut self, id: SessionId, mut report: DeathReport) {
         if report.votes.len() > JURY_MAX.get() {
             let dead = report.dead;
-            let refusal = too_many_votes(&report);
-            return self.sessions.send(&mut self.cx, id, SessionMessage::Rejected { dead, refusal });
+            let rejection = too_many_votes(&report);
+            return self.sessions.send(&mut self.cx, id, SessionMessage::Rejected { dead, rejection });
         }
         // A JSON client knows only addresses, so it means the current member at this address.
         if report.dead.incarnation == Incarnation::NONE
@@ -207,9 +209,11 @@ impl Seed {
         let reporter = self.sessions.member_on(id).filter(|m| self.registry.may_be_member(*m));
         let Some(reporter) = reporter else {
             let dead = report.dead;
-            let why = Why::Stranger;
-            self.cx.log(Line::new("DEAD_REJECTED").with("dead", dead.address).with("reason", why.as_str()));
-            let rejected = SessionMessage::Rejected { dead, refusal: why.into() };
+            let reason = RejectReason::NonMember;
+            self.cx.log(
+                EventLine::new("DEAD_REJECTED").with("dead", dead.address).with("reason", reason.as_str()),
+            );
+            let rejected = SessionMessage::Rejected { dead, rejection: reason.into() };
             return self.sessions.send(&mut self.cx, id, rejected);
         };
         self.cx.log(report.line(report.dead, reporter.address));
@@ -220,9 +224,9 @@ impl Seed {
     /// needed because anyone who reads the view could open a session in the member's name.
     ///
     /// The member sees the result in its view. If its join is not applied here yet, it retries.
-    fn on_own_request(&mut self, id: SessionId, request: OwnRequest) {
+    fn handle_own_request(&mut self, id: SessionId, request: OwnRequest) {
         let member = request.member();
-        if let OwnWish::Update(update) = &request.wish
+        if let OwnAction::Update(update) = &request.action
             && tag_bytes(&update.tags) > TAG_BYTES_MAX
         {
             // A correct peer checks the size before it sends.
@@ -232,7 +236,7 @@ impl Seed {
             return self.cx.count("frames_out_of_place");
         }
         match self.registry.member(member) {
-            Some(known) if request.is_of(known.life) => {
+            Some(known) if request.is_signed_by(known.life) => {
                 self.forward(ForwardedRequest::Own(request), Caller::Session(id));
             }
             Some(_) => self.cx.count("requests_of_others"),
@@ -240,10 +244,10 @@ impl Seed {
         }
     }
 
-    fn on_links(&mut self, id: SessionId, links: Links) {
+    fn handle_links(&mut self, id: SessionId, links: Links) {
         let fits = links.to.len() <= LINKS_MAX;
         let member = self.sessions.member_on(id).filter(|_| fits);
-        let taken = member.is_some_and(|m| self.presence.told_of_links(&self.registry, m, links));
+        let taken = member.is_some_and(|m| self.presence.handle_link_report(&self.registry, m, links));
         if !taken {
             self.cx.count("neighbours_over_limit");
         }
@@ -254,44 +258,49 @@ impl Seed {
     /// Delivers an answer to the client. The entry that it refers to is already applied here.
     pub(super) fn answer(&mut self, request: PendingRequest, answer: Answer) {
         let session = match request.caller {
-            Caller::Local(request) => return self.cx.want(Effect::Reply { request, answer }),
+            Caller::Local(request) => return self.cx.emit(Effect::Reply { request, answer }),
             Caller::Session(session) => session,
         };
         match (request.forwarded, answer) {
-            (ForwardedRequest::Register(joiner), Answer::Refused(refusal)) => {
-                let event =
-                    if refusal.why == Why::NoQuorum { "REGISTER_TIMEOUT" } else { "REGISTER_REJECTED" };
-                self.cx.log(Line::new(event).with("peer", joiner.address).show("reason", &refusal));
-                let refused = SessionMessage::Registered(Registration::Refused(refusal));
-                self.sessions.send(&mut self.cx, session, refused);
+            (ForwardedRequest::Register(joiner), Answer::Rejected(rejection)) => {
+                let event = if rejection.reason == RejectReason::NoQuorum {
+                    "REGISTER_TIMEOUT"
+                } else {
+                    "REGISTER_REJECTED"
+                };
+                self.cx.log(EventLine::new(event).with("peer", joiner.address).show("reason", &rejection));
+                let rejected = SessionMessage::Registered(Registration::Rejected(rejection));
+                self.sessions.send(&mut self.cx, session, rejected);
             }
             (ForwardedRequest::Register(joiner), Answer::Admitted { incarnation, .. }) => {
                 self.answer_admitted(session, MemberId { address: joiner.address, incarnation });
             }
-            (ForwardedRequest::Report { report, .. }, Answer::Refused(refusal)) => {
+            (ForwardedRequest::Report { report, .. }, Answer::Rejected(rejection)) => {
                 let dead = report.dead;
                 let has_ended = || self.registry.ended().rev().any(|ended| ended.id == dead);
-                if refusal.why == Why::NotMember && has_ended() {
+                if rejection.reason == RejectReason::NotMember && has_ended() {
                     // Other reports already removed the member. That is the desired outcome, so log no rejection.
                     self.cx.count("reports_late");
                     return self.sessions.send(
                         &mut self.cx,
                         session,
-                        SessionMessage::Rejected { dead, refusal },
+                        SessionMessage::Rejected { dead, rejection },
                     );
                 }
-                self.cx.log(Line::new("DEAD_REJECTED").with("dead", dead.address).show("reason", &refusal));
-                self.sessions.send(&mut self.cx, session, SessionMessage::Rejected { dead, refusal });
+                self.cx.log(
+                    EventLine::new("DEAD_REJECTED").with("dead", dead.address).show("reason", &rejection),
+                );
+                self.sessions.send(&mut self.cx, session, SessionMessage::Rejected { dead, rejection });
             }
-            (ForwardedRequest::Seeds { .. }, Answer::Refused(refusal)) => {
-                self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Err(refusal)));
+            (ForwardedRequest::Seeds { .. }, Answer::Rejected(rejection)) => {
+                self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Err(rejection)));
             }
             (ForwardedRequest::Seeds { .. }, Answer::Recorded { .. } | Answer::Admitted { .. }) => {
                 self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Ok(())));
             }
             (ForwardedRequest::Revoke(revocation), answer) => {
                 let answer = match answer {
-                    Answer::Refused(refusal) => Err(refusal),
+                    Answer::Rejected(rejection) => Err(rejection),
                     Answer::Recorded { .. } | Answer::Admitted { .. } => {
                         Ok(self.registry.missing_to_revoke(revocation.revoked))
                     }
@@ -304,32 +313,33 @@ impl Seed {
                 Answer::Recorded { .. } | Answer::Admitted { .. },
             )
             | (ForwardedRequest::Register(_), Answer::Recorded { .. })
-            | (ForwardedRequest::Own(OwnRequest { wish: OwnWish::Leave(_), .. }), Answer::Refused(_)) => {}
+            | (ForwardedRequest::Own(OwnRequest { action: OwnAction::Leave(_), .. }), Answer::Rejected(_)) => {
+            }
             (
-                ForwardedRequest::Own(OwnRequest { wish: OwnWish::Update(update), .. }),
-                Answer::Refused(refusal),
+                ForwardedRequest::Own(OwnRequest { action: OwnAction::Update(update), .. }),
+                Answer::Rejected(rejection),
             ) => {
-                let refused = SessionMessage::TagsRefused { tags: update.tags, refusal };
-                self.sessions.send(&mut self.cx, session, refused);
+                let rejected = SessionMessage::TagsRejected { tags: update.tags, rejection };
+                self.sessions.send(&mut self.cx, session, rejected);
             }
         }
     }
 
     fn answer_admitted(&mut self, id: SessionId, member: MemberId) {
-        if !self.sessions.is_there(id) {
+        if !self.sessions.contains(id) {
             // The joiner will retry, and then be recognised as a member.
             return;
         }
         if self.registry.member(member).is_none() {
             // The joiner was admitted and has been removed since. It must rejoin with a new run ID.
-            let ended = SessionMessage::Registered(Registration::Refused(Why::Ended.into()));
+            let ended = SessionMessage::Registered(Registration::Rejected(RejectReason::Ended.into()));
             return self.sessions.send(&mut self.cx, id, ended);
         }
-        self.sessions.admitted(&mut self.cx, &self.registry, &self.presence, (id, member));
+        self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, (id, member));
     }
 
     /// Orders `member` to dial `dials`, to repair the overlay. Does nothing if the member has no session here.
-    pub(super) fn mend(&mut self, member: MemberId, dials: Address) {
+    pub(super) fn send_dial_order(&mut self, member: MemberId, dials: Address) {
         if let Some(session) = self.sessions.of(member).first() {
             self.sessions.send(&mut self.cx, *session, SessionMessage::Dial(dials));
         }

@@ -7,84 +7,84 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::BALLOTS_MAX;
 use coterie_common::message::{Answer, Cause, CloseReason, ForwardedRequest, MeshMessage};
-use coterie_common::{Refusal, Why};
+use coterie_common::{RejectReason, Rejection};
 
 use crate::core::Seed;
 use crate::core::forwarding::Expired;
 
 /// The upkeep interval.
-const EVERY: Knob<Duration> = Knob::new("seed/upkeep/EVERY", Duration::from_millis(100));
+const UPKEEP_INTERVAL: Knob<Duration> = Knob::new("seed/upkeep/EVERY", Duration::from_millis(100));
 
 /// The interval between scans of all sessions and members, per session and member, up to `SCAN_INTERVAL_MAX`. It is
 /// about 200 times the cost of scanning one, so an idle seed stays idle in a large cluster.
-const EVERY_FOR_EACH: Knob<Duration> = Knob::new("EVERY_FOR_EACH", Duration::from_micros(50));
-const ALL_AT_LEAST: Knob<Duration> = Knob::new("ALL_AT_LEAST", Duration::from_secs(1));
+const SCAN_INTERVAL_PER_ITEM: Knob<Duration> = Knob::new("EVERY_FOR_EACH", Duration::from_micros(50));
+const SCAN_INTERVAL_MAX: Knob<Duration> = Knob::new("ALL_AT_LEAST", Duration::from_secs(1));
 
 /// The health warning of a seed whose probes keep failing.
 const CANNOT_PROBE: &str = "this seed cannot probe or vote";
 
 impl Seed {
-    pub(in crate::core) fn upkeep(&mut self) {
+    pub(in crate::core) fn poll_upkeep(&mut self) {
         self.expire_requests();
         if self.cx.now < self.upkeep_next {
             return;
         }
-        self.upkeep_next = self.cx.now + EVERY.get();
-        self.leadership.note_progress(self.cx.now, &self.registry);
-        self.leadership.note_taking_part(self.cx.now, &self.registry);
-        self.leadership.note_quorum(&mut self.cx, &self.registry);
-        self.leadership.note_troubles(&mut self.cx, &self.registry);
+        self.upkeep_next = self.cx.now + UPKEEP_INTERVAL.get();
+        self.leadership.poll_progress(self.cx.now, &self.registry);
+        self.leadership.poll_readiness(self.cx.now, &self.registry);
+        self.leadership.poll_quorum(&mut self.cx, &self.registry);
+        self.leadership.poll_warnings(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);
-        self.cx.trouble(
+        self.cx.set_warning(
             CANNOT_PROBE,
             is_unable.then(|| "it is out of file descriptors or ports, or has no route".to_owned()),
         );
-        self.cx.say_troubles();
+        self.cx.emit_warnings();
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);
         self.sessions.expire_reads(&mut self.cx);
         self.release_revocations();
-        self.forward_due();
-        self.leadership.found_if_first(&mut self.cx, &self.registry);
-        let conducts = self.leadership.leads() && self.registry.cluster().is_some();
-        if conducts {
-            self.leadership.record_directories(&mut self.cx, &self.registry);
-            self.leadership.record_keys(&mut self.cx, &self.registry);
-            self.leadership.record_lease(&mut self.cx, &self.registry);
+        self.poll_resends();
+        self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
+        let is_active_leader = self.leadership.leads() && self.registry.cluster().is_some();
+        if is_active_leader {
+            self.leadership.propose_directories(&mut self.cx, &self.registry);
+            self.leadership.propose_keys(&mut self.cx, &self.registry);
+            self.leadership.propose_lease(&mut self.cx, &self.registry);
             let now = self.cx.now;
             let registry = &self.registry;
             let is_available = |seed| self.leadership.is_available(now, registry, seed);
-            self.leader.settle_voters(&mut self.cx, registry, is_available);
+            self.leader.poll_voters(&mut self.cx, registry, is_available);
         }
-        if self.cx.now >= self.everybody_next {
+        if self.cx.now >= self.scan_next {
             let all = u32::try_from(self.sessions.len() + self.registry.members().len()).unwrap_or(u32::MAX);
-            let pause = EVERY_FOR_EACH.get().saturating_mul(all).min(ALL_AT_LEAST.get());
-            self.everybody_next = self.cx.now + pause;
-            self.look_at_everybody(conducts);
+            let pause = SCAN_INTERVAL_PER_ITEM.get().saturating_mul(all).min(SCAN_INTERVAL_MAX.get());
+            self.scan_next = self.cx.now + pause;
+            self.poll_members(is_active_leader);
         }
     }
 
     /// Does the upkeep whose cost grows with the number of sessions and members.
-    fn look_at_everybody(&mut self, conducts: bool) {
+    fn poll_members(&mut self, is_active_leader: bool) {
         self.presence.expire(self.cx.now);
         let quiet = self.sessions.silence().quiet(&self.cx);
-        self.voter.saw_quiet(&mut self.cx, quiet);
-        for session in self.sessions.silence().over(&self.cx) {
+        self.voter.record_quiet_sessions(&mut self.cx, quiet);
+        for session in self.sessions.silence().timed_out(&self.cx) {
             self.sessions.close(&mut self.cx, session, CloseReason::Silent);
         }
-        self.look_after_quiet_programs();
-        if self.presence.is_time_to_tell(self.cx.now) {
-            self.tell_soft_state();
+        self.probe_quiet_json_members();
+        if self.presence.poll_report_due(self.cx.now) {
+            self.send_soft_state();
         }
-        if conducts {
-            self.doubt_the_lapsing();
-            self.find_absent();
+        if is_active_leader {
+            self.suspect_lapsing_members();
+            self.poll_absences();
             self.repair_overlay();
         }
     }
 
     fn expire_requests(&mut self) {
-        let Expired { undecided, unknown } = self.forwarding.expired(self.cx.now);
+        let Expired { undecided, unknown } = self.forwarding.poll_expired(self.cx.now);
         for request in unknown {
             self.cx.count("answers_unknown_here");
             match request.forwarded {
@@ -95,15 +95,15 @@ impl Seed {
                 | ForwardedRequest::Revoke(_) => {
                     let detail = "the request was committed, but this seed did not receive the result \
                                   within 10 s; ask another seed";
-                    self.answer(request, Answer::Refused(Refusal::new(Why::NoQuorum, detail)));
+                    self.answer(request, Answer::Rejected(Rejection::new(RejectReason::NoQuorum, detail)));
                 }
             }
         }
         for request in undecided {
             if let ForwardedRequest::Register(joiner) = &request.forwarded
-                && let Some(refusal) = self.lease_delays_join(joiner.address)
+                && let Some(rejection) = self.lease_delays_join(joiner.address)
             {
-                self.answer(request, Answer::Refused(refusal));
+                self.answer(request, Answer::Rejected(rejection));
                 continue;
             }
             let detail = match request.forwarded {
@@ -120,43 +120,43 @@ impl Seed {
                     "no leader with a quorum answered within 10 s; the request may still be committed"
                 }
             };
-            self.answer(request, Answer::Refused(Refusal::new(Why::NoQuorum, detail)));
+            self.answer(request, Answer::Rejected(Rejection::new(RejectReason::NoQuorum, detail)));
         }
     }
 
-    fn look_after_quiet_programs(&mut self) {
-        for member in self.sessions.silence().quiet_programs(self.cx.now) {
+    fn probe_quiet_json_members(&mut self) {
+        for member in self.sessions.silence().poll_quiet_json_members(self.cx.now) {
             if let Some(member) = self.registry.member(member) {
-                self.voter.look_after(&mut self.cx, &self.registry, member);
+                self.voter.check_liveness(&mut self.cx, &self.registry, member);
             }
         }
     }
 
-    fn tell_soft_state(&mut self) {
+    fn send_soft_state(&mut self) {
         let Some(leader) = self.leadership.leader() else {
             // The next leader gets the full state.
             return;
         };
-        let held = self.sessions.held(&self.registry);
-        let means = self.voter.means(&self.cx, &self.registry);
+        let held = self.sessions.present_members(&self.registry);
+        let capacity = self.voter.probe_capacity(&self.cx, &self.registry);
         let term = self.leadership.term();
-        let now = self.cx.wall(self.cx.now);
-        for news in self.presence.news(held, means, (term, now)) {
+        let now = self.cx.wall_time(self.cx.now);
+        for update in self.presence.build_report(held, capacity, (term, now)) {
             if self.leadership.leads() {
-                self.presence.take_own(leader, news);
+                self.presence.apply_own_report(leader, update);
             } else {
-                self.cx.tell_seed(leader, MeshMessage::Soft(news));
+                self.cx.send_to_seed(leader, MeshMessage::Soft(update));
             }
         }
     }
 
     /// Opens a ballot about each member that has been absent for too long, and cancels the queued ballots about members
     /// that have reappeared.
-    fn find_absent(&mut self) {
-        let is_there = |seed| self.leadership.is_available(self.cx.now, &self.registry, seed);
-        let absent = self.presence.absent(&self.cx, &self.registry, is_there);
+    fn poll_absences(&mut self) {
+        let is_available = |seed| self.leadership.is_available(self.cx.now, &self.registry, seed);
+        let absent = self.presence.poll_absent(&self.cx, &self.registry, is_available);
         self.leader.withdraw_absences(&mut self.cx, |member, cause| match cause {
-            Cause::Absent => self.presence.is_missed(member),
+            Cause::Absent => self.presence.is_absent(member),
             Cause::Lapsing => self.voter.is_lapsing(member),
             // A peer reported this one.
             _ => true,
@@ -177,13 +177,13 @@ impl Seed {
     fn repair_overlay(&mut self) {
         let now = self.cx.now;
         let me = self.leadership.me();
-        let can_tell = |seed| self.leadership.is_available(now, &self.registry, seed);
-        for order in self.presence.dial_orders(&mut self.cx, &self.registry, can_tell) {
+        let is_available = |seed| self.leadership.is_available(now, &self.registry, seed);
+        for order in self.presence.poll_dial_orders(&mut self.cx, &self.registry, is_available) {
             if order.via == me {
-                self.mend(order.member, order.target);
+                self.send_dial_order(order.member, order.target);
             } else {
-                let message = MeshMessage::Mend { member: order.member, dials: order.target };
-                self.cx.tell_seed(order.via, message);
+                let message = MeshMessage::Repair { member: order.member, target: order.target };
+                self.cx.send_to_seed(order.via, message);
             }
         }
     }

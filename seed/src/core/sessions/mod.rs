@@ -7,7 +7,7 @@
 //! reads. It reads the context, the registry and `presence`, which supplies the degrees in rosters. It decides nothing:
 //! `routes` dispatches each request, and the answer follows the commit.
 
-mod holders;
+mod member_index;
 mod pings;
 mod push;
 mod rate;
@@ -25,19 +25,19 @@ use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
 use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, Wire};
 use rand::RngExt;
 
-use holders::Holders;
-use rate::Rate;
+use member_index::MemberIndex;
+use rate::RateLimiter;
 use reads::Reads;
 use recent_changes::RecentChanges;
-use rosters::Rosters;
+use rosters::RosterCache;
 use session::Session;
 use silence::{Silence, silence_max};
 
+use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::presence::Presence;
 use crate::core::registry::Registry;
-use crate::core::spreading::Spreading;
 
 /// The limit on registrations per session and second. A peer needs only one.
 pub(crate) const REGISTRATIONS_PER_SECOND: Knob<u32> = Knob::new("REGISTRATIONS_PER_SECOND", 10);
@@ -53,27 +53,27 @@ pub(crate) const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10)
 
 /// The limit on members listed to non-members per second. It covers all their sessions, because each request may use a
 /// new one. It costs about a tenth of a core, and allows 10,000 requests in a cluster of 100 members.
-pub(crate) const MEMBERS_TOLD_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_TOLD_PER_SECOND", 1_000_000);
+pub(crate) const MEMBERS_LISTED_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_TOLD_PER_SECOND", 1_000_000);
 
 /// The reasons for rejecting a linearizable read. A stale view would not answer it.
 const NOT_CONFIRMED: &str = "no leader could confirm the read";
-const NOT_LEARNT: &str = "this seed has not caught up with the committed log";
+const NOT_CAUGHT_UP: &str = "this seed has not caught up with the committed log";
 
 /// All sessions of a seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
     /// Every session, including those of observers.
     all: BTreeMap<SessionId, Session>,
-    holders: Holders,
+    by_member: MemberIndex,
     recent: RecentChanges,
     /// Coalesces the pushes of joins.
-    joins: Spreading,
+    joins: Coalescer,
     reads: Reads,
-    rosters: Rosters,
+    rosters: RosterCache,
     /// The shared rate limit for views sent to non-members.
-    told_to_strangers: Rate,
+    non_member_views: RateLimiter,
     /// The index of the last voter change that was sent to all sessions, or 0 if the voters have never changed.
-    voters_told_at: u64,
+    voters_sent_at: u64,
 }
 
 impl Sessions {
@@ -81,22 +81,22 @@ impl Sessions {
     pub(crate) fn new(registry: &Registry) -> Self {
         Sessions {
             all: BTreeMap::new(),
-            holders: Holders::default(),
-            recent: RecentChanges::of(registry),
-            joins: Spreading::default(),
+            by_member: MemberIndex::default(),
+            recent: RecentChanges::from_registry(registry),
+            joins: Coalescer::default(),
             reads: Reads::default(),
-            rosters: Rosters::default(),
-            told_to_strangers: Rate::default(),
-            voters_told_at: 0,
+            rosters: RosterCache::default(),
+            non_member_views: RateLimiter::default(),
+            voters_sent_at: 0,
         }
     }
 
     // ---- lookup ----
 
     /// Records a frame on a session, creating the session if it is new. Call it before handling the frame.
-    pub(crate) fn heard(&mut self, now: Instant, id: SessionId, wire: Wire) {
+    pub(crate) fn record_frame(&mut self, now: Instant, id: SessionId, wire: Wire) {
         let session = self.all.entry(id).or_insert_with(|| Session::new(now, wire));
-        session.heard = now;
+        session.last_frame_at = now;
         session.seems_gone = false;
     }
 
@@ -108,7 +108,7 @@ impl Sessions {
     }
 
     /// Whether session `id` is still open.
-    pub(crate) fn is_there(&self, id: SessionId) -> bool {
+    pub(crate) fn contains(&self, id: SessionId) -> bool {
         self.all.contains_key(&id)
     }
 
@@ -124,14 +124,14 @@ impl Sessions {
 
     /// Returns the sessions of `member`.
     pub(crate) fn of(&self, member: MemberId) -> Vec<SessionId> {
-        self.holders.of(member).collect()
+        self.by_member.of(member).collect()
     }
 
     /// Returns the members that have a session here and do not seem gone. The leader treats a member as absent if no
     /// seed lists it.
-    pub(crate) fn held(&self, registry: &Registry) -> BTreeSet<MemberId> {
-        let held = self.all.values().filter(|session| !session.seems_gone);
-        held.filter_map(|session| session.member).filter(|m| registry.member(*m).is_some()).collect()
+    pub(crate) fn present_members(&self, registry: &Registry) -> BTreeSet<MemberId> {
+        let present = self.all.values().filter(|session| !session.seems_gone);
+        present.filter_map(|session| session.member).filter(|m| registry.member(*m).is_some()).collect()
     }
 
     /// Picks a native peer and its session at random, so that observers' broadcasts do not burden one peer. It takes
@@ -153,13 +153,13 @@ impl Sessions {
         let session = self.session(id);
         session.member = Some(member);
         session.seems_gone = false;
-        self.holders.bind(member, id);
+        self.by_member.bind(member, id);
     }
 
     fn release(&mut self, id: SessionId) {
         // The session may be unbound or already closed.
         if let Some(member) = self.all.get_mut(&id).and_then(|session| session.member.take()) {
-            self.holders.release(member, id);
+            self.by_member.release(member, id);
         }
     }
 
@@ -171,7 +171,7 @@ impl Sessions {
     /// Returns true if the other end named a different cluster earlier. The session is then closed, and the caller must
     /// drop its pending requests.
     #[must_use]
-    pub(crate) fn greeted(
+    pub(crate) fn handle_handshake(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -185,7 +185,7 @@ impl Sessions {
             return true;
         }
         if let Some(own) = own {
-            self.answer_greeting(cx, registry, own, id);
+            self.answer_handshake(cx, registry, own, id);
         }
         false
     }
@@ -193,20 +193,20 @@ impl Sessions {
     /// Answers the handshakes that arrived before this seed knew its cluster. Closes and returns the sessions of other
     /// clusters, whose pending requests the caller must drop.
     #[must_use]
-    pub(crate) fn cluster_known(
+    pub(crate) fn answer_pending_handshakes(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         own: ClusterId,
     ) -> BTreeSet<SessionId> {
-        let greeted = self.all.iter().filter(|(_, session)| session.cluster.is_some()).map(|(id, _)| *id);
-        let greeted: Vec<SessionId> = greeted.collect();
-        greeted.into_iter().filter(|id| !self.answer_greeting(cx, registry, own, *id)).collect()
+        let waiting = self.all.iter().filter(|(_, session)| session.cluster.is_some()).map(|(id, _)| *id);
+        let waiting: Vec<SessionId> = waiting.collect();
+        waiting.into_iter().filter(|id| !self.answer_handshake(cx, registry, own, *id)).collect()
     }
 
     /// Sends this seed's cluster ID and returns true, unless the other end belongs to another cluster. In that case
     /// closes the session and returns false.
-    fn answer_greeting(
+    fn answer_handshake(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -216,8 +216,8 @@ impl Sessions {
         let theirs = self.session(id).cluster.flatten();
         if let Some(theirs) = theirs.filter(|theirs| *theirs != own) {
             cx.count("sessions_of_other_clusters");
-            let goes_on_for_theirs = registry.predecessors().contains(&theirs);
-            let reason = if goes_on_for_theirs { CloseReason::Succeeded } else { CloseReason::OtherCluster };
+            let is_successor = registry.predecessors().contains(&theirs);
+            let reason = if is_successor { CloseReason::Recovered } else { CloseReason::OtherCluster };
             self.close(cx, id, reason(own));
             return false;
         }
@@ -232,54 +232,54 @@ impl Sessions {
     }
 
     /// Records the health score that the other end reports.
-    pub(crate) fn unwell(&mut self, id: SessionId, score: u32) {
-        self.session(id).unwell = score.clamp(LocalHealth::WELL, LocalHealth::WORST);
+    pub(crate) fn set_health_score(&mut self, id: SessionId, score: u32) {
+        self.session(id).health_score = score.clamp(LocalHealth::HEALTHY, LocalHealth::WORST);
     }
 
     // ---- rate limits ----
 
     /// Counts a registration and returns whether it is within the session's limit.
-    pub(crate) fn may_register(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.registrations.allows(now, REGISTRATIONS_PER_SECOND.get())
+    pub(crate) fn allow_registration(&mut self, now: Instant, id: SessionId) -> bool {
+        self.session(id).rates.registrations.try_acquire(now, REGISTRATIONS_PER_SECOND.get())
     }
 
     /// Counts a hint and returns whether it is within the session's limit.
-    pub(crate) fn may_hint(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.hints.allows(now, HINTS_PER_SECOND.get())
+    pub(crate) fn allow_hint(&mut self, now: Instant, id: SessionId) -> bool {
+        self.session(id).rates.hints.try_acquire(now, HINTS_PER_SECOND.get())
     }
 
     /// Counts a request for a list or a whole view and returns whether it is within the session's limit.
-    pub(crate) fn may_have_view(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.views.allows(now, VIEWS_PER_SECOND.get())
+    pub(crate) fn allow_view(&mut self, now: Instant, id: SessionId) -> bool {
+        self.session(id).rates.views.try_acquire(now, VIEWS_PER_SECOND.get())
     }
 
     /// Returns whether the session may receive all members now. A member always may, and non-members share one rate
     /// limit.
-    pub(crate) fn may_ask_for_all(&mut self, now: Instant, id: SessionId, members: usize) -> bool {
+    pub(crate) fn allow_full_list(&mut self, now: Instant, id: SessionId, members: usize) -> bool {
         let each = u32::try_from(members).unwrap_or(u32::MAX).max(1);
         self.session(id).member.is_some()
-            || self.told_to_strangers.allows(now, (MEMBERS_TOLD_PER_SECOND.get() / each).max(1))
+            || self.non_member_views.try_acquire(now, (MEMBERS_LISTED_PER_SECOND.get() / each).max(1))
     }
 
     /// Counts a report, leave request or linearizable read and returns whether it is within the session's limit.
-    pub(crate) fn may_ask(&mut self, now: Instant, registry: &Registry, id: SessionId) -> bool {
+    pub(crate) fn allow_request(&mut self, now: Instant, registry: &Registry, id: SessionId) -> bool {
         let session = self.session(id);
         let is_early = session.member.is_some_and(|member| registry.member(member).is_none());
-        let most = if is_early { EARLY_REQUESTS_PER_SECOND.get() } else { REQUESTS_PER_SECOND.get() };
-        session.rates.requests.allows(now, most)
+        let limit = if is_early { EARLY_REQUESTS_PER_SECOND.get() } else { REQUESTS_PER_SECOND.get() };
+        session.rates.requests.try_acquire(now, limit)
     }
 
     // ---- sending and closing ----
 
     /// Sends a message on a session.
     pub(crate) fn send(&self, cx: &mut Context, to: SessionId, message: SessionMessage) {
-        cx.want(Effect::Send { to, message: Message::Session(message) });
+        cx.emit(Effect::Send { to, message: Message::Session(message) });
     }
 
     /// Removes a session, and has the shell send `reason` and close the connection.
     pub(crate) fn close(&mut self, cx: &mut Context, id: SessionId, reason: CloseReason) {
         self.forget(id);
-        cx.want(Effect::Close { session: id, reason });
+        cx.emit(Effect::Close { session: id, reason });
     }
 
     /// Removes a session that has ended. Does nothing if the core has already closed it.
@@ -300,11 +300,11 @@ impl Sessions {
     /// Begins a linearizable read of one member, or of the whole view if `about` is `None`.
     pub(crate) fn begin_read(&mut self, cx: &mut Context, id: SessionId, about: Option<MemberId>) {
         let read = self.reads.begin(cx.now, id, about);
-        cx.want(Effect::ReadIndex(read));
+        cx.emit(Effect::ReadIndex(read));
     }
 
     /// Handles Raft's answer to a read: the index to wait for, or `None` if no leader could confirm the read.
-    pub(crate) fn read_ready(
+    pub(crate) fn handle_read_index(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -319,7 +319,7 @@ impl Sessions {
             }
             None => {
                 if let Some(session) = self.reads.fail(read) {
-                    self.close(cx, session, CloseReason::Refused(NOT_CONFIRMED.to_owned()));
+                    self.close(cx, session, CloseReason::Rejected(NOT_CONFIRMED.to_owned()));
                 }
             }
         }
@@ -327,17 +327,17 @@ impl Sessions {
 
     /// Closes the sessions whose reads have timed out.
     pub(crate) fn expire_reads(&mut self, cx: &mut Context) {
-        for session in self.reads.expired(cx.now) {
-            self.close(cx, session, CloseReason::Refused(NOT_LEARNT.to_owned()));
+        for session in self.reads.take_expired(cx.now) {
+            self.close(cx, session, CloseReason::Rejected(NOT_CAUGHT_UP.to_owned()));
         }
     }
 
     /// Answers the reads whose index is applied.
     pub(crate) fn answer_reads(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
-        for (id, about) in self.reads.due(registry.applied()) {
+        for (id, about) in self.reads.take_due(registry.applied()) {
             match about {
                 // The session may have closed meanwhile.
-                _ if !self.is_there(id) => {}
+                _ if !self.contains(id) => {}
                 None => self.send_whole(cx, registry, presence, id),
                 Some(member) => {
                     let epoch = registry.epoch();
@@ -356,12 +356,12 @@ impl Sessions {
     }
 
     /// Returns the time of the last frame from `member` on any of its sessions.
-    pub(crate) fn last_heard(&self, member: MemberId) -> Option<Instant> {
-        self.holders.of(member).filter_map(|id| Some(self.all.get(&id)?.heard)).max()
+    pub(crate) fn last_frame_at(&self, member: MemberId) -> Option<Instant> {
+        self.by_member.of(member).filter_map(|id| Some(self.all.get(&id)?.last_frame_at)).max()
     }
 
     /// Records the result of probing a quiet JSON member.
-    pub(crate) fn looked_after(&mut self, member: MemberId, is_gone: bool) {
+    pub(crate) fn record_json_probe(&mut self, member: MemberId, is_gone: bool) {
         for id in self.of(member) {
             self.session(id).seems_gone = is_gone;
         }
@@ -375,22 +375,22 @@ impl Sessions {
         self.recent.verify(registry.epoch());
         self.reads.verify(registry.applied());
         self.rosters.verify(registry);
-        let mut holders = Holders::default();
+        let mut expected = MemberIndex::default();
         for (id, session) in &self.all {
             let is_pinged = session.wire == Wire::Native || session.ping_every.is_zero();
             assert!(is_pinged, "JSON session {id:?} has a ping interval of {:?}", session.ping_every);
             assert!(
-                !session.in_flight || session.told.is_some(),
+                !session.in_flight || session.sent_epoch.is_some(),
                 "{id:?} has a push in flight but no sent epoch"
             );
             let theirs = session.cluster.flatten();
             let is_ours = own.zip(theirs).is_none_or(|(own, theirs)| own == theirs);
             assert!(is_ours, "{id:?} belongs to cluster {theirs:?}, but this seed belongs to {own:?}");
             if let Some(member) = session.member {
-                holders.bind(member, *id);
+                expected.bind(member, *id);
             }
         }
-        assert_eq!(self.holders, holders, "the member index does not match the sessions");
+        assert_eq!(self.by_member, expected, "the member index does not match the sessions");
     }
 }
 
@@ -401,11 +401,11 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "the member index does not match the sessions")]
-    fn a_member_that_holds_a_session_that_is_not_there_is_found() {
+    fn verify_detects_stale_member_index() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut sessions = Sessions::new(&Registry::default());
         sessions.verify(&Registry::default(), None);
-        sessions.holders.bind(id, SessionId(1));
+        sessions.by_member.bind(id, SessionId(1));
         sessions.verify(&Registry::default(), None);
     }
 }

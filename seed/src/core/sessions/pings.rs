@@ -14,14 +14,14 @@ use coterie_common::knob::Knob;
 const PINGS_PER_SECOND: Knob<u32> = Knob::new("PINGS_PER_SECOND", 2_000);
 
 /// Returns the minimum ping interval for this number of sessions, or zero for no limit.
-pub(super) fn every(sessions: usize) -> Duration {
-    let every = Duration::from_secs(sessions as u64) / PINGS_PER_SECOND.get();
-    if every < Duration::from_secs(1) { Duration::ZERO } else { every }
+pub(super) fn interval(sessions: usize) -> Duration {
+    let interval = Duration::from_secs(sessions as u64) / PINGS_PER_SECOND.get();
+    if interval < Duration::from_secs(1) { Duration::ZERO } else { interval }
 }
 
 /// Whether a new interval is worth sending, because it differs from the last one by more than a fifth.
-pub(super) fn is_news(told: Duration, now: Duration) -> bool {
-    told.abs_diff(now) > told.max(now) / 5
+pub(super) fn is_significant_change(sent: Duration, now: Duration) -> bool {
+    sent.abs_diff(now) > sent.max(now) / 5
 }
 
 #[cfg(test)]
@@ -29,17 +29,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_of_sessions_ping_less_often_and_hear_of_it_now_and_then() {
-        assert_eq!([9, 1_999, 2_000, 9_000].map(|n| every(n).as_millis()), [0, 0, 1_000, 4_500]);
-        let mut told = Duration::ZERO;
+    fn ping_interval_grows_in_few_steps() {
+        assert_eq!([9, 1_999, 2_000, 9_000].map(|n| interval(n).as_millis()), [0, 0, 1_000, 4_500]);
+        let mut sent = Duration::ZERO;
         let mut times = 0;
         for sessions in 0..10_000 {
-            if is_news(told, every(sessions)) {
-                told = every(sessions);
+            if is_significant_change(sent, interval(sessions)) {
+                sent = interval(sessions);
                 times += 1;
             }
         }
         assert_eq!(times, 8);
-        assert!(!is_news(Duration::ZERO, Duration::ZERO));
+        assert!(!is_significant_change(Duration::ZERO, Duration::ZERO));
     }
 }

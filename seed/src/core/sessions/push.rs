@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::message::{CloseReason, MemberProgress, Registration, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Event, Instant, Life, MemberId, Message, Wire};
+use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Wire};
 
 use super::recent_changes::RecentChanges;
 use super::{Session, Sessions, pings};
@@ -28,43 +28,43 @@ impl Sessions {
     // ---- changes ----
 
     /// Records view changes. Call it before pushing them, because pushes read from this record.
-    pub(crate) fn note(&mut self, changes: &[Change]) {
+    pub(crate) fn record_changes(&mut self, changes: &[Change]) {
         self.recent.extend(changes);
     }
 
     /// Rebuilds the recent changes after a snapshot has replaced the view. A session that missed more changes than the
     /// registry retains gets the whole view, except a JSON session (see `send_json_difference`).
-    pub(crate) fn begin_anew(&mut self, registry: &Registry) {
-        self.recent = RecentChanges::of(registry);
+    pub(crate) fn reset_changes(&mut self, registry: &Registry) {
+        self.recent = RecentChanges::from_registry(registry);
     }
 
     /// Pushes new changes to every session that has no push in flight. Removals go out at once, and joins are
     /// coalesced. With thousands of sessions, joins wait for each session's next ping.
     pub(crate) fn push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
         let epoch = registry.epoch();
-        let is_patient = |session: &Session| session.told >= Some(self.recent.urgent());
-        let waits_for_pings = !pings::every(self.holders.len()).is_zero();
-        let is_told_later =
-            |session: &Session| waits_for_pings && session.wire == Wire::Native && is_patient(session);
+        let can_wait = |session: &Session| session.sent_epoch >= Some(self.recent.urgent());
+        let waits_for_pings = !pings::interval(self.by_member.len()).is_zero();
+        let is_deferred =
+            |session: &Session| waits_for_pings && session.wire == Wire::Native && can_wait(session);
         let is_behind = |session: &Session| {
-            !session.in_flight && session.told.is_some_and(|told| told < epoch) && !is_told_later(session)
+            !session.in_flight && session.sent_epoch.is_some_and(|sent| sent < epoch) && !is_deferred(session)
         };
         let behind = self.all.iter().filter(|(_, session)| is_behind(session));
-        let behind: Vec<(SessionId, bool)> = behind.map(|(id, session)| (*id, is_patient(session))).collect();
+        let behind: Vec<(SessionId, bool)> = behind.map(|(id, session)| (*id, can_wait(session))).collect();
         if behind.is_empty() {
             // Every session is up to date, waits for its ping, or gets the changes after its current push.
-            return self.joins.nobody_waits();
+            return self.joins.clear_pending();
         }
         // A session that is due a removal gets the pending joins with it.
-        let may = !behind.iter().any(|(_, is_patient)| *is_patient)
-            || self.joins.take(cx.now, JOINS_WAIT.get(), self.all.len());
-        let due = behind.into_iter().filter(|(_, is_patient)| may || !is_patient);
+        let joins_due = !behind.iter().any(|(_, can_wait)| *can_wait)
+            || self.joins.try_send(cx.now, JOINS_WAIT.get(), self.all.len());
+        let due = behind.into_iter().filter(|(_, can_wait)| joins_due || !can_wait);
         let due: Vec<SessionId> = due.map(|(id, _)| id).collect();
         self.push_to(cx, registry, presence, &due);
     }
 
     /// Pushes the coalesced joins if they are due. Called in every step.
-    pub(crate) fn push_what_waited(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
+    pub(crate) fn poll_push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
         if cx.now >= self.joins.deadline() {
             self.push(cx, registry, presence);
         }
@@ -83,13 +83,13 @@ impl Sessions {
         sessions: &[SessionId],
     ) {
         let epoch = registry.epoch();
-        let mut by_told: BTreeMap<Epoch, Vec<SessionId>> = BTreeMap::new();
+        let mut by_epoch: BTreeMap<Epoch, Vec<SessionId>> = BTreeMap::new();
         for id in sessions {
-            if let Some(told) = self.all.get(id).and_then(|s| s.told).filter(|told| *told < epoch) {
-                by_told.entry(told).or_default().push(*id);
+            if let Some(sent) = self.all.get(id).and_then(|s| s.sent_epoch).filter(|sent| *sent < epoch) {
+                by_epoch.entry(sent).or_default().push(*id);
             }
         }
-        for (previous, to) in by_told {
+        for (previous, to) in by_epoch {
             // The changes have been evicted, or precede a snapshot.
             let Some(changes) = self.recent.since(previous) else {
                 to.into_iter().for_each(|id| self.send_whole(cx, registry, presence, id));
@@ -97,11 +97,11 @@ impl Sessions {
             };
             for id in &to {
                 let session = self.session(*id);
-                session.told = Some(epoch);
+                session.sent_epoch = Some(epoch);
                 session.in_flight = true;
             }
             let message = Message::Session(SessionMessage::Changes { previous, epoch, changes });
-            cx.want(Effect::Push { to, message });
+            cx.emit(Effect::Push { to, message });
         }
     }
 
@@ -118,7 +118,7 @@ impl Sessions {
     }
 
     /// Handles the completion of a push, and sends the changes made meanwhile if they are due.
-    pub(crate) fn drained(
+    pub(crate) fn handle_drained(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -128,14 +128,14 @@ impl Sessions {
         // The session may have closed during the write.
         let Some(session) = self.all.get_mut(&id) else { return };
         session.in_flight = false;
-        let is_urgent = session.told < Some(self.recent.urgent());
-        if is_urgent || session.told >= Some(registry.epoch()) || self.joins.may(cx.now) {
+        let is_urgent = session.sent_epoch < Some(self.recent.urgent());
+        if is_urgent || session.sent_epoch >= Some(registry.epoch()) || self.joins.poll_ready(cx.now) {
             self.push_to(cx, registry, presence, &[id]);
         }
     }
 
     /// Handles a ping. Sends the updates that waited for it: the leader flag, the ping interval and pending changes.
-    pub(crate) fn pinged(
+    pub(crate) fn handle_ping(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -143,7 +143,7 @@ impl Sessions {
         (id, leads): (SessionId, bool),
     ) {
         // Count only members. Otherwise non-members could lengthen every member's ping interval.
-        let every = pings::every(self.holders.len());
+        let every = pings::interval(self.by_member.len());
         let session = self.session(id);
         if session.wire == Wire::Json {
             return;
@@ -152,17 +152,18 @@ impl Sessions {
             self.send(cx, id, SessionMessage::Leads(leads));
         }
         let session = self.session(id);
-        if pings::is_news(session.ping_every, every) {
+        if pings::is_significant_change(session.ping_every, every) {
             session.ping_every = every;
             self.send(cx, id, SessionMessage::PingEvery(every));
         }
         // If a push is in flight, the remaining changes follow when it completes.
         let session = self.session(id);
-        let Some(told) = session.told.filter(|told| *told < registry.epoch() && !session.in_flight) else {
+        let Some(sent) = session.sent_epoch.filter(|sent| *sent < registry.epoch() && !session.in_flight)
+        else {
             return;
         };
-        session.told = Some(registry.epoch());
-        self.send_changes_since(cx, registry, presence, (id, told));
+        session.sent_epoch = Some(registry.epoch());
+        self.send_changes_since(cx, registry, presence, (id, sent));
     }
 
     /// Sends the changes since `epoch`, or the whole view if they are no longer available.
@@ -177,7 +178,7 @@ impl Sessions {
             Some(changes) => {
                 let to = registry.epoch();
                 // Subscribe the session to pushes, even if its peer has not been readmitted yet.
-                self.session(id).told.get_or_insert(to);
+                self.session(id).sent_epoch.get_or_insert(to);
                 self.send(cx, id, SessionMessage::Changes { previous: epoch, epoch: to, changes });
             }
             None => self.send_whole(cx, registry, presence, id),
@@ -192,18 +193,18 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (id, asker): (SessionId, Option<Address>),
+        (id, requester): (SessionId, Option<Address>),
     ) {
         let session = self.session(id);
         // A JSON client names itself in its request. A native peer is identified by its session.
         let wire = session.wire;
         let member = session.member;
-        let asker = asker.or(member.map(|member| member.address));
+        let requester = requester.or(member.map(|member| member.address));
         self.flush(cx, registry, presence, id);
-        let mut roster = self.rosters.of(cx, registry, presence, wire);
-        if asker.is_some_and(|asker| registry.at(asker).is_some()) {
+        let mut roster = self.rosters.get(cx, registry, presence, wire);
+        if requester.is_some_and(|requester| registry.at(requester).is_some()) {
             let mut others = roster.into_inner();
-            others.members.retain(|(member, _)| Some(member.id.address) != asker);
+            others.members.retain(|(member, _)| Some(member.id.address) != requester);
             roster = others.into();
         }
         self.send(cx, id, SessionMessage::List(roster));
@@ -219,10 +220,10 @@ impl Sessions {
         id: SessionId,
     ) {
         let session = self.session(id);
-        session.told = Some(registry.epoch());
+        session.sent_epoch = Some(registry.epoch());
         let wire = session.wire;
         let ended = registry.ended().copied().collect();
-        let whole = SessionMessage::Whole { roster: self.rosters.of(cx, registry, presence, wire), ended };
+        let whole = SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, wire), ended };
         self.send(cx, id, whole);
     }
 
@@ -230,16 +231,16 @@ impl Sessions {
 
     /// Returns the epoch and health score of each member session that has no push in flight.
     pub(crate) fn progress(&self) -> impl Iterator<Item = MemberProgress> {
-        let settled = self.all.values().filter(|session| !session.in_flight);
-        settled.filter_map(|session| {
+        let idle = self.all.values().filter(|session| !session.in_flight);
+        idle.filter_map(|session| {
             let address = session.member?.address;
-            let epoch = session.told?;
-            Some(MemberProgress { address, epoch, unwell: session.unwell })
+            let epoch = session.sent_epoch?;
+            Some(MemberProgress { address, epoch, health_score: session.health_score })
         })
     }
 
     /// Binds a session to a member that already has the view at `epoch`, and pushes the later changes.
-    pub(crate) fn opened(
+    pub(crate) fn handle_open(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -248,16 +249,16 @@ impl Sessions {
     ) {
         self.bind(id, member);
         // The peer's epoch may be ahead of this registry. It then gets no pushes until the registry has passed it.
-        self.session(id).told = Some(epoch);
+        self.session(id).sent_epoch = Some(epoch);
         if epoch < registry.epoch() {
             cx.count("sessions_behind");
         }
         self.push_to(cx, registry, presence, &[id]);
-        self.tell_seeds(cx, registry, id);
+        self.send_voters(cx, registry, id);
     }
 
     /// Answers a successful registration with the new incarnation and the roster.
-    pub(crate) fn admitted(
+    pub(crate) fn send_admission(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -269,26 +270,26 @@ impl Sessions {
         self.flush(cx, registry, presence, id);
         let session = self.session(id);
         assert!(
-            session.told.is_none_or(|told| told >= registry.epoch()),
+            session.sent_epoch.is_none_or(|sent| sent >= registry.epoch()),
             "an admission must not overtake the removal of the previous member"
         );
         let wire = session.wire;
-        let roster = self.rosters.of(cx, registry, presence, wire);
+        let roster = self.rosters.get(cx, registry, presence, wire);
         self.bind(id, member);
-        self.session(id).told = Some(roster.epoch);
-        let admitted = Registration::Admitted { incarnation: member.incarnation, roster };
-        self.send(cx, id, SessionMessage::Registered(admitted));
-        self.tell_seeds(cx, registry, id);
+        self.session(id).sent_epoch = Some(roster.epoch);
+        let admission = Registration::Admitted { incarnation: member.incarnation, roster };
+        self.send(cx, id, SessionMessage::Registered(admission));
+        self.send_voters(cx, registry, id);
     }
 
     /// Returns whether `member` may bind this session. If not, closes the session with the reason.
     #[must_use]
-    pub(crate) fn may_open(
+    pub(crate) fn check_open(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         id: SessionId,
-        (member, life): (MemberId, Life),
+        (member, run_id): (MemberId, RunId),
     ) -> bool {
         if !self.names_cluster(id) {
             let problem = "the member did not send its cluster ID".to_owned();
@@ -296,7 +297,7 @@ impl Sessions {
             return false;
         }
         // Allow a member that this registry does not contain yet, because a seed that has just started lags.
-        let is_another = registry.member(member).is_some_and(|known| known.life != life);
+        let is_another = registry.member(member).is_some_and(|known| known.life != run_id);
         if is_another || !registry.may_be_member(member) {
             // The epoch lets the peer decide whether the removal concerns its current incarnation.
             let end = registry.ended().rev().find(|ended| ended.id == member).map(|ended| ended.epoch);
@@ -316,45 +317,45 @@ impl Sessions {
 
     /// Sends the voters to every peer if they have changed. Call it once per batch, after the last entry. Otherwise a
     /// seed that is catching up would direct peers to voters that were replaced long ago.
-    pub(crate) fn tell_seeds_to_all(&mut self, cx: &mut Context, registry: &Registry) {
+    pub(crate) fn send_voters_to_all(&mut self, cx: &mut Context, registry: &Registry) {
         let since = registry.voters_changed_at();
-        if std::mem::replace(&mut self.voters_told_at, since) == since {
+        if std::mem::replace(&mut self.voters_sent_at, since) == since {
             return;
         }
         let bound = self.all.iter().filter(|(_, session)| session.member.is_some());
         for id in bound.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.tell_seeds(cx, registry, id);
+            self.send_voters(cx, registry, id);
         }
     }
 
     /// Sends the voters to a native peer if they have changed since this session last got them.
-    fn tell_seeds(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
+    fn send_voters(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
         let since = registry.voters_changed_at();
         let session = self.session(id);
-        if session.wire != Wire::Native || session.seeds_told_at >= since {
+        if session.wire != Wire::Native || session.voters_sent_at >= since {
             return;
         }
-        session.seeds_told_at = since;
+        session.voters_sent_at = since;
         let voters = registry.voters();
-        let seats = || voters.iter().filter_map(|id| registry.seeds().get(id));
-        let seeds = seats().map(|seat| seat.address.clone()).collect();
-        let keys = seats().filter_map(|seat| Some((seat.address.clone(), seat.key?))).collect();
+        let records = || voters.iter().filter_map(|id| registry.seeds().get(id));
+        let seeds = records().map(|record| record.address.clone()).collect();
+        let keys = records().filter_map(|record| Some((record.address.clone(), record.key?))).collect();
         self.send(cx, id, SessionMessage::Seeds { since, seeds, keys });
     }
 
     // ---- JSON clients ----
 
     /// Sends JSON sessions the difference after a snapshot, because the JSON protocol has no message for a whole view.
-    pub(crate) fn tell_json_difference(&mut self, cx: &mut Context, registry: &Registry, changes: &[Change]) {
+    pub(crate) fn send_json_difference(&mut self, cx: &mut Context, registry: &Registry, changes: &[Change]) {
         let epoch = registry.epoch();
-        let mut told: Vec<(SessionId, Epoch)> = Vec::new();
+        let mut sent: Vec<(SessionId, Epoch)> = Vec::new();
         for (id, session) in self.all.iter_mut().filter(|(_, session)| session.wire == Wire::Json) {
-            if let Some(previous) = session.told {
-                session.told = Some(epoch);
-                told.push((*id, previous));
+            if let Some(previous) = session.sent_epoch {
+                session.sent_epoch = Some(epoch);
+                sent.push((*id, previous));
             }
         }
-        for (id, previous) in told {
+        for (id, previous) in sent {
             // Prefer the recent changes, because `changes` lacks those that were waiting behind a push.
             let changes = self.recent.since(previous).unwrap_or_else(|| changes.to_vec());
             self.send(cx, id, SessionMessage::Changes { previous, epoch, changes });
@@ -362,7 +363,7 @@ impl Sessions {
     }
 
     /// Closes the JSON sessions of members that died or left, because a JSON client ignores its own removal.
-    pub(crate) fn close_ended_json(
+    pub(crate) fn close_removed_json(
         &mut self,
         cx: &mut Context,
         registry: &Registry,

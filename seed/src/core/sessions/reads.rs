@@ -16,7 +16,7 @@ use crate::core::effect::SessionId;
 pub(super) struct Reads {
     pending: BTreeMap<u64, Read>,
     /// The ID of the last read.
-    made: u64,
+    last_id: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -27,16 +27,16 @@ struct Read {
     /// The index to wait for, once Raft has returned it.
     index: Option<u64>,
     /// The deadline. A read needs one because a seed with a hung disk applies nothing.
-    until: Instant,
+    deadline: Instant,
 }
 
 impl Reads {
     /// Adds a read of one member or of the whole view, and returns its ID.
     pub(super) fn begin(&mut self, now: Instant, session: SessionId, about: Option<MemberId>) -> u64 {
-        self.made += 1;
-        let until = now + REGISTRATION_TIME_MAX.get();
-        self.pending.insert(self.made, Read { session, about, index: None, until });
-        self.made
+        self.last_id += 1;
+        let deadline = now + REGISTRATION_TIME_MAX.get();
+        self.pending.insert(self.last_id, Read { session, about, index: None, deadline });
+        self.last_id
     }
 
     /// Sets the index that a read waits for. It may already be applied, so the caller must then call `take_due`.
@@ -52,13 +52,13 @@ impl Reads {
     }
 
     /// Removes the reads that have timed out and returns their sessions.
-    pub(super) fn expired(&mut self, now: Instant) -> Vec<SessionId> {
-        self.pending.extract_if(.., |_, read| now >= read.until).map(|(_, read)| read.session).collect()
+    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<SessionId> {
+        self.pending.extract_if(.., |_, read| now >= read.deadline).map(|(_, read)| read.session).collect()
     }
 
     /// Removes and returns the reads whose index is at most `applied`. The caller must check that each session is still
     /// open.
-    pub(super) fn due(&mut self, applied: u64) -> Vec<(SessionId, Option<MemberId>)> {
+    pub(super) fn take_due(&mut self, applied: u64) -> Vec<(SessionId, Option<MemberId>)> {
         let is_due = |read: &Read| read.index.is_some_and(|index| index <= applied);
         let due = self.pending.values().filter(|read| is_due(read));
         let due = due.map(|read| (read.session, read.about)).collect();
@@ -71,8 +71,11 @@ impl Reads {
     /// # Panics
     /// If a read that is due is still pending.
     pub(super) fn verify(&self, applied: u64) {
-        let is_over = |read: &&Read| read.index.is_some_and(|index| index <= applied);
-        let over = self.pending.values().find(is_over);
-        assert!(over.is_none(), "a read is still pending although entry {applied} is applied: {over:?}");
+        let is_due = |read: &&Read| read.index.is_some_and(|index| index <= applied);
+        let overdue = self.pending.values().find(is_due);
+        assert!(
+            overdue.is_none(),
+            "a read is still pending although entry {applied} is applied: {overdue:?}"
+        );
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::limits::{CHANGES_BYTES_MAX, CHANGES_KEPT, ENDED_KEPT, SUCCESSOR_INDEX_GAP};
+use coterie_common::limits::{CHANGES_BYTES_MAX, CHANGES_KEPT, SUCCESSOR_INDEX_GAP, TOMBSTONES_KEPT};
 use coterie_common::{
     Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, tag_bytes,
 };
@@ -36,10 +36,11 @@ impl RecentChanges {
     ///
     /// A member's incarnation gives the epoch of its join, and the tombstones give the recent removals. A member that
     /// joined and was removed again appears only as a removal.
-    pub(super) fn of(registry: &Registry) -> Self {
+    pub(super) fn from_registry(registry: &Registry) -> Self {
         let mut joined: BTreeMap<MemberId, &Arc<Member>> =
             registry.members().map(|member| (member.id, member)).collect();
-        let mut changes: Vec<Change> = registry.ended().map(|ended| end_of(ended, &mut joined)).collect();
+        let mut changes: Vec<Change> =
+            registry.ended().map(|ended| removal_change(ended, &mut joined)).collect();
         let joined = joined.into_values().map(|member| Change {
             epoch: Epoch(member.id.incarnation.0),
             event: Event::Joined(Arc::clone(member)),
@@ -52,9 +53,9 @@ impl RecentChanges {
         // The sort is stable, so removals come first within an epoch.
         changes.sort_by_key(|change| change.epoch);
         // If the tombstones are at capacity, older removals may have been evicted.
-        let is_full = registry.ended().count() >= ENDED_KEPT;
+        let is_full = registry.ended().count() >= TOMBSTONES_KEPT;
         let floor = registry.ended().next().filter(|_| is_full).map_or(Epoch(0), |first| first.epoch);
-        let floor = floor.max(succession(registry, &changes));
+        let floor = floor.max(recovery_epoch(registry, &changes));
         changes.retain(|change| change.epoch > floor);
         let mut recent = RecentChanges::new(floor);
         recent.extend(&changes);
@@ -111,7 +112,7 @@ impl RecentChanges {
 /// Returns the first epoch after the last `--force-new-cluster`, or 0 if there was none. Changes cannot bridge that
 /// point, because the lost seeds may have sent changes that this seed never had. The recovery shows as a gap of at
 /// least `SUCCESSOR_INDEX_GAP` in the epochs.
-fn succession(registry: &Registry, changes: &[Change]) -> Epoch {
+fn recovery_epoch(registry: &Registry, changes: &[Change]) -> Epoch {
     if registry.predecessors().is_empty() {
         return Epoch(0);
     }
@@ -123,7 +124,7 @@ fn succession(registry: &Registry, changes: &[Change]) -> Epoch {
 
 /// Converts a tombstone to the change that removed the member, and takes any replacement out of `joined`. If the
 /// replacement has been removed too, the old member is reported as dead, so that peers still drop it.
-fn end_of(ended: &Ended, joined: &mut BTreeMap<MemberId, &Arc<Member>>) -> Change {
+fn removal_change(ended: &Ended, joined: &mut BTreeMap<MemberId, &Arc<Member>>) -> Change {
     let old = ended.id;
     let epoch = ended.epoch;
     let new = MemberId { address: old.address, incarnation: Incarnation(epoch.0) };
@@ -152,10 +153,10 @@ fn size(change: &Change) -> usize {
 mod tests {
     use super::*;
     use coterie_common::limits::TAG_BYTES_MAX;
-    use coterie_common::{Address, Incarnation, Life, Member, MemberId, Wire};
+    use coterie_common::{Address, Incarnation, Member, MemberId, RunId, Wire};
 
     #[test]
-    fn what_is_too_long_ago_is_not_told_in_part() {
+    fn evicted_range_yields_no_changes() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let change = |epoch| Change { epoch: Epoch(epoch), event: Event::Left(id) };
         let mut recent = RecentChanges::new(Epoch(5));
@@ -170,12 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_fits_a_frame_whatever_the_members_carry() {
+    fn cached_changes_fit_a_frame() {
         let join = |epoch: u64| {
             let id =
                 MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(epoch) };
             let tags = [("t".to_owned(), "x".repeat(TAG_BYTES_MAX - 3))].into();
-            let member = Member { id, life: Life(epoch), wire: Wire::Native, tags, updated: Epoch(epoch) };
+            let member = Member { id, life: RunId(epoch), wire: Wire::Native, tags, updated: Epoch(epoch) };
             Change { epoch: Epoch(epoch), event: Event::Joined(member.into()) }
         };
         let mut recent = RecentChanges::new(Epoch(0));
@@ -187,18 +188,19 @@ mod tests {
 
     /// A peer that was ahead of the surviving seed would otherwise keep its extra changes for ever.
     #[test]
-    fn nobody_is_brought_from_a_lost_majority_to_its_successor_by_changes() {
-        use coterie_common::message::{ClusterId, Seat, SeedId};
+    fn changes_do_not_bridge_forced_recovery() {
+        use coterie_common::message::{ClusterId, SeedId, SeedRecord};
 
         use crate::core::entry::{Body, Entry};
-        use crate::core::registry::succeed;
+        use crate::core::registry::successor_of;
 
-        let seat = |number| Seat { address: format!("s{number}:1"), directory_id: Some(number), key: None };
+        let record =
+            |number| SeedRecord { address: format!("s{number}:1"), directory_id: Some(number), key: None };
         let mut registry = Registry::default();
-        let seeds = (0..3).map(|number| (SeedId(number), seat(number + 1))).collect();
-        registry.apply(1, &Entry::new(Body::Found { cluster: ClusterId([1; 16]), seeds }));
-        let successor = succeed(registry, seat(9), 1 + SUCCESSOR_INDEX_GAP);
-        let recent = RecentChanges::of(&successor);
+        let seeds = (0..3).map(|number| (SeedId(number), record(number + 1))).collect();
+        registry.apply(1, &Entry::new(Body::Bootstrap { cluster: ClusterId([1; 16]), seeds }));
+        let successor = successor_of(registry, record(9), 1 + SUCCESSOR_INDEX_GAP);
+        let recent = RecentChanges::from_registry(&successor);
         recent.verify(successor.epoch());
         assert_eq!(recent.since(Epoch(7)), None, "the peer needs the whole view");
         assert_eq!(recent.since(successor.epoch()), Some(Vec::new()));

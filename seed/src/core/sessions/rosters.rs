@@ -15,18 +15,18 @@ use crate::core::registry::Registry;
 
 /// The time for which a cached roster is reused. Peers choose their neighbours by its degrees, which take about this
 /// long to reach a seed anyway.
-const DEGREES_STAND_FOR: Knob<Duration> = Knob::new("DEGREES_STAND_FOR", Duration::from_millis(200));
+const ROSTER_TTL: Knob<Duration> = Knob::new("DEGREES_STAND_FOR", Duration::from_millis(200));
 
 /// A cache of the last roster. Without it, a mass join would build thousands of rosters.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rosters {
+pub(super) struct RosterCache {
     /// The last roster and the time at which it was built.
     last: Option<(Instant, SharedRoster)>,
 }
 
-impl Rosters {
+impl RosterCache {
     /// Returns a roster of all members. A JSON client gets a random sample of at most `JSON_PEER_LIST_MAX`.
-    pub(super) fn of(
+    pub(super) fn get(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -40,10 +40,10 @@ impl Rosters {
             let (sample, _) = members.partial_shuffle(&mut cx.rng, JSON_PEER_LIST_MAX);
             return Roster { epoch: registry.epoch(), members: sample.to_vec() }.into();
         }
-        let is_good = |(at, roster): &&(Instant, SharedRoster)| {
-            roster.epoch == registry.epoch() && cx.now.since(*at) < DEGREES_STAND_FOR.get()
+        let is_fresh = |(at, roster): &&(Instant, SharedRoster)| {
+            roster.epoch == registry.epoch() && cx.now.since(*at) < ROSTER_TTL.get()
         };
-        if let Some((_, last)) = self.last.as_ref().filter(is_good) {
+        if let Some((_, last)) = self.last.as_ref().filter(is_fresh) {
             return last.clone();
         }
         let roster = SharedRoster::from(Roster { epoch: registry.epoch(), members: members.collect() });
@@ -53,10 +53,10 @@ impl Rosters {
 
     /// Panics if the cached roster is ahead of the registry.
     pub(super) fn verify(&self, registry: &Registry) {
-        let made_of = self.last.as_ref().map(|(_, roster)| roster.epoch);
+        let cached_epoch = self.last.as_ref().map(|(_, roster)| roster.epoch);
         assert!(
-            made_of <= Some(registry.epoch()),
-            "the roster at epoch {made_of:?} is ahead of the view at epoch {}",
+            cached_epoch <= Some(registry.epoch()),
+            "the roster at epoch {cached_epoch:?} is ahead of the view at epoch {}",
             registry.epoch()
         );
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coterie_common::message::ClusterId;
 use coterie_common::{Epoch, Instant, LocalHealth, MemberId, Wire};
 
-use super::rate::Rate;
+use super::rate::RateLimiter;
 
 /// A connection from a peer or an observer.
 #[derive(Clone, Debug)]
@@ -19,24 +19,24 @@ pub(super) struct Session {
     pub(super) member: Option<MemberId>,
     /// The last epoch sent, or `None` if the session is not subscribed to pushes. A push in flight counts as sent,
     /// because a failed write ends the session.
-    pub(super) told: Option<Epoch>,
+    pub(super) sent_epoch: Option<Epoch>,
     /// The index of the last voter change sent on this session.
-    pub(super) seeds_told_at: u64,
+    pub(super) voters_sent_at: u64,
     /// Whether a push is being written. Changes made meanwhile go into the next push.
     pub(super) in_flight: bool,
     /// The time of the last frame of any kind.
-    pub(super) heard: Instant,
+    pub(super) last_frame_at: Instant,
     /// The minimum ping interval that was sent to the peer, or zero for no limit.
     pub(super) ping_every: Duration,
     /// The last value of `SessionMessage::Leads` that was sent.
     pub(super) leads: bool,
     /// The time at which a quiet JSON member was last probed.
-    pub(super) looked_after: Instant,
+    pub(super) probed_at: Instant,
     /// Whether the last probe of a quiet JSON member failed. Any frame clears it. While it is set, the member counts as
     /// absent, which can open a ballot.
     pub(super) seems_gone: bool,
     /// The health score that the member reports.
-    pub(super) unwell: u32,
+    pub(super) health_score: u32,
     /// The session's rate limiters.
     pub(super) rates: Rates,
 }
@@ -45,13 +45,13 @@ pub(super) struct Session {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rates {
     /// Registrations.
-    pub(super) registrations: Rate,
+    pub(super) registrations: RateLimiter,
     /// Hints.
-    pub(super) hints: Rate,
+    pub(super) hints: RateLimiter,
     /// Reports, leave requests and linearizable reads.
-    pub(super) requests: Rate,
+    pub(super) requests: RateLimiter,
     /// Lists and whole views.
-    pub(super) views: Rate,
+    pub(super) views: RateLimiter,
 }
 
 impl Session {
@@ -61,21 +61,21 @@ impl Session {
             wire,
             cluster: None,
             member: None,
-            told: None,
-            seeds_told_at: 0,
+            sent_epoch: None,
+            voters_sent_at: 0,
             in_flight: false,
-            heard: now,
+            last_frame_at: now,
             ping_every: Duration::ZERO,
             leads: false,
-            looked_after: now,
+            probed_at: now,
             seems_gone: false,
-            unwell: LocalHealth::WELL,
+            health_score: LocalHealth::HEALTHY,
             rates: Rates::default(),
         }
     }
 
     /// Returns the session's silence timeout: `usual`, or three ping intervals if that is longer.
-    pub(super) fn silence(&self, usual: Duration) -> Duration {
+    pub(super) fn silence_timeout(&self, usual: Duration) -> Duration {
         usual.max(3 * self.ping_every)
     }
 }

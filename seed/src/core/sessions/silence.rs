@@ -12,7 +12,7 @@ use crate::core::effect::SessionId;
 
 /// Returns the default silence timeout of a session, scaled by the failure timeout.
 pub(super) fn silence_max(cx: &Context) -> Duration {
-    cx.config.patience.scale(SESSION_SILENCE_MAX.get())
+    cx.config.timeouts().scale(SESSION_SILENCE_MAX.get())
 }
 
 /// A view of all sessions for silence checks.
@@ -21,14 +21,14 @@ pub(crate) struct Silence<'a>(pub(super) &'a mut BTreeMap<SessionId, Session>);
 impl Silence<'_> {
     /// Discounts a stall of this seed from every session's silence. Frames sent during the stall are still in the
     /// socket buffers.
-    pub(crate) fn stood_still(&mut self, now: Instant, time: Duration) {
+    pub(crate) fn discount_stall(&mut self, now: Instant, time: Duration) {
         for session in self.0.values_mut() {
             assert!(
-                session.heard <= now,
+                session.last_frame_at <= now,
                 "the last frame at {:?} is later than now ({now:?})",
-                session.heard
+                session.last_frame_at
             );
-            session.heard = (session.heard + time).min(now);
+            session.last_frame_at = (session.last_frame_at + time).min(now);
         }
     }
 
@@ -37,31 +37,36 @@ impl Silence<'_> {
     pub(crate) fn quiet(&self, cx: &Context) -> (usize, usize) {
         let silence = silence_max(cx);
         let peers = || self.0.values().filter(|s| s.wire == Wire::Native && s.member.is_some());
-        (peers().filter(|s| cx.now.since(s.heard) >= s.silence(silence) / 2).count(), peers().count())
+        (
+            peers().filter(|s| cx.now.since(s.last_frame_at) >= s.silence_timeout(silence) / 2).count(),
+            peers().count(),
+        )
     }
 
     /// Returns the sessions of native members that have timed out. Only those send pings when idle. Observers just
     /// listen, and JSON members are probed.
-    pub(crate) fn over(&self, cx: &Context) -> Vec<SessionId> {
+    pub(crate) fn timed_out(&self, cx: &Context) -> Vec<SessionId> {
         let silence = silence_max(cx);
         let is_silent = |s: &Session| {
-            s.wire == Wire::Native && s.member.is_some() && cx.now >= s.heard + s.silence(silence)
+            s.wire == Wire::Native
+                && s.member.is_some()
+                && cx.now >= s.last_frame_at + s.silence_timeout(silence)
         };
         self.0.iter().filter(|(_, s)| is_silent(s)).map(|(id, _)| *id).collect()
     }
 
     /// Returns the JSON members that are due a probe, and records the probe time. They send nothing after registering,
     /// so the seed probes their listening port.
-    pub(crate) fn quiet_programs(&mut self, now: Instant) -> Vec<MemberId> {
+    pub(crate) fn poll_quiet_json_members(&mut self, now: Instant) -> Vec<MemberId> {
         let is_quiet = |s: &Session| {
             s.wire == Wire::Json
-                && now.since(s.heard) >= JSON_PROBE_EVERY.get()
-                && now.since(s.looked_after) >= JSON_PROBE_EVERY.get()
+                && now.since(s.last_frame_at) >= JSON_PROBE_EVERY.get()
+                && now.since(s.probed_at) >= JSON_PROBE_EVERY.get()
         };
         let mut quiet = Vec::new();
         for session in self.0.values_mut().filter(|session| is_quiet(session)) {
             if let Some(member) = session.member {
-                session.looked_after = now;
+                session.probed_at = now;
                 quiet.push(member);
             }
         }

@@ -30,7 +30,7 @@ struct CastVote {
 
 impl CastVote {
     /// Returns the vote with the age of its evidence updated to `now`.
-    fn said_at(&self, now: Instant) -> VoteReply {
+    fn reply_at(&self, now: Instant) -> VoteReply {
         assert!(now >= self.at, "vote cast at {:?} is resent earlier, at {now:?}", self.at);
         let age_ms = self.reply.age_ms + now.since(self.at).as_millis() as u64;
         VoteReply { age_ms, ..self.reply.clone() }
@@ -39,7 +39,7 @@ impl CastVote {
 
 impl CastVotes {
     /// Stores a vote that is sent to `leader`.
-    pub(super) fn keep(&mut self, at: Instant, leader: SeedId, reply: VoteReply) {
+    pub(super) fn insert(&mut self, at: Instant, leader: SeedId, reply: VoteReply) {
         self.votes.insert((reply.vote.ballot, leader), CastVote { at, reply });
         if self.votes.len() > cast_max() {
             self.votes.pop_first();
@@ -47,15 +47,15 @@ impl CastVotes {
     }
 
     /// Returns the votes to resend to `leader`, whose ballots may still be open.
-    pub(super) fn of_leader(&self, now: Instant, leader: SeedId, ballot_time: Duration) -> Vec<VoteReply> {
+    pub(super) fn for_leader(&self, now: Instant, leader: SeedId, ballot_time: Duration) -> Vec<VoteReply> {
         let may_be_open = |cast: &CastVote| now.since(cast.at) < ballot_time;
         let of_leader = self.votes.iter().filter(|((_, to), cast)| *to == leader && may_be_open(cast));
-        of_leader.map(|(_, cast)| cast.said_at(now)).collect()
+        of_leader.map(|(_, cast)| cast.reply_at(now)).collect()
     }
 
     /// Returns the vote in `ballot`, if this seed has cast one.
-    pub(super) fn on(&self, now: Instant, leader: SeedId, ballot: BallotId) -> Option<VoteReply> {
-        self.votes.get(&(ballot, leader)).map(|cast| cast.said_at(now))
+    pub(super) fn get(&self, now: Instant, leader: SeedId, ballot: BallotId) -> Option<VoteReply> {
+        self.votes.get(&(ballot, leader)).map(|cast| cast.reply_at(now))
     }
 
     /// Drops the votes of terms before `term`.
@@ -85,34 +85,34 @@ mod tests {
             host: HostEvidence::Unknown,
             signature: None,
         };
-        VoteReply { vote, refusal: None, age_ms: 5 }
+        VoteReply { vote, rejection: None, age_ms: 5 }
     }
 
     #[test]
-    fn a_vote_is_kept_for_as_long_as_its_ballot_lasts_and_grows_older() {
+    fn stored_vote_ages_and_expires() {
         let time = Duration::from_secs(2);
         let leader = SeedId(1);
         let mut cast = CastVotes::default();
-        cast.keep(Instant::START, leader, reply(1));
-        cast.keep(Instant::START, SeedId(3), reply(2));
+        cast.insert(Instant::START, leader, reply(1));
+        cast.insert(Instant::START, SeedId(3), reply(2));
         let just_before = Instant::START + Duration::from_millis(1_999);
         cast.expire(just_before, time);
         let ages: Vec<u64> =
-            cast.of_leader(just_before, leader, time).iter().map(|reply| reply.age_ms).collect();
+            cast.for_leader(just_before, leader, time).iter().map(|reply| reply.age_ms).collect();
         assert_eq!(ages, [2_004]);
-        let again = cast.on(just_before, leader, reply(1).vote.ballot);
+        let again = cast.get(just_before, leader, reply(1).vote.ballot);
         assert_eq!(again.map(|reply| reply.age_ms), Some(2_004));
-        let over = Instant::START + time;
-        assert_eq!(cast.of_leader(over, leader, time), []);
-        cast.expire(over, time);
-        assert_eq!(cast.on(over, leader, reply(1).vote.ballot), None);
+        let expired = Instant::START + time;
+        assert_eq!(cast.for_leader(expired, leader, time), []);
+        cast.expire(expired, time);
+        assert_eq!(cast.get(expired, leader, reply(1).vote.ballot), None);
     }
 
     #[test]
-    fn of_more_votes_than_a_leader_can_wait_for_the_last_are_kept() {
+    fn oldest_vote_is_evicted_at_limit() {
         let mut cast = CastVotes::default();
-        (0..=cast_max() as u64).for_each(|number| cast.keep(Instant::START, SeedId(1), reply(number)));
-        let kept = cast.of_leader(Instant::START, SeedId(1), Duration::from_secs(2));
+        (0..=cast_max() as u64).for_each(|number| cast.insert(Instant::START, SeedId(1), reply(number)));
+        let kept = cast.for_leader(Instant::START, SeedId(1), Duration::from_secs(2));
         assert_eq!(kept.len(), cast_max());
         assert_eq!(kept[0].vote.ballot.number, 1);
     }

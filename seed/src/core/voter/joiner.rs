@@ -4,18 +4,18 @@
 //! These checks enforce limits and reject early. The registry repeats those on which all seeds must agree.
 
 use coterie_common::limits::{MEMBERS_MAX, TAG_BYTES_MAX};
-use coterie_common::message::{Candidate, RegisterProposal, Seat};
-use coterie_common::{Incarnation, Refusal, Why, tag_bytes};
+use coterie_common::message::{Candidate, RegisterProposal, SeedRecord};
+use coterie_common::{Incarnation, RejectReason, Rejection, tag_bytes};
 
 use crate::core::context::Context;
 use crate::core::registry::Registry;
 
 /// Checks the size of a joiner's tags. The receiving seed calls this before forwarding, because the request might not
 /// fit in a frame. Every voter checks again.
-pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
+pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Rejection> {
     match tag_bytes(&joiner.tags) {
-        bytes if bytes > TAG_BYTES_MAX => Err(Refusal::new(
-            Why::Limit,
+        bytes if bytes > TAG_BYTES_MAX => Err(Rejection::new(
+            RejectReason::Limit,
             format!("the tags are too large: {bytes} bytes, at most {TAG_BYTES_MAX}"),
         )),
         _ => Ok(()),
@@ -23,12 +23,12 @@ pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Refusal> {
 }
 
 /// Validates a join proposal against this seed's registry.
-pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterProposal) -> Result<(), Refusal> {
+pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterProposal) -> Result<(), Rejection> {
     let joiner = &proposal.candidate;
     let me = cx.config.address;
     if !joiner.address.is_reachable_in_principle() {
-        return Err(Refusal::new(
-            Why::BadRequest,
+        return Err(Rejection::new(
+            RejectReason::BadRequest,
             format!(
                 "{} is not a routable address; join with an address that other nodes can reach",
                 joiner.address
@@ -36,24 +36,27 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
         ));
     }
     // Other seeds that are listed by host name are not recognised here.
-    let is_seed = |seed: &Seat| seed.address.parse() == Ok(joiner.address);
+    let is_seed = |seed: &SeedRecord| seed.address.parse() == Ok(joiner.address);
     if joiner.address == me || registry.seeds().values().any(is_seed) {
-        return Err(Refusal::new(
-            Why::BadRequest,
+        return Err(Rejection::new(
+            RejectReason::BadRequest,
             format!("{} is a seed's address; choose another address for the peer", joiner.address),
         ));
     }
-    if cx.config.keys.wants_tokens && !registry.is_closed() && cx.config.keys.own.is_some() {
-        return Err(Refusal::new(Why::NoQuorum, "the cluster is switching to secure mode; retry later"));
+    if cx.config.keys.requires_tokens && !registry.is_secure() && cx.config.keys.own.is_some() {
+        return Err(Rejection::new(
+            RejectReason::NoQuorum,
+            "the cluster is switching to secure mode; retry later",
+        ));
     }
-    if cx.config.keys.wants_tokens && registry.is_closed() {
-        registry.check_token(joiner, cx.wall(cx.now))?;
+    if cx.config.keys.requires_tokens && registry.is_secure() {
+        registry.check_token(joiner, cx.wall_time(cx.now))?;
     }
     check_tags(joiner)?;
     // A joiner that replaces a member does not increase the count.
     if registry.at(joiner.address).is_none() && registry.members().len() >= MEMBERS_MAX {
-        return Err(Refusal::new(
-            Why::Limit,
+        return Err(Rejection::new(
+            RejectReason::Limit,
             format!("the cluster already has the maximum of {MEMBERS_MAX} members"),
         ));
     }
@@ -61,9 +64,9 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
         // The tags of the replaced member still count, which is slightly too strict but simple.
         registry.check_all_tags(tag_bytes(&joiner.tags))?;
     }
-    if registry.is_ended(joiner.address, joiner.life) {
-        return Err(Why::Ended.into());
+    if registry.is_ended(joiner.address, joiner.run_id) {
+        return Err(RejectReason::Ended.into());
     }
     let present = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
-    if present == proposal.replaces { Ok(()) } else { Err(Why::Superseded.into()) }
+    if present == proposal.replaces { Ok(()) } else { Err(RejectReason::Superseded.into()) }
 }

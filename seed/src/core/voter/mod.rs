@@ -17,11 +17,11 @@
 //! The presence or absence of a session never decides a vote.
 
 mod cast;
-mod inability;
 mod joiner;
-mod looking;
+mod leases;
+mod probe_failures;
 mod probes;
-mod promises;
+mod probing;
 mod revocations;
 mod vote;
 
@@ -32,19 +32,19 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
 use coterie_common::message::{
-    BallotId, Candidate, DeathProposal, Means, RegisterProposal, SeedId, Subject, VoteReply,
+    BallotId, Candidate, DeathProposal, ProbeCapacity, RegisterProposal, SeedId, Subject, VoteReply,
 };
-use coterie_common::{Address, Finding, Instant, LocalHealth, Member, MemberId, ProbeTarget, Why};
+use coterie_common::{Address, Finding, Instant, LocalHealth, Member, MemberId, ProbeTarget, RejectReason};
 
 pub(crate) use joiner::check_tags;
 
 use cast::CastVotes;
-use inability::Inability;
-use looking::{lasts, serves};
+use leases::Leases;
+use probe_failures::ProbeFailures;
 use probes::{ProbePurpose, ProbeResult, SeedProbes};
-use promises::Promises;
+use probing::{is_reusable, stays_fresh};
 use revocations::Revocations;
-use vote::{cannot_tell, nothing_found, vote, vote_on_death, vote_on_joiner};
+use vote::{abstain, unprobed_result, vote, vote_on_death, vote_on_joiner};
 
 use crate::core::ballot::Proposal;
 use crate::core::context::Context;
@@ -57,7 +57,8 @@ use crate::core::registry::Registry;
 const CUT_OFF_FOR: Knob<Duration> = Knob::new("CUT_OFF_FOR", Duration::from_secs(8));
 
 /// A message received within this time proves that its sender is alive.
-const HEARD_LATELY: Knob<Duration> = Knob::new("seed/voter/HEARD_LATELY", Duration::from_millis(100));
+const RECENT_TRAFFIC_WINDOW: Knob<Duration> =
+    Knob::new("seed/voter/HEARD_LATELY", Duration::from_millis(100));
 
 /// The state with which this seed votes and grants leases.
 #[derive(Clone, Debug, Default)]
@@ -68,10 +69,10 @@ pub(crate) struct Voter {
     /// The proposals that wait for this registry to reach the leader's index, by ballot and sender. At most
     /// `BALLOTS_MAX`.
     ahead: BTreeMap<(BallotId, SeedId), Proposal>,
-    cast: CastVotes,
+    cast_votes: CastVotes,
     health: LocalHealth,
-    inability: Inability,
-    promises: Promises,
+    probe_failures: ProbeFailures,
+    leases: Leases,
     revocations: Revocations,
 }
 
@@ -82,7 +83,7 @@ pub(crate) enum ProbeOutcome {
     Vote { leader: SeedId, reply: VoteReply },
     /// The result of a liveness check or a hint. It matters only for quiet JSON members; a hint's finding is cached for
     /// the ballot.
-    Looked { target: ProbeTarget, is_gone: bool },
+    Checked { target: ProbeTarget, is_gone: bool },
 }
 
 impl Voter {
@@ -91,7 +92,7 @@ impl Voter {
     /// Proposals of later terms stay, because a seed that has just started may receive one before it learns of the
     /// leader. Probes stay too, because their findings do not depend on the term. A vote that waits for a probe goes to
     /// the previous leader, which ignores it.
-    pub(crate) fn begin_anew(&mut self, leader: Option<SeedId>, term: u64) {
+    pub(crate) fn handle_election(&mut self, leader: Option<SeedId>, term: u64) {
         let is_of_leader = |from: SeedId| leader.is_none_or(|leader| leader == from);
         self.ahead.retain(|(ballot, from), _| match ballot.term.cmp(&term) {
             Ordering::Less => false,
@@ -99,7 +100,7 @@ impl Voter {
             Ordering::Greater => true,
         });
         self.hinted.clear();
-        self.cast.forget_before(term);
+        self.cast_votes.forget_before(term);
     }
 
     // ---- proposals ----
@@ -109,24 +110,26 @@ impl Voter {
     /// `None` means that the vote follows when a probe ends or the registry reaches the leader's index. If too many
     /// proposals wait, this seed does not vote.
     #[must_use]
-    pub(crate) fn consider(
+    pub(crate) fn handle_proposal(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         me: SeedId,
         (leader, proposal): (SeedId, Proposal),
-        heard: impl Fn(MemberId) -> Option<Instant>,
+        last_received: impl Fn(MemberId) -> Option<Instant>,
     ) -> Option<VoteReply> {
         // The leader repeats a proposal if it may have missed the vote.
-        if let Some(cast) = self.cast.on(cx.now, leader, proposal.ballot()) {
+        if let Some(cast) = self.cast_votes.get(cx.now, leader, proposal.ballot()) {
             return Some(cast);
         }
         if proposal.commit() <= registry.applied() {
             match proposal {
-                Proposal::Registration(proposal) => self.consider_joiner(cx, registry, me, leader, proposal),
+                Proposal::Registration(proposal) => {
+                    self.handle_join_proposal(cx, registry, me, leader, proposal)
+                }
                 Proposal::Death(proposal) => {
-                    let heard = self.sign_of_life(cx.now, &proposal, heard);
-                    self.consider_death(cx, registry, me, (leader, proposal), heard)
+                    let last_received = self.last_traffic(cx.now, &proposal, last_received);
+                    self.handle_death_proposal(cx, registry, me, (leader, proposal), last_received)
                 }
             }
         } else {
@@ -147,7 +150,7 @@ impl Voter {
         ahead.into_iter().map(|((_, from), proposal)| (from, proposal)).collect()
     }
 
-    fn consider_joiner(
+    fn handle_join_proposal(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -157,48 +160,50 @@ impl Voter {
     ) -> Option<VoteReply> {
         assert_reached(registry, proposal.commit);
         // Reject without a probe, which saves the joiner a connection and the leader the wait.
-        if let Err(refusal) = joiner::check(cx, registry, &proposal) {
-            let nothing = nothing_found(cx.now);
-            return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(refusal)));
+        if let Err(rejection) = joiner::check(cx, registry, &proposal) {
+            let nothing = unprobed_result(cx.now);
+            return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)));
         }
-        let Candidate { address, life, wire, .. } = proposal.candidate;
+        let Candidate { address, run_id: life, wire, .. } = proposal.candidate;
         let purpose = ProbePurpose::Registration(leader, proposal);
-        self.probe(cx, registry, ProbeTarget { address, life }, (wire, false), purpose);
+        self.probe(cx, registry, ProbeTarget { address, run_id: life }, (wire, false), purpose);
         None
     }
 
-    fn consider_death(
+    fn handle_death_proposal(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         me: SeedId,
         (leader, proposal): (SeedId, DeathProposal),
-        heard: Option<Instant>,
+        last_received: Option<Instant>,
     ) -> Option<VoteReply> {
         assert_reached(registry, proposal.commit);
         // The member is already removed. The leader closes the ballot when it applies that entry.
         let Some(member) = registry.member(proposal.dead) else {
             let subject = Subject::Death(proposal.dead);
-            let refusal = Some(Why::NotMember.into());
-            return Some(vote(cx.now, me, (proposal.ballot, subject), nothing_found(cx.now), refusal));
+            let rejection = Some(RejectReason::NotMember.into());
+            return Some(vote(cx.now, me, (proposal.ballot, subject), unprobed_result(cx.now), rejection));
         };
         let target = target_of(member);
         let wire = member.wire;
-        if heard.is_some_and(|at| cx.now.since(at) <= HEARD_LATELY.get()) {
+        if last_received.is_some_and(|at| cx.now.since(at) <= RECENT_TRAFFIC_WINDOW.get()) {
             cx.count("votes_by_what_was_heard");
-            let found = ProbeResult { finding: Finding::Alive, ..nothing_found(cx.now) };
+            let found = ProbeResult { finding: Finding::Alive, ..unprobed_result(cx.now) };
             return Some(vote_on_death(cx.now, me, &proposal, found));
         }
-        let found =
-            self.probes.recent(cx.now, target).filter(|found| lasts(cx.now, cx.config.patience, found));
-        match found.map(|found| found.unless_heard(heard)) {
+        let found = self
+            .probes
+            .recent(cx.now, target)
+            .filter(|found| stays_fresh(cx.now, cx.config.timeouts(), found));
+        match found.map(|found| found.unless_received(last_received)) {
             // A probe that could not be made is repeated, because a port or file descriptor may be free by now.
-            Some(found) if serves(cx.now, found, proposal.cause.is_break()) => {
+            Some(found) if is_reusable(cx.now, found, proposal.cause.is_break()) => {
                 Some(vote_on_death(cx.now, me, &proposal, found))
             }
             Some(_) | None => {
                 let about = (wire, proposal.cause.is_break());
-                let undecided = cannot_tell(cx.now, me, &proposal);
+                let undecided = abstain(cx.now, me, &proposal);
                 let is_probed =
                     self.probe(cx, registry, target, about, ProbePurpose::Death(leader, proposal));
                 (!is_probed).then_some(undecided)
@@ -208,59 +213,64 @@ impl Voter {
 
     /// Returns when this seed last received a message from the suspect, if that can refute the suspicion. It can if the
     /// cause is silence and this seed is not degraded. After a stall, a message may have been queued for long.
-    fn sign_of_life(
+    fn last_traffic(
         &self,
         now: Instant,
         proposal: &DeathProposal,
-        heard: impl Fn(MemberId) -> Option<Instant>,
+        last_received: impl Fn(MemberId) -> Option<Instant>,
     ) -> Option<Instant> {
-        let heard = heard(proposal.dead);
-        assert!(heard <= Some(now), "{} was heard at {heard:?}, after {now:?}", proposal.dead);
-        heard.filter(|_| proposal.cause.is_silence() && !self.health.is_unwell(now))
+        let last_received = last_received(proposal.dead);
+        assert!(
+            last_received <= Some(now),
+            "{} was heard at {last_received:?}, after {now:?}",
+            proposal.dead
+        );
+        last_received.filter(|_| proposal.cause.is_silence() && !self.health.is_degraded(now))
     }
 
     /// Stores a vote that is sent to another seed, in case it must be resent.
-    pub(crate) fn keep_vote(&mut self, now: Instant, leader: SeedId, reply: VoteReply) {
-        self.cast.keep(now, leader, reply);
+    pub(crate) fn store_vote(&mut self, now: Instant, leader: SeedId, reply: VoteReply) {
+        self.cast_votes.insert(now, leader, reply);
     }
 
     /// Returns the votes to resend to `leader`, omitting those whose outcome is already applied here.
     pub(crate) fn votes_for(&self, cx: &Context, registry: &Registry, leader: SeedId) -> Vec<VoteReply> {
         let is_open = |reply: &VoteReply| match reply.vote.subject {
             Subject::Death(dead) => registry.member(dead).is_some(),
-            Subject::Admission { address, life, .. } => {
+            Subject::Admission { address, run_id: life, .. } => {
                 registry.at(address).is_none_or(|member| member.life != life)
             }
         };
-        let votes = self.cast.of_leader(cx.now, leader, cx.config.patience.scale(BALLOT_TIME_MAX.get()));
+        let votes =
+            self.cast_votes.for_leader(cx.now, leader, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
         votes.into_iter().filter(is_open).collect()
     }
 
     // ---- leases ----
 
     /// Grants `member` a lease, or returns the number of the query that the leader must answer first.
-    pub(crate) fn promise(&mut self, cx: &Context, lease: Duration, member: MemberId) -> Result<(), u64> {
-        self.promises.promise(cx.now, lease, member, cx.config.requests_from)
+    pub(crate) fn grant_lease(&mut self, cx: &Context, lease: Duration, member: MemberId) -> Result<(), u64> {
+        self.leases.grant(cx.now, lease, member, cx.config.requests_from)
     }
 
     /// Records the answer of the leader of `term` that no vote of this seed can still remove the member.
-    pub(crate) fn may_promise(&mut self, now: Instant, question: (MemberId, u64), term: u64) {
-        self.promises.may_promise(now, question, term);
+    pub(crate) fn allow_grant(&mut self, now: Instant, query: (MemberId, u64), term: u64) {
+        self.leases.allow_grant(now, query, term);
     }
 
     /// Returns whether `member` may still hold a grant from this seed.
-    pub(crate) fn is_bound(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
-        self.promises.binds(now, member, longest)
+    pub(crate) fn has_granted(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
+        self.leases.has_granted(now, member, longest)
     }
 
     /// Returns the members that have not renewed their grant for `time`, each once per grant.
-    pub(crate) fn lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
-        self.promises.lapsing(now, time)
+    pub(crate) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
+        self.leases.poll_lapsing(now, time)
     }
 
     /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
     pub(crate) fn is_lapsing(&self, member: MemberId) -> bool {
-        self.promises.is_lapsing(member)
+        self.leases.is_lapsing(member)
     }
 
     /// Stops granting leases to `member` for good, because an operator revokes it.
@@ -294,18 +304,18 @@ impl Voter {
     }
 
     /// Records that this seed votes for the removal of `member`, or would but for its grant.
-    pub(crate) fn spoke_against(&mut self, member: MemberId, ballot: BallotId) {
-        self.promises.spoke_against(member, ballot);
+    pub(crate) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
+        self.leases.record_removal_vote(member, ballot);
     }
 
     /// Records that the voter sets have changed.
-    pub(crate) fn voters_changed(&mut self, now: Instant) {
-        self.promises.voters_changed(now);
+    pub(crate) fn handle_voters_changed(&mut self, now: Instant) {
+        self.leases.handle_voters_changed(now);
     }
 
     /// Drops the grant and the revocation of a removed member.
-    pub(crate) fn life_ended(&mut self, member: MemberId) {
-        self.promises.forget(member);
+    pub(crate) fn handle_member_removed(&mut self, member: MemberId) {
+        self.leases.forget(member);
         self.revocations.forget(member);
     }
 
@@ -313,48 +323,48 @@ impl Voter {
 
     /// Records that a step due at `deadline` runs now. If the seed stalled, returns the duration, so that the caller
     /// does not mistake unread messages for silence.
-    pub(crate) fn woke(&mut self, cx: &mut Context, deadline: Instant) -> Option<Duration> {
+    pub(crate) fn handle_wake(&mut self, cx: &mut Context, deadline: Instant) -> Option<Duration> {
         let late = cx.now.since(deadline);
-        let was_late = self.health.woke(cx.now, deadline);
+        let was_late = self.health.record_wakeup(cx.now, deadline);
         if cx.now > deadline {
             cx.measure("wake_delay", late);
         }
         if was_late {
             cx.count("loops_late");
-            self.promises.stood_still(cx.now, late);
+            self.leases.handle_stall(cx.now, late);
         }
         was_late.then_some(late)
     }
 
     /// Records that `quiet` of this seed's `sessions` with members are quiet. If most went quiet at once, this seed
     /// raises its own health score.
-    pub(crate) fn saw_quiet(&mut self, cx: &mut Context, (quiet, sessions): (usize, usize)) {
-        let borne = cx.config.patience.for_probe(0.0, false);
-        if self.health.saw_silence(cx.now, quiet, sessions, borne) {
+    pub(crate) fn record_quiet_sessions(&mut self, cx: &mut Context, (quiet, sessions): (usize, usize)) {
+        let timeout = cx.config.timeouts().probe_timeout(0.0, false);
+        if self.health.record_silence(cx.now, quiet, sessions, timeout) {
             cx.count("sessions_silent_together");
         }
     }
 
     /// Returns this seed's probe capacity, and whether it is cut off.
-    pub(crate) fn means(&self, cx: &Context, registry: &Registry) -> Means {
+    pub(crate) fn probe_capacity(&self, cx: &Context, registry: &Registry) -> ProbeCapacity {
         let allowance = probes::allowance(registry.members().len(), self.health.score(cx.now));
         let probes = u32::try_from(allowance.probes).unwrap_or(u32::MAX);
-        Means { probes, is_cut_off: self.health.heard_hardly_anybody(cx.now, CUT_OFF_FOR.get()) }
+        ProbeCapacity { probes, is_cut_off: self.health.was_cut_off_within(cx.now, CUT_OFF_FOR.get()) }
     }
 
     /// Returns whether this seed has long been unable to probe for lack of local resources, and so cannot vote.
     pub(crate) fn cannot_probe(&self, now: Instant) -> bool {
-        self.inability.lasts(now)
+        self.probe_failures.is_persistent(now)
     }
 
     /// Returns the number of running probes that count against the budget.
-    pub(crate) fn probes_under_way(&self) -> usize {
-        self.probes.under_way()
+    pub(crate) fn running_probes(&self) -> usize {
+        self.probes.budget_in_use()
     }
 
     /// Returns the addresses of the suspects being probed.
-    pub(crate) fn doubted(&self) -> impl Iterator<Item = Address> {
-        self.probes.doubted()
+    pub(crate) fn suspected(&self) -> impl Iterator<Item = Address> {
+        self.probes.suspected()
     }
 
     /// Returns the health score, from 1 (healthy) to 8.
@@ -365,7 +375,7 @@ impl Voter {
     /// Panics if an invariant is violated.
     pub(crate) fn verify(&self, registry: &Registry) {
         self.probes.verify();
-        self.promises.verify();
+        self.leases.verify();
         let unprobed = self.hinted.iter().find(|target| !self.probes.is_running(**target));
         assert!(unprobed.is_none(), "{unprobed:?} is hinted but not being probed");
         let ahead = self.ahead.len();
@@ -377,7 +387,7 @@ impl Voter {
     /// Frees expired probe results, votes and hints. Readers check ages themselves, so the timing is not critical.
     pub(crate) fn expire(&mut self, cx: &Context) {
         self.probes.expire(cx.now);
-        self.cast.expire(cx.now, cx.config.patience.scale(BALLOT_TIME_MAX.get()));
+        self.cast_votes.expire(cx.now, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
         let probes = &self.probes;
         self.hinted.retain(|target| probes.is_running(*target));
     }
@@ -393,20 +403,20 @@ fn assert_reached(registry: &Registry, commit: u64) {
 }
 
 fn target_of(member: &Member) -> ProbeTarget {
-    ProbeTarget { address: member.id.address, life: member.life }
+    ProbeTarget { address: member.id.address, run_id: member.life }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::{Address, Life};
+    use coterie_common::{Address, RunId};
 
     #[test]
     #[should_panic(expected = "is hinted but not being probed")]
-    fn a_hint_without_a_probe_is_found() {
+    fn verify_detects_hint_without_probe() {
         let mut voter = Voter::default();
         voter.verify(&Registry::default());
-        let target = ProbeTarget { address: Address::new([127, 0, 0, 1].into(), 1), life: Life(7) };
+        let target = ProbeTarget { address: Address::new([127, 0, 0, 1].into(), 1), run_id: RunId(7) };
         voter.hinted.insert(target);
         voter.verify(&Registry::default());
     }

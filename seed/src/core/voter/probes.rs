@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX, PROBE_SERVES_FOR, PROBES_OF_A_SEED_MAX};
+use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX, PROBE_REUSE_TIME, SEED_PROBES_MAX};
 use coterie_common::message::{DeathProposal, RegisterProposal, SeedId};
 use coterie_common::{
-    Address, Allowance, Budget, Effort, Finding, HostEvidence, Instant, ProbeOrder, ProbeTarget, UnderWay,
+    Address, Allowance, Budget, Effort, Finding, HostEvidence, Instant, PendingProbe, ProbeOrder, ProbeTarget,
 };
 
 /// The probe budget of a healthy seed with up to 1,280 members: 64 concurrent probes, and 16 connections per second for
@@ -30,7 +30,7 @@ const PROBES_MIN: Knob<usize> = Knob::new("seed/probes/PROBES_MIN", 8);
 pub(super) fn allowance(members: usize, score: u32) -> Allowance {
     let probes = PROBES.get().max(members / MEMBERS_PER_PROBE.get());
     let connections = u32::try_from(probes * CONNECTIONS_PER_PROBE.get()).unwrap_or(u32::MAX);
-    Allowance { probes, connections }.shared_by(score, PROBES_MIN.get())
+    Allowance { probes, connections }.divided_by(score, PROBES_MIN.get())
 }
 
 /// The result of a probe.
@@ -49,8 +49,8 @@ pub(super) struct ProbeResult {
 
 impl ProbeResult {
     /// Turns a silent finding into an alive one if a message from the member has arrived since the probe began.
-    pub(super) fn unless_heard(self, heard: Option<Instant>) -> Self {
-        match heard {
+    pub(super) fn unless_received(self, last_received: Option<Instant>) -> Self {
+        match last_received {
             Some(at) if self.finding == Finding::Silent && at >= self.began => {
                 ProbeResult { finding: Finding::Alive, ended: at, ..self }
             }
@@ -83,9 +83,9 @@ impl ProbePurpose {
 
 #[derive(Clone, Debug)]
 struct Running {
-    probe: UnderWay,
+    probe: PendingProbe,
     /// Whether the probe was started for a joiner, and so is exempt from the budget.
-    is_of_joiner: bool,
+    is_joiner: bool,
     /// The purposes that wait for the result, in request order.
     waiting: Vec<ProbePurpose>,
 }
@@ -106,7 +106,7 @@ impl SeedProbes {
     /// Requests a probe, and returns the order if one must be started. Returns `Ok(None)` if the target is already
     /// being probed or the joiner is queued. Returns the purpose as an error if too many probes are running to open
     /// even one connection.
-    pub(super) fn want(
+    pub(super) fn request(
         &mut self,
         now: Instant,
         mut order: ProbeOrder,
@@ -127,19 +127,19 @@ impl SeedProbes {
             return Ok(None);
         }
         if let Some(share) = share {
-            if self.running.len() >= PROBES_OF_A_SEED_MAX.get() {
+            if self.running.len() >= SEED_PROBES_MAX.get() {
                 return Err(purpose);
             }
-            order.effort = self.budget.begin(now, share, order.opens_at().len());
+            order.effort = self.budget.begin(now, share, order.connect_schedule().len());
         }
-        let probe = UnderWay::new(now, &order);
-        let running = Running { probe, is_of_joiner: share.is_none(), waiting: vec![purpose] };
+        let probe = PendingProbe::new(now, &order);
+        let running = Running { probe, is_joiner: share.is_none(), waiting: vec![purpose] };
         self.running.insert(target, running);
         Ok(Some(order))
     }
 
     fn joiners_probed(&self) -> usize {
-        self.running.values().filter(|running| running.is_of_joiner).count()
+        self.running.values().filter(|running| running.is_joiner).count()
     }
 
     /// Returns the next queued joiner if another may be probed now. Drops those whose ballots have timed out.
@@ -157,13 +157,13 @@ impl SeedProbes {
     }
 
     /// Returns whether the budget allows a ballot's probe with this many connections now.
-    pub(super) fn has_room(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
-        self.budget.has_room(now, allowance, connections)
+    pub(super) fn has_capacity(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
+        self.budget.has_capacity(now, allowance, connections)
     }
 
     /// Returns the cached result for `target`, unless it has expired or a running probe is about to replace it.
     pub(super) fn recent(&self, now: Instant, target: ProbeTarget) -> Option<ProbeResult> {
-        let fresh = |found: &&ProbeResult| now.since(found.ended) <= PROBE_SERVES_FOR.get();
+        let fresh = |found: &&ProbeResult| now.since(found.ended) <= PROBE_REUSE_TIME.get();
         self.ended.get(&target).filter(fresh).filter(|_| !self.running.contains_key(&target)).copied()
     }
 
@@ -176,20 +176,20 @@ impl SeedProbes {
         now: Instant,
         target: ProbeTarget,
         (finding, host): (Finding, HostEvidence),
-        is_own: bool,
+        is_cut_off: bool,
     ) -> (ProbeResult, Vec<ProbePurpose>) {
         let running = self.running.remove(&target);
         let Some(running) = running else { panic!("no running probe of {target:?}") };
-        if !running.is_of_joiner {
+        if !running.is_joiner {
             self.budget.end(running.probe.effort());
         }
         let began = running.probe.began();
         let ended = running.probe.found_at(now);
         assert!(began <= ended, "a probe of {target:?} ended at {ended:?}, before it began at {began:?}");
-        let follows_a_break = running.probe.follows_a_break();
-        let weighed = running.probe.weigh(now, finding);
-        let is_worthless = weighed == Finding::Silent && is_own && !follows_a_break;
-        let finding = if is_worthless { Finding::CannotProbe } else { weighed };
+        let follows_a_break = running.probe.follows_break();
+        let weighed = running.probe.evaluate(now, finding);
+        let is_inconclusive = weighed == Finding::Silent && is_cut_off && !follows_a_break;
+        let finding = if is_inconclusive { Finding::CannotProbe } else { weighed };
         let found = ProbeResult { finding, host, began, ended, follows_a_break };
         self.ended.insert(target, found);
         (found, running.waiting)
@@ -201,22 +201,22 @@ impl SeedProbes {
     }
 
     /// Returns the addresses of the suspects being probed.
-    pub(super) fn doubted(&self) -> impl Iterator<Item = Address> {
-        self.running.iter().filter(|(_, running)| !running.is_of_joiner).map(|(target, _)| target.address)
+    pub(super) fn suspected(&self) -> impl Iterator<Item = Address> {
+        self.running.iter().filter(|(_, running)| !running.is_joiner).map(|(target, _)| target.address)
     }
 
     /// Returns the number of running probes that count against the budget.
-    pub(super) fn under_way(&self) -> usize {
-        self.budget.under_way()
+    pub(super) fn budget_in_use(&self) -> usize {
+        self.budget.in_flight()
     }
 
     /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
         let idle = self.running.iter().find(|(_, running)| running.waiting.is_empty());
         assert!(idle.is_none(), "running probe without a purpose: {idle:?}");
-        let is_whole = |running: &&Running| !running.is_of_joiner && running.probe.effort() == Effort::Whole;
+        let is_whole = |running: &&Running| !running.is_joiner && running.probe.effort() == Effort::Whole;
         let whole = self.running.values().filter(is_whole).count();
-        assert_eq!(whole, self.budget.under_way(), "the budget miscounts the full probes");
+        assert_eq!(whole, self.budget.in_flight(), "the budget miscounts the full probes");
         let waiting = self.joiners.len();
         let probed = self.joiners_probed();
         assert!(
@@ -227,37 +227,37 @@ impl SeedProbes {
 
     /// Drops expired results.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.ended.retain(|_, found| now.since(found.ended) <= PROBE_SERVES_FOR.get());
+        self.ended.retain(|_, found| now.since(found.ended) <= PROBE_REUSE_TIME.get());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::{Life, Wire};
+    use coterie_common::{RunId, Wire};
 
     const MS: Duration = Duration::from_millis(1);
 
     fn order(port: u16) -> ProbeOrder {
         ProbeOrder {
             address: Address::new([127, 0, 0, 1].into(), port),
-            life: Life(1),
+            run_id: RunId(1),
             wire: Wire::Native,
-            patience: 800 * MS,
-            open_within: 800 * MS,
+            timeout: 800 * MS,
+            connect_timeout: 800 * MS,
             round_trip: Duration::ZERO,
             effort: Effort::Whole,
         }
     }
 
     fn want(probes: &mut SeedProbes, port: u16) -> Option<Effort> {
-        let wanted = probes.want(Instant::START, order(port), ProbePurpose::Result, allowance(9, 1));
+        let wanted = probes.request(Instant::START, order(port), ProbePurpose::Result, allowance(9, 1));
         probes.verify();
         wanted.unwrap().map(|order| order.effort)
     }
 
     #[test]
-    fn one_probe_serves_all_who_wait_and_those_who_come_soon_after() {
+    fn probe_result_is_shared_and_cached() {
         let target = order(1).target();
         let mut probes = SeedProbes::default();
         assert_eq!(want(&mut probes, 1), Some(Effort::Whole));

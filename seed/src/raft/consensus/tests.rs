@@ -6,7 +6,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// A network on which no other seed answers.
 struct Unreachable;
 
-impl Carrier for Unreachable {
+impl Transport for Unreachable {
     fn call(&self, _: SeedId, _: Bytes) -> oneshot::Receiver<Bytes> {
         oneshot::channel().1
     }
@@ -22,8 +22,8 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
                 Some(request) = requests.recv() => if let StateRequest::Apply(_, done) = request {
                     let _ = done.send(());
                 },
-                Some(notice) = notified.recv() => if let Notice::Pulse(felt) = notice {
-                    let _ = felt.send(());
+                Some(notice) = notified.recv() => if let Notice::Watchdog(reply) = notice {
+                    let _ = reply.send(());
                 },
                 else => return,
             }
@@ -31,11 +31,12 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
     });
     let store = Store::open(directory).unwrap();
     let options = Options::new(crate::raft::HEARTBEAT);
-    let form = Some(vec![SeedId(0)]);
-    let log = Consensus::start((SeedId(0), &options), store, owner, Arc::new(Unreachable), form, notices)
-        .await
-        .unwrap();
-    assert!(timeout(DEADLINE, log.until(true)).await.unwrap());
+    let initial_voters = Some(vec![SeedId(0)]);
+    let log =
+        Consensus::start((SeedId(0), &options), store, owner, Arc::new(Unreachable), initial_voters, notices)
+            .await
+            .unwrap();
+    assert!(timeout(DEADLINE, log.wait_for_role(true)).await.unwrap());
     commit(&log).await;
     log
 }
@@ -44,7 +45,7 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
 async fn commit(log: &Consensus) {
     let committed = async {
         while log.raft.client_write(Entry::new(Body::Lease(Duration::ZERO))).await.is_err() {
-            sleep(NEW_LEADER_WAIT).await;
+            sleep(PROPOSE_RETRY_DELAY).await;
         }
     };
     timeout(DEADLINE, committed).await.expect("the log commits");
@@ -60,13 +61,13 @@ async fn single_voter_keeps_leading_beside_a_learner() {
         .metrics(|now| now.replication.as_ref().is_some_and(|to| to.contains_key(&7)), "")
         .await
         .unwrap();
-    log.hand_over(u64::MAX).await;
+    log.transfer_leadership(u64::MAX).await;
     commit(&log).await;
     assert!(!log.is_transferring());
 }
 
 #[tokio::test]
-async fn learner_that_is_no_seed_is_removed() {
+async fn stale_learner_is_removed() {
     let directory = tempfile::tempdir().unwrap();
     let log = single_voter(directory.path()).await;
     for learner in [7, 8] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::line::hex;
+use coterie_common::log_event::hex;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
@@ -53,14 +53,17 @@ fn requests() -> Vec<(&'static str, Request)> {
         last_log_id: Some(log_id(5_000)),
         last_membership: crate::raft::Membership::new(Some(log_id(13)), joint()),
     };
-    let piece = Bytes::from_static(b"piece");
+    let fragment = Bytes::from_static(b"piece");
     vec![
         ("request.heartbeat", append(None, Vec::new(), None)),
         ("request.append", append(Some(log_id(10)), entries.collect(), Some(log_id(9)))),
         ("request.vote", Request::Vote(vote(true))),
         ("request.pre_vote", Request::PreVote(vote(false))),
         ("request.transfer", Request::Transfer(TransferLeaderRequest::new(leader(), 1, Some(log_id(13))))),
-        ("request.snapshot", Request::Snapshot { vote: leader(), meta, offset: 1 << 20, piece, last: true }),
+        (
+            "request.snapshot",
+            Request::Snapshot { vote: leader(), meta, offset: 1 << 20, fragment, last: true },
+        ),
         ("request.read_index", Request::ReadIndex),
     ]
 }

@@ -7,12 +7,12 @@ use coterie_common::message::DirectoryState;
 use tokio::sync::oneshot;
 
 use super::writer::Write;
-use super::{Identity, META, Store, Written, disk, lock, position, read};
+use super::{Identity, META, Store, WriteReceipt, disk_error, lock, position, read};
 use crate::core::directories::KnownDirectories;
 
 impl Store {
     /// Persists a new identity. The log must be empty.
-    pub fn take_seat(&self, identity: Identity) -> io::Result<()> {
+    pub fn save_identity(&self, identity: Identity) -> io::Result<()> {
         self.write_meta("identity", &to_bytes(&identity))
     }
 
@@ -30,7 +30,7 @@ impl Store {
             None => fresh,
         };
         if known != Some(identity) {
-            self.take_seat(identity)?;
+            self.save_identity(identity)?;
         }
         Ok(identity)
     }
@@ -65,15 +65,15 @@ impl Store {
 
     /// Records that another seed has identified this directory as a copy. The mark is persistent, because a restart
     /// would raise the copy's start count above the original's, and the copy would then pass the check.
-    pub fn mark_as_copy(&self, doubt: &str) -> io::Result<()> {
-        self.write_meta("copy", &to_bytes(&doubt))
+    pub fn mark_as_copy(&self, reason: &str) -> io::Result<()> {
+        self.write_meta("copy", &to_bytes(&reason))
     }
 
     /// Removes the mark, at an operator's request.
     pub fn clear_copy_mark(&self) -> io::Result<()> {
-        let write = self.shared.database.begin_write().map_err(disk)?;
-        write.open_table(META).map_err(disk)?.remove("copy").map_err(disk)?;
-        write.commit().map_err(disk)
+        let write = self.shared.database.begin_write().map_err(disk_error)?;
+        write.open_table(META).map_err(disk_error)?.remove("copy").map_err(disk_error)?;
+        write.commit().map_err(disk_error)
     }
 
     /// Returns why this directory was marked as a copy, if it was.
@@ -88,7 +88,7 @@ impl Store {
 
     /// Queues a write of the other seeds' directory states. Raft does not wait for it, because the data only guards
     /// against operator mistakes and may lose its last second.
-    pub fn keep_known_directories(&self, known: &KnownDirectories) -> io::Result<Written> {
+    pub fn save_known_directories(&self, known: &KnownDirectories) -> io::Result<WriteReceipt> {
         let (done, written) = oneshot::channel();
         self.send(Write::KnownDirectories { known: to_bytes(known), done })?;
         Ok(written)

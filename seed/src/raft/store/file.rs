@@ -11,7 +11,7 @@ use std::path::Path;
 use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
 
-use super::disk;
+use super::disk_error;
 
 /// How many bytes [`rewrite`] copies at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -50,7 +50,7 @@ pub(super) fn open(directory: &Path) -> io::Result<Database> {
         return Err(damaged("log.redb is empty"));
     }
     // The clone shares redb's lock, so no other process writes during the rewrite.
-    let locked = FileBackend::new(file.try_clone()?).map_err(opening)?;
+    let locked = FileBackend::new(file.try_clone()?).map_err(open_error)?;
     let database = verified(|builder| builder.create_with_backend(FileBackend::new(file)?))?;
     rewrite(&locked)?;
     Ok(database)
@@ -68,7 +68,7 @@ fn verified(open: impl FnOnce(&Builder) -> Result<Database, DatabaseError>) -> i
     builder.set_check_integrity_on_open(true);
     // Some header fields have no checksum, and redb checks them with assertions.
     match catch_unwind(AssertUnwindSafe(|| open(&builder))) {
-        Ok(opened) => opened.map_err(opening),
+        Ok(opened) => opened.map_err(open_error),
         Err(_) => Err(damaged("the header of log.redb is corrupt")),
     }
 }
@@ -90,7 +90,7 @@ fn rewrite(backend: &impl StorageBackend) -> io::Result<()> {
     backend.sync_data()
 }
 
-fn opening(error: DatabaseError) -> io::Error {
+fn open_error(error: DatabaseError) -> io::Error {
     match error {
         DatabaseError::DatabaseAlreadyOpen => io::Error::other("in use by another process"),
         DatabaseError::Storage(StorageError::Corrupted(cause)) => damaged(cause),
@@ -101,7 +101,7 @@ fn opening(error: DatabaseError) -> io::Error {
         {
             damaged(format!("log.redb is truncated or corrupt: {error}"))
         }
-        other => disk(other),
+        other => disk_error(other),
     }
 }
 
@@ -110,11 +110,13 @@ fn create(directory: &Path, path: &Path) -> io::Result<()> {
     let new = directory.join("log.redb.new");
     match Database::create(&new) {
         Ok(database) => drop(database),
-        Err(DatabaseError::DatabaseAlreadyOpen) => return Err(opening(DatabaseError::DatabaseAlreadyOpen)),
+        Err(DatabaseError::DatabaseAlreadyOpen) => {
+            return Err(open_error(DatabaseError::DatabaseAlreadyOpen));
+        }
         Err(error) => {
             // An earlier attempt may have left the file half written. If there is no such file, `error` is the cause.
-            std::fs::remove_file(&new).map_err(|_| disk(error))?;
-            drop(Database::create(&new).map_err(disk)?);
+            std::fs::remove_file(&new).map_err(|_| disk_error(error))?;
+            drop(Database::create(&new).map_err(disk_error)?);
         }
     }
     std::fs::rename(&new, path)?;

@@ -5,13 +5,13 @@ use std::io;
 
 use coterie_common::codec::to_bytes;
 use coterie_common::limits::SUCCESSOR_INDEX_GAP;
-use coterie_common::message::{ClusterId, Seat};
+use coterie_common::message::{ClusterId, SeedRecord};
 use openraft::Membership;
 use redb::Database;
 
-use super::{Identity, LOG, META, Store, disk, load, lock};
+use super::{Identity, LOG, META, Store, disk_error, load, lock};
 use crate::core::Payload;
-use crate::core::registry::{Registry, succeed};
+use crate::core::registry::{Registry, successor_of};
 use crate::raft::machine::commit;
 use crate::raft::{LogId, SnapshotMeta, Vote};
 
@@ -24,7 +24,7 @@ impl Store {
     /// exceed those of every former seed, so their messages cannot change it.
     ///
     /// The rewrite is one commit. After a crash the store holds either the old cluster or the new one.
-    pub fn go_on_alone(&self, address: &str, directory_id: u64) -> io::Result<ClusterId> {
+    pub fn force_new_cluster(&self, address: &str, directory_id: u64) -> io::Result<ClusterId> {
         let snapshot = self.snapshot()?;
         let vote = lock(&self.shared.memory).vote;
         let mut term = vote.map_or(0, |vote| vote.leader_id.term);
@@ -37,14 +37,14 @@ impl Store {
         }
         let index = registry.applied() + SUCCESSOR_INDEX_GAP;
         let key = registry.seed_at(address).and_then(|id| registry.seeds().get(&id)?.key);
-        let record = Seat { address: address.to_owned(), directory_id: Some(directory_id), key };
-        let registry = succeed(registry, record, index);
+        let record = SeedRecord { address: address.to_owned(), directory_id: Some(directory_id), key };
+        let registry = successor_of(registry, record, index);
         let (Some(cluster), Some((id, _))) = (registry.cluster(), registry.seeds().first_key_value()) else {
             unreachable!("a successor has a cluster ID and one seed")
         };
         let last = LogId::new_term_index(term + 1, index);
         let voters = Membership::new_with_defaults(vec![BTreeSet::from([id.0])], []);
-        let about = SnapshotMeta {
+        let snapshot_meta = SnapshotMeta {
             last_log_id: Some(last),
             last_membership: super::super::Membership::new(Some(last), voters),
         };
@@ -54,10 +54,10 @@ impl Store {
             ("vote", to_bytes(&Vote::new(term + 1, id.0))),
             ("committed", to_bytes(&last)),
             ("purged", to_bytes(&last)),
-            ("snapshot_meta", to_bytes(&about)),
+            ("snapshot_meta", to_bytes(&snapshot_meta)),
             ("snapshot", to_bytes(&registry)),
         ];
-        replace(&self.shared.database, &rows).map_err(disk)?;
+        replace(&self.shared.database, &rows).map_err(disk_error)?;
         *lock(&self.shared.memory) = load(&self.shared.database)?;
         self.refresh_history()?;
         Ok(cluster)
@@ -68,7 +68,7 @@ fn apply(registry: &mut Registry, entry: super::LogEntry) {
     let entry = commit(entry);
     match entry.payload {
         Payload::Entry(body) => drop(registry.apply(entry.index, &body)),
-        Payload::Seeds(sets) => registry.set_seeds(entry.index, sets),
+        Payload::Seeds(sets) => registry.set_voter_sets(entry.index, sets),
         Payload::Blank => registry.skip(entry.index),
     }
 }

@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 
 use super::writer::Write;
-use super::{Store, after, lock, note_history};
+use super::{Store, after, lock, update_history};
 use crate::raft::{LogEntry, LogId, Types, Vote};
 
 impl RaftLogReader<Types> for Store {
@@ -46,7 +46,7 @@ impl RaftLogStorage<Types> for Store {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let bytes = to_bytes(vote);
-        self.ask(|done| Write::Vote { vote: bytes, done }).await?;
+        self.write_and_wait(|done| Write::Vote { vote: bytes, done }).await?;
         lock(&self.shared.memory).vote = Some(*vote);
         Ok(())
     }
@@ -72,7 +72,7 @@ impl RaftLogStorage<Types> for Store {
             let mut memory = lock(&self.shared.memory);
             for entry in entries {
                 encoded.push((entry.log_id, to_bytes(&entry)));
-                note_history(&mut memory.history, &entry);
+                update_history(&mut memory.history, &entry);
                 if matches!(entry.payload, EntryPayload::Membership(_)) {
                     memory.voters_at = entry.log_id.index;
                 }
@@ -92,7 +92,7 @@ impl RaftLogStorage<Types> for Store {
                 memory.last = last_log_id.max(memory.purged);
             }
         }
-        self.ask(|done| Write::Truncate { last: last_log_id, done }).await?;
+        self.write_and_wait(|done| Write::Truncate { last: last_log_id, done }).await?;
         self.refresh_history()
     }
 
@@ -103,6 +103,6 @@ impl RaftLogStorage<Types> for Store {
             memory.purged = memory.purged.max(Some(log_id));
             memory.last = memory.last.max(Some(log_id));
         }
-        self.ask(|done| Write::Purge { upto: log_id, done }).await
+        self.write_and_wait(|done| Write::Purge { upto: log_id, done }).await
     }
 }

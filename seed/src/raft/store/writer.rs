@@ -74,14 +74,14 @@ impl BatchWriter {
             lock(&self.memory).commits.0 += 1;
             let began = self.clock.now();
             match commit(&self.database, &batch, committed) {
-                Ok(()) => note_written(&mut lock(&self.memory), &batch),
+                Ok(()) => record_written(&mut lock(&self.memory), &batch),
                 Err(error) => self.failed = Some(error.to_string()),
             }
             let mut memory = lock(&self.memory);
             memory.commits.1 += 1;
             memory.writes.record(self.clock.now().since(began));
         }
-        batch.into_iter().for_each(|request| tell(request, self.failed.as_deref()));
+        batch.into_iter().for_each(|request| notify_waiter(request, self.failed.as_deref()));
     }
 }
 
@@ -96,9 +96,10 @@ impl Drop for BatchWriter {
 }
 
 /// Returns the last entry of the stored snapshot.
-fn kept_snapshot(meta: &redb::Table<'_, &str, &[u8]>) -> Result<Option<LogId>, redb::Error> {
-    let about = meta.get("snapshot_meta")?.map(|value| read::<SnapshotMeta>(value.value())).transpose();
-    Ok(about.map_err(redb::Error::Io)?.and_then(|about| about.last_log_id))
+fn stored_snapshot(meta: &redb::Table<'_, &str, &[u8]>) -> Result<Option<LogId>, redb::Error> {
+    let snapshot_meta =
+        meta.get("snapshot_meta")?.map(|value| read::<SnapshotMeta>(value.value())).transpose();
+    Ok(snapshot_meta.map_err(redb::Error::Io)?.and_then(|snapshot_meta| snapshot_meta.last_log_id))
 }
 
 fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Result<(), redb::Error> {
@@ -126,9 +127,9 @@ fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Res
                     meta.insert("purged", to_bytes(upto).as_slice())?;
                 }
                 // A locally built snapshot may finish after a newer one has arrived from the leader.
-                Write::Snapshot { last, .. } if kept_snapshot(&meta)? > *last => {}
-                Write::Snapshot { meta: about, data, .. } => {
-                    meta.insert("snapshot_meta", about.as_slice())?;
+                Write::Snapshot { last, .. } if stored_snapshot(&meta)? > *last => {}
+                Write::Snapshot { meta: snapshot_meta, data, .. } => {
+                    meta.insert("snapshot_meta", snapshot_meta.as_slice())?;
                     meta.insert("snapshot", data.as_slice())?;
                 }
             }
@@ -141,7 +142,7 @@ fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Res
     Ok(())
 }
 
-fn note_written(memory: &mut Memory, batch: &[Write]) {
+fn record_written(memory: &mut Memory, batch: &[Write]) {
     for request in batch {
         match request {
             Write::Append { entries, .. } => {
@@ -164,7 +165,7 @@ fn note_written(memory: &mut Memory, batch: &[Write]) {
     }
 }
 
-fn tell(request: Write, failed: Option<&str>) {
+fn notify_waiter(request: Write, failed: Option<&str>) {
     let result = || failed.map_or(Ok(()), |error| Err(io::Error::other(error.to_owned())));
     match request {
         Write::Append { done, .. } => done.io_completed(result()),

@@ -5,8 +5,8 @@
 //! the only check.
 
 use coterie_common::clock::wall;
-use coterie_common::message::{Candidate, CloseReason, Pass, SessionMessage};
-use coterie_common::{Message, Refusal, Why};
+use coterie_common::message::{Candidate, CloseReason, Credentials, SessionMessage};
+use coterie_common::{Message, RejectReason, Rejection};
 
 use super::Node;
 
@@ -32,7 +32,7 @@ const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the s
                          directory or beside the seed list";
 
 /// The reason for rejecting a read from a connection without a credential.
-const CLOSED: &str =
+const NEEDS_CREDENTIAL: &str =
     "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
 impl Node {
@@ -47,40 +47,41 @@ impl Node {
     }
 
     /// Checks that the connection may read: it has a seed's key, a member's key, or a token.
-    fn may_ask(&self, id: u64) -> Result<(), Refusal> {
+    fn check_access(&self, id: u64) -> Result<(), Rejection> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
         let registry = self.core.registry();
         // A connection has no key only in an insecure cluster.
-        let Some(key) = connection.key.filter(|_| self.options.wants_tokens) else { return Ok(()) };
-        if self.has_own_key(id) || registry.seeds().values().any(|seat| seat.key == Some(key)) {
+        let Some(key) = connection.key.filter(|_| self.options.requires_tokens) else { return Ok(()) };
+        if self.has_own_key(id) || registry.seeds().values().any(|record| record.key == Some(key)) {
             return Ok(());
         }
-        registry.may_ask(key, &connection.pass, wall())
+        registry.check_access(key, &connection.pass, wall())
     }
 
     /// Records the credentials in a message, and rejects a read that lacks them. Returns true if the message was
     /// consumed and must not reach the core.
-    pub(super) fn refuses_question(&mut self, id: u64, message: &Message) -> bool {
+    pub(super) fn intercept_read(&mut self, id: u64, message: &Message) -> bool {
         let Message::Session(message) = message else { return false };
         match message {
-            SessionMessage::Show(pass) => {
+            SessionMessage::Authorize(pass) => {
                 if let Some(connection) = self.connections.get_mut(id) {
-                    connection.pass = Pass::clone(pass);
+                    connection.pass = Credentials::clone(pass);
                 }
                 return true;
             }
             // A JSON client has no `Show` message, so its registration carries the token.
             SessionMessage::Register(Candidate { address, token, .. }) => {
                 if let Some(connection) = self.connections.get_mut(id) {
-                    connection.pass = Pass { member: Some(*address), token: token.as_deref().cloned() };
+                    connection.pass =
+                        Credentials { member: Some(*address), token: token.as_deref().cloned() };
                 }
                 return false;
             }
             // A removed peer requests changes before it rejoins. It can do without them, so keep its connection open.
-            SessionMessage::ChangesSince(_) => return self.may_ask(id).is_err(),
+            SessionMessage::ChangesSince(_) => return self.check_access(id).is_err(),
             // A removed member has proven the key of its run ID. It may learn that it was removed, and nothing else.
-            SessionMessage::Open { member, life, .. }
-                if self.core.registry().is_ended(member.address, *life)
+            SessionMessage::Open { member, run_id, .. }
+                if self.core.registry().is_ended(member.address, *run_id)
                     && !self.core.registry().may_be_member(*member) =>
             {
                 return false;
@@ -90,7 +91,7 @@ impl Node {
             SessionMessage::Observe { .. }
             | SessionMessage::ListRequest { .. }
             | SessionMessage::Confirm(_)
-            | SessionMessage::Say { .. }
+            | SessionMessage::Broadcast { .. }
             | SessionMessage::EvidenceRequest(_)
             | SessionMessage::OverlayRequest
             | SessionMessage::ProgressRequest
@@ -98,49 +99,57 @@ impl Node {
             | SessionMessage::StatusRequest => {}
             _ => return false,
         }
-        match self.may_ask(id) {
+        match self.check_access(id) {
             Ok(()) => {
-                self.connections.get_mut(id).into_iter().for_each(|connection| connection.was_told = true);
+                self.connections
+                    .get_mut(id)
+                    .into_iter()
+                    .for_each(|connection| connection.was_authorized = true);
                 false
             }
-            Err(refusal) => {
-                self.refuse(id, CloseReason::Refused(format!("{CLOSED} ({refusal})")));
+            Err(rejection) => {
+                self.close_with_reason(
+                    id,
+                    CloseReason::Rejected(format!("{NEEDS_CREDENTIAL} ({rejection})")),
+                );
                 true
             }
         }
     }
 
     /// Closes the connections whose member or token has been revoked since they were authorised.
-    pub(super) fn part_with_strangers(&mut self) {
-        for id in self.connections.that_were_told() {
-            if let Err(refusal) = self.may_ask(id) {
-                self.refuse(id, CloseReason::Refused(refusal.to_string()));
+    pub(super) fn close_revoked_connections(&mut self) {
+        for id in self.connections.authorized_ids() {
+            if let Err(rejection) = self.check_access(id) {
+                self.close_with_reason(id, CloseReason::Rejected(rejection.to_string()));
             }
         }
     }
 
     /// Rejects a seed change or revocation that this connection may not request. Returns true if it sent a rejection.
-    pub(super) fn refuses_change(&mut self, id: u64, message: &Message) -> bool {
+    pub(super) fn reject_forbidden_change(&mut self, id: u64, message: &Message) -> bool {
         let answer = match message {
             Message::Session(SessionMessage::ChangeSeeds(_)) => {
-                |refusal| SessionMessage::SeedsChanged(Err(refusal))
+                |rejection| SessionMessage::SeedsChanged(Err(rejection))
             }
-            Message::Session(SessionMessage::Revoke(_)) => |refusal| SessionMessage::Revocation(Err(refusal)),
+            Message::Session(SessionMessage::Revoke(_)) => {
+                |rejection| SessionMessage::Revocation(Err(rejection))
+            }
             _ => return false,
         };
-        let takes = match self.options.changes_from {
+        let is_allowed = match self.options.changes_from {
             ChangesFrom::Nowhere => false,
             ChangesFrom::Host => self.is_from_this_host(id),
             ChangesFrom::Anywhere => true,
         };
-        let why = if !takes {
+        let reason = if !is_allowed {
             FROM_HOST
-        } else if self.options.guard.is_closed() && !self.has_own_key(id) {
+        } else if self.options.auth.is_secure() && !self.has_own_key(id) {
             NEEDS_KEY
         } else {
             return false;
         };
-        self.say(id, &Message::Session(answer(Refusal::new(Why::NotAllowed, why))));
+        self.send(id, &Message::Session(answer(Rejection::new(RejectReason::NotAllowed, reason))));
         true
     }
 }

@@ -51,7 +51,7 @@ impl Node {
         let Some(consensus) = self.log.consensus() else { return };
         let now = self.clock.now();
         let registry = self.core.registry();
-        if now >= self.log.commits.next_removal && self.core.takes_part() {
+        if now >= self.log.commits.next_removal && self.core.is_ready() {
             self.log.commits.next_removal = now + REMOVE_LEARNERS_EVERY;
             let stale = consensus.stale_learners(|seed| registry.seeds().contains_key(&seed));
             if !stale.is_empty() {

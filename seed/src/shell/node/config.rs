@@ -7,13 +7,13 @@ use coterie_common::message::SeedId;
 use coterie_common::seed_list::SeedEntry;
 
 use super::Options;
-use super::seats::key_in;
+use super::seed_set::key_in;
 use crate::core::{Config, Keys};
 use crate::raft::Store;
 use crate::raft::store::Identity;
 
 /// Builds the core's configuration from the options and the store. Request IDs start at `requests_from`.
-pub(super) fn config_of(
+pub(super) fn core_config(
     options: &Options,
     identity: Identity,
     seeds: &BTreeMap<SeedId, SeedEntry>,
@@ -33,7 +33,7 @@ pub(super) fn config_of(
         keys: Keys {
             own: options.key.clone(),
             listed: seeds.iter().filter_map(|(id, seed)| Some((*id, key_in(&options.list, seed)?))).collect(),
-            wants_tokens: options.wants_tokens,
+            requires_tokens: options.requires_tokens,
         },
     }
 }

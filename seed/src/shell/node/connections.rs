@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{Pass, SeedId};
+use coterie_common::message::{Credentials, SeedId};
 use coterie_common::net::connection::{Handover, Inbox};
-use coterie_common::net::visitors::{Admission, Visitors, host_of};
+use coterie_common::net::limiter::{Admission, ConnectionLimiter, host_of};
+use coterie_common::net::{Authenticator, Stream};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
-use coterie_common::net::{Guard, Stream};
 use coterie_common::{PublicKey, Wire};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -45,7 +45,7 @@ impl ConnectionKind {
 
 /// A seed at the other end of a connection: its data directory, and the process that runs on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Speaker {
+pub(super) struct SeedProcess {
     pub(super) directory_id: u64,
     pub(super) process: u64,
 }
@@ -58,81 +58,81 @@ pub(super) struct OpenConnection {
     /// The key that the other end has proven.
     pub(super) key: Option<PublicKey>,
     /// The credentials that the other end has presented.
-    pub(super) pass: Pass,
+    pub(super) pass: Credentials,
     /// Whether a read was allowed on the strength of those credentials. If so, they are checked again after a
     /// revocation.
-    pub(super) was_told: bool,
+    pub(super) was_authorized: bool,
 }
 
 /// A seed's open connections, and the queues of their events.
 pub(super) struct Connections {
     open: BTreeMap<u64, OpenConnection>,
     /// The remote process of each mesh connection whose hello was accepted.
-    speakers: BTreeMap<u64, Speaker>,
+    seed_processes: BTreeMap<u64, SeedProcess>,
     /// The ID and server task of each inbound Raft connection, keyed by the mesh connection that it depends on.
-    logs: BTreeMap<u64, (u64, JoinSet<()>)>,
+    raft_servers: BTreeMap<u64, (u64, JoinSet<()>)>,
     /// The last connection ID. IDs are never reused.
     last: u64,
     /// Events from the connections, except messages from other seeds.
     pub(super) inbox: Queue<(u64, ConnectionEvent)>,
     /// Messages from other seeds, which are handled before `inbox`.
-    pub(super) of_seeds: Queue<(u64, ConnectionEvent)>,
+    pub(super) from_seeds: Queue<(u64, ConnectionEvent)>,
     /// Inbound connections that turned out to be Raft connections.
-    pub(super) for_logs: Queue<Handover>,
+    pub(super) raft_handovers: Queue<Handover>,
     /// Counts connections by host, and picks the one to evict at the limit.
-    visitors: Visitors,
-    guard: Guard,
+    limiter: ConnectionLimiter,
+    auth: Authenticator,
     /// The accept task. Dropping this field stops it.
     _accepting: JoinSet<()>,
 }
 
 impl Connections {
     /// Creates an empty table that keeps the `accepting` task alive.
-    pub(super) fn new(accepting: JoinSet<()>, guard: Guard) -> Self {
+    pub(super) fn new(accepting: JoinSet<()>, auth: Authenticator) -> Self {
         Connections {
             open: BTreeMap::new(),
-            speakers: BTreeMap::new(),
-            logs: BTreeMap::new(),
+            seed_processes: BTreeMap::new(),
+            raft_servers: BTreeMap::new(),
             last: 0,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
-            of_seeds: mpsc::channel(INBOX_FRAMES_MAX),
-            for_logs: mpsc::channel(16),
-            visitors: Visitors::default(),
-            guard,
+            from_seeds: mpsc::channel(INBOX_FRAMES_MAX),
+            raft_handovers: mpsc::channel(16),
+            limiter: ConnectionLimiter::default(),
+            auth,
             _accepting: accepting,
         }
     }
 
     /// Returns the number of open connections, including inbound Raft connections.
     pub(super) fn len(&self) -> usize {
-        self.open.len() + self.logs.len()
+        self.open.len() + self.raft_servers.len()
     }
 
     /// Admits an inbound connection if the limits allow it. A mesh connection is never evicted to make room.
     pub(super) fn admit(&mut self, stream: Stream, host: IpAddr) -> Admission {
-        let mut admission = self.visitors.comes(self.last + 1, host);
-        if admission.is_let_in {
+        let mut admission = self.limiter.admit(self.last + 1, host);
+        if admission.is_accepted {
             self.open(stream, ConnectionKind::New);
         }
-        admission.leaves = admission.leaves.filter(|id| self.get(*id).is_some_and(|it| !it.kind.is_mesh()));
+        admission.evict = admission.evict.filter(|id| self.get(*id).is_some_and(|it| !it.kind.is_mesh()));
         admission
     }
 
     /// Adds a connection that this seed has dialled to another seed, and returns its ID.
-    pub(super) fn keep(&mut self, stream: Stream, to: SeedId) -> u64 {
-        self.visitors.invited(self.last + 1, host_of(&stream));
+    pub(super) fn add_dialled(&mut self, stream: Stream, to: SeedId) -> u64 {
+        self.limiter.add_outbound(self.last + 1, host_of(&stream));
         self.open(stream, ConnectionKind::MeshOut(to))
     }
 
     fn open(&mut self, stream: Stream, kind: ConnectionKind) -> u64 {
         self.last += 1;
         let usual = self.inbox.0.clone();
-        let of_seeds = self.of_seeds.0.clone();
-        let inbox = Inbox::with_seeds_apart(usual, of_seeds, self.for_logs.0.clone());
+        let from_seeds = self.from_seeds.0.clone();
+        let inbox = Inbox::with_seed_queues(usual, from_seeds, self.raft_handovers.0.clone());
         let key = stream.remote();
-        let pass = Pass::default();
-        let outbox = connection::spawn(self.last, &self.guard, stream, inbox);
-        self.open.insert(self.last, OpenConnection { outbox, kind, key, pass, was_told: false });
+        let pass = Credentials::default();
+        let outbox = connection::spawn(self.last, &self.auth, stream, inbox);
+        self.open.insert(self.last, OpenConnection { outbox, kind, key, pass, was_authorized: false });
         self.last
     }
 
@@ -145,14 +145,14 @@ impl Connections {
     pub(super) fn set_kind(&mut self, id: u64, kind: ConnectionKind) {
         if let Some(connection) = self.open.get_mut(&id) {
             connection.kind = kind;
-            self.visitors.speaks(id);
+            self.limiter.mark_active(id);
         }
     }
 
     /// Records the seed process at the other end of a connection.
-    pub(super) fn set_speaker(&mut self, id: u64, speaker: Speaker) {
+    pub(super) fn set_seed_process(&mut self, id: u64, seed_process: SeedProcess) {
         if self.open.contains_key(&id) {
-            self.speakers.insert(id, speaker);
+            self.seed_processes.insert(id, seed_process);
         }
     }
 
@@ -162,22 +162,23 @@ impl Connections {
     }
 
     /// Returns the IDs of the connections on which a read was authorised.
-    pub(super) fn that_were_told(&self) -> Vec<u64> {
-        self.open.iter().filter(|(_, connection)| connection.was_told).map(|(id, _)| *id).collect()
+    pub(super) fn authorized_ids(&self) -> Vec<u64> {
+        self.open.iter().filter(|(_, connection)| connection.was_authorized).map(|(id, _)| *id).collect()
     }
 
     /// Returns the remote process ID of a mesh connection.
     pub(super) fn process_at(&self, id: u64) -> Option<u64> {
-        Some(self.speakers.get(&id)?.process)
+        Some(self.seed_processes.get(&id)?.process)
     }
 
     /// Returns the connection ID and process ID of each connection whose remote process has the same directory ID as
     /// `of`, but is another process.
-    pub(super) fn of_other_processes(&self, of: Speaker) -> Vec<(u64, u64)> {
-        let is_other =
-            |speaker: &Speaker| speaker.directory_id == of.directory_id && speaker.process != of.process;
-        let others = self.speakers.iter().filter(|(_, speaker)| is_other(speaker));
-        others.map(|(id, speaker)| (*id, speaker.process)).collect()
+    pub(super) fn other_processes_on_directory(&self, of: SeedProcess) -> Vec<(u64, u64)> {
+        let is_other = |seed_process: &SeedProcess| {
+            seed_process.directory_id == of.directory_id && seed_process.process != of.process
+        };
+        let others = self.seed_processes.iter().filter(|(_, seed_process)| is_other(seed_process));
+        others.map(|(id, seed_process)| (*id, seed_process.process)).collect()
     }
 
     /// Whether an outbound connection to `seed` is open.
@@ -187,51 +188,56 @@ impl Connections {
 
     /// Whether a connection with `seed` is open in either direction.
     pub(super) fn has_any(&self, seed: SeedId) -> bool {
-        let is_its = |kind| kind == ConnectionKind::MeshOut(seed) || kind == ConnectionKind::MeshIn(seed);
-        self.open.values().any(|connection| is_its(connection.kind))
+        let matches_seed =
+            |kind| kind == ConnectionKind::MeshOut(seed) || kind == ConnectionKind::MeshIn(seed);
+        self.open.values().any(|connection| matches_seed(connection.kind))
     }
 
     /// Returns the remote directory ID of a mesh connection.
     pub(super) fn directory_at(&self, id: u64) -> Option<u64> {
-        Some(self.speakers.get(&id)?.directory_id)
+        Some(self.seed_processes.get(&id)?.directory_id)
     }
 
     /// Whether any connection leads to `process`.
     pub(super) fn has_process(&self, process: u64) -> bool {
-        self.speakers.values().any(|speaker| speaker.process == process)
+        self.seed_processes.values().any(|seed_process| seed_process.process == process)
     }
 
     /// Returns the newest inbound mesh connection from this process of `seed`.
-    pub(super) fn dialled_by(&self, seed: SeedId, speaker: Speaker) -> Option<u64> {
-        let is_its = |id: &u64| self.get(*id).is_some_and(|it| it.kind == ConnectionKind::MeshIn(seed));
-        self.speakers.iter().rev().find(|(id, it)| **it == speaker && is_its(id)).map(|(id, _)| *id)
+    pub(super) fn dialled_by(&self, seed: SeedId, seed_process: SeedProcess) -> Option<u64> {
+        let matches_seed = |id: &u64| self.get(*id).is_some_and(|it| it.kind == ConnectionKind::MeshIn(seed));
+        self.seed_processes
+            .iter()
+            .rev()
+            .find(|(id, it)| **it == seed_process && matches_seed(id))
+            .map(|(id, _)| *id)
     }
 
     /// Ties the server task of a Raft connection to mesh connection `id`, replacing any earlier one. The task stops
     /// when that connection is removed.
-    pub(super) fn stand_for_log(&mut self, id: u64, answering: JoinSet<()>) {
-        self.end_log(id);
+    pub(super) fn attach_raft_server(&mut self, id: u64, server: JoinSet<()>) {
+        self.stop_raft_server(id);
         self.last += 1;
-        self.visitors.accompanies(self.last, id);
-        self.logs.insert(id, (self.last, answering));
+        self.limiter.add_same_host(self.last, id);
+        self.raft_servers.insert(id, (self.last, server));
     }
 
-    fn end_log(&mut self, id: u64) {
-        if let Some((number, _)) = self.logs.remove(&id) {
-            self.visitors.leaves(number);
+    fn stop_raft_server(&mut self, id: u64) {
+        if let Some((number, _)) = self.raft_servers.remove(&id) {
+            self.limiter.remove(number);
         }
     }
 
     /// Removes a connection, and stops the Raft connection that depends on it.
     pub(super) fn remove(&mut self, id: u64) -> Option<OpenConnection> {
-        self.visitors.leaves(id);
-        self.speakers.remove(&id);
-        self.end_log(id);
+        self.limiter.remove(id);
+        self.seed_processes.remove(&id);
+        self.stop_raft_server(id);
         self.open.remove(&id)
     }
 
     /// Returns the IDs of the connections whose kind satisfies `is_wanted`.
-    pub(super) fn that_are(&self, is_wanted: impl Fn(ConnectionKind) -> bool) -> Vec<u64> {
+    pub(super) fn ids_where(&self, is_wanted: impl Fn(ConnectionKind) -> bool) -> Vec<u64> {
         self.open.iter().filter(|(_, c)| is_wanted(c.kind)).map(|(id, _)| *id).collect()
     }
 }

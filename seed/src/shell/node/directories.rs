@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::{
-    DIRECTORY_TOLD_EVERY, OLDER_RUN_ANSWER_HOLDS, OLDER_RUN_TIME_MAX, directory_told_at_least,
+    DIRECTORY_INTERVAL_MIN, OLDER_RUN_ANSWER_TTL, OLDER_RUN_TIME_MAX, directory_interval_max,
 };
 use coterie_common::message::{CloseReason, DirectoryState, History, MeshMessage, SeedHello, SeedId};
 use coterie_common::{Instant, Message};
 
-use super::connections::Speaker;
-use super::{Arrival, Node};
+use super::connections::SeedProcess;
+use super::{Node, TaskEvent};
 use crate::core::directories::KnownDirectories;
 use crate::raft::Store;
 
@@ -24,13 +24,13 @@ pub(super) struct Directories {
     run: (u64, u64),
     known: KnownDirectories,
     /// The time at which `known` was last persisted.
-    kept_at: Instant,
-    is_news: bool,
+    saved_at: Instant,
+    is_dirty: bool,
     /// The time and content of the last state sent to the other seeds.
-    told: Option<(Instant, DirectoryState)>,
+    last_sent: Option<(Instant, DirectoryState)>,
     /// The earlier processes that were pinged, by process ID. The value is the time of the ping and false, or the time
     /// of the answer and true.
-    asked: BTreeMap<u64, (Instant, bool)>,
+    pinged: BTreeMap<u64, (Instant, bool)>,
 }
 
 impl Directories {
@@ -39,18 +39,18 @@ impl Directories {
         Ok(Directories {
             run: (store.begin_run()?, process),
             known: store.known_directories()?,
-            kept_at: Instant::START,
-            is_news: false,
-            told: None,
-            asked: BTreeMap::new(),
+            saved_at: Instant::START,
+            is_dirty: false,
+            last_sent: None,
+            pinged: BTreeMap::new(),
         })
     }
 }
 
-impl Speaker {
+impl SeedProcess {
     /// Returns the process that sent `hello`.
-    pub(super) fn of(hello: &SeedHello) -> Self {
-        Speaker { directory_id: hello.directory_id, process: hello.directory.process }
+    pub(super) fn from_hello(hello: &SeedHello) -> Self {
+        SeedProcess { directory_id: hello.directory_id, process: hello.directory.process }
     }
 }
 
@@ -63,50 +63,50 @@ impl Node {
     }
 
     /// Sends this directory's state to the other seeds and persists theirs, each when it is due.
-    pub(super) fn tell_directory(&mut self) {
+    pub(super) fn poll_directories(&mut self) {
         let now = self.clock.now();
-        let (told_at, told) = self.directories.told.unzip();
-        let is_over = |pause| told_at.is_none_or(|at| now.since(at) >= pause);
-        if is_over(DIRECTORY_TOLD_EVERY.get()) {
+        let (sent_at, last_sent) = self.directories.last_sent.unzip();
+        let has_elapsed = |pause| sent_at.is_none_or(|at| now.since(at) >= pause);
+        if has_elapsed(DIRECTORY_INTERVAL_MIN.get()) {
             let state = self.directory();
             self.core.note_log_end(state.last);
-            if told != Some(state) || is_over(directory_told_at_least()) {
-                self.directories.told = Some((now, state));
-                self.know_seeds();
-                self.mesh.say_to_all(&MeshMessage::Directory(state));
+            if last_sent != Some(state) || has_elapsed(directory_interval_max()) {
+                self.directories.last_sent = Some((now, state));
+                self.trust_current_seeds();
+                self.mesh.send_to_all(&MeshMessage::Directory(state));
             }
         }
-        if self.directories.is_news && now.since(self.directories.kept_at) >= directory_told_at_least() {
-            self.directories.kept_at = now;
-            self.keep_known_directories();
+        if self.directories.is_dirty && now.since(self.directories.saved_at) >= directory_interval_max() {
+            self.directories.saved_at = now;
+            self.save_known_directories();
         }
     }
 
     /// Persists the other seeds' directory states if they have changed.
-    pub(super) fn keep_last_news(&mut self) {
-        if self.directories.is_news {
-            self.keep_known_directories();
+    pub(super) fn flush_known_directories(&mut self) {
+        if self.directories.is_dirty {
+            self.save_known_directories();
         }
     }
 
     /// Persists the other seeds' directory states, dropping directories that the log does not record.
-    fn keep_known_directories(&mut self) {
-        self.directories.is_news = false;
-        let seated: BTreeSet<u64> = match self.log.store.history() {
+    fn save_known_directories(&mut self) {
+        self.directories.is_dirty = false;
+        let recorded: BTreeSet<u64> = match self.log.store.history() {
             Some(history) => {
-                let seated = history.seats.values().map(|seat| seat.directory_id);
-                seated.chain(history.removed.into_values()).flatten().collect()
+                let recorded = history.seeds.values().map(|record| record.directory_id);
+                recorded.chain(history.removed.into_values()).flatten().collect()
             }
             // Before the bootstrap, keep the directories of the seeds that have sent a hello.
-            None => self.greetings.hellos.values().map(|hello| hello.directory_id).collect(),
+            None => self.handshakes.hellos.values().map(|hello| hello.directory_id).collect(),
         };
-        self.directories.known.keep(&seated);
+        self.directories.known.retain(&recorded);
         // If the writer has stopped, Raft reports the failure.
-        let Ok(written) = self.log.store.keep_known_directories(&self.directories.known) else { return };
-        let arrivals = self.arrivals.0.clone();
+        let Ok(written) = self.log.store.save_known_directories(&self.directories.known) else { return };
+        let task_events = self.task_events.0.clone();
         tokio::spawn(async move {
             if let Ok(Err(error)) = written.await {
-                let _ = arrivals.send(Arrival::NotWritten(error)).await;
+                let _ = task_events.send(TaskEvent::WriteFailed(error)).await;
             }
         });
     }
@@ -116,12 +116,12 @@ impl Node {
     /// Remembers the state of a directory that has passed the copy check.
     pub(super) fn remember(&mut self, directory_id: u64, state: DirectoryState) {
         let committed_here = self.directory().committed;
-        self.directories.is_news |= self.directories.known.note(directory_id, state, committed_here);
+        self.directories.is_dirty |= self.directories.known.record(directory_id, state, committed_here);
     }
 
     /// Handles another seed's periodic report of its directory state.
-    pub(super) fn note_directory(&mut self, seed: SeedId, state: DirectoryState) {
-        if let Some(hello) = self.greetings.hellos.get(&seed)
+    pub(super) fn handle_directory_state(&mut self, seed: SeedId, state: DirectoryState) {
+        if let Some(hello) = self.handshakes.hellos.get(&seed)
             && hello.directory.process == state.process
         {
             self.remember(hello.directory_id, state);
@@ -130,16 +130,16 @@ impl Node {
 
     /// Checks that the sender of `hello` runs on the original directory and not on a copy.
     pub(super) fn check_directory(&mut self, hello: &SeedHello) -> Result<(), CloseReason> {
-        let is_seated = |history: History| history.is_seated(hello.id, hello.directory_id);
-        let log = self.log.consensus().filter(|_| self.log.store.history().is_some_and(is_seated));
+        let is_recorded = |history: History| history.has_directory(hello.id, hello.directory_id);
+        let log = self.log.consensus().filter(|_| self.log.store.history().is_some_and(is_recorded));
         let acknowledged = log.and_then(|log| log.acknowledged_by(hello.id));
         let known = &self.directories.known;
-        let judged = known.judge(hello.directory_id, &hello.directory, acknowledged.as_ref());
-        judged.map_err(|doubt| CloseReason::DirectoryCopy(doubt.to_string()))?;
-        let asked = &mut self.directories.asked;
-        asked.retain(|process, _| self.connections.has_process(*process));
+        let checked = known.check(hello.directory_id, &hello.directory, acknowledged.as_ref());
+        checked.map_err(|reason| CloseReason::DirectoryCopy(reason.to_string()))?;
+        let pinged = &mut self.directories.pinged;
+        pinged.retain(|process, _| self.connections.has_process(*process));
         let mut older: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
-        for (id, process) in self.connections.of_other_processes(Speaker::of(hello)) {
+        for (id, process) in self.connections.other_processes_on_directory(SeedProcess::from_hello(hello)) {
             older.entry(process).or_default().push(id);
         }
         older.into_iter().try_for_each(|(process, ids)| self.check_older_run(process, &ids))
@@ -150,38 +150,38 @@ impl Node {
     /// counts as a copy if the earlier one answers.
     fn check_older_run(&mut self, process: u64, ids: &[u64]) -> Result<(), CloseReason> {
         let now = self.clock.now();
-        match self.directories.asked.get(&process).copied() {
-            Some((at, true)) if now.since(at) < OLDER_RUN_ANSWER_HOLDS => Err(CloseReason::DirectoryCopy(
+        match self.directories.pinged.get(&process).copied() {
+            Some((at, true)) if now.since(at) < OLDER_RUN_ANSWER_TTL => Err(CloseReason::DirectoryCopy(
                 "another running process uses the same data directory ID".to_owned(),
             )),
             Some((at, false)) if now.since(at) >= OLDER_RUN_TIME_MAX => {
-                ids.iter().for_each(|id| self.refuse(*id, CloseReason::Silent));
+                ids.iter().for_each(|id| self.close_with_reason(*id, CloseReason::Silent));
                 Ok(())
             }
-            asked => {
-                if asked.is_none_or(|(_, answers)| answers) {
-                    self.directories.asked.insert(process, (now, false));
-                    ids.iter().for_each(|id| self.say(*id, &Message::Ping { nonce: 0 }));
+            pinged => {
+                if pinged.is_none_or(|(_, has_answered)| has_answered) {
+                    self.directories.pinged.insert(process, (now, false));
+                    ids.iter().for_each(|id| self.send(*id, &Message::Ping { nonce: 0 }));
                 }
                 let text = "another process is connected with the same data directory ID; checking whether \
                             it is still running";
-                Err(CloseReason::Refused(text.to_owned()))
+                Err(CloseReason::Rejected(text.to_owned()))
             }
         }
     }
 
     /// Answers a ping from another seed.
-    pub(super) fn answer_ping(&mut self, id: u64, nonce: u64) {
+    pub(super) fn handle_ping(&mut self, id: u64, nonce: u64) {
         let address = self.options.address;
-        let ready = self.core.takes_part();
-        self.say(id, &Message::Pong { nonce, address, life: None, incarnation: None, ready });
+        let ready = self.core.is_ready();
+        self.send(id, &Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
     }
 
     /// Records that the process at the other end has answered a ping.
-    pub(super) fn note_answer(&mut self, id: u64) {
+    pub(super) fn handle_pong(&mut self, id: u64) {
         let process = self.connections.process_at(id);
-        if let Some(asked) = process.and_then(|process| self.directories.asked.get_mut(&process)) {
-            *asked = (self.clock.now(), true);
+        if let Some(pinged) = process.and_then(|process| self.directories.pinged.get_mut(&process)) {
+            *pinged = (self.clock.now(), true);
         }
     }
 }

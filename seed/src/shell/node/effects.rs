@@ -7,11 +7,11 @@ use coterie_common::net::task::report;
 use coterie_common::{Finding, HostEvidence, Message, ProbeOrder, Wire, codec};
 
 use super::connections::ConnectionKind;
-use super::{Arrival, Node, ProbeMode};
+use super::{Node, ProbeMode, TaskEvent};
 use crate::core::{Effect, SessionId};
 
 impl Node {
-    pub(super) fn propose(&mut self) {
+    pub(super) fn submit_proposals(&mut self) {
         if let Some(consensus) = &*self.log.consensus.borrow()
             && !self.log.proposals.is_empty()
         {
@@ -21,45 +21,45 @@ impl Node {
 
     pub(super) fn perform(&mut self, effect: Effect) {
         match effect {
-            Effect::Log(line) => self.journal.log(&line),
+            Effect::Log(line) => self.event_log.log(&line),
             Effect::Warn(text) => tracing::warn!("{text}"),
-            Effect::Send { to, message } => self.say(to.0, &message),
-            Effect::Promise { to, mut lease } => {
+            Effect::Send { to, message } => self.send(to.0, &message),
+            Effect::Grant { to, mut lease } => {
                 // Withhold the grant if the log has a voter change that is not applied yet. Checking after the ping has
                 // arrived is enough, because a later change affects only the next grant.
-                lease.promised.take_if(|_| self.log.store.voters_at() > self.core.registry().applied());
-                self.say(to.0, &Message::Session(SessionMessage::Lease(lease)));
+                lease.granted.take_if(|_| self.log.store.voters_at() > self.core.registry().applied());
+                self.send(to.0, &Message::Session(SessionMessage::Lease(lease)));
             }
             Effect::Push { to, message } => self.push(to, &message),
             Effect::Close { session, reason } => {
-                self.say(session.0, &Message::Close(reason));
+                self.send(session.0, &Message::Close(reason));
                 if let Some(connection) = self.connections.remove(session.0) {
                     connection.outbox.close();
                 }
             }
-            Effect::ToSeed { to, message } => self.mesh.say(to, message),
+            Effect::ToSeed { to, message } => self.mesh.send(to, message),
             Effect::Propose(entry) => self.log.proposals.push(entry),
-            Effect::Seeds { seeds, gone } => self.follow_seeds(&seeds, &gone),
+            Effect::Seeds { seeds, gone } => self.sync_seeds(&seeds, &gone),
             Effect::ChangeVoters(voters) => self.change_voters(voters),
             Effect::Probe(order) => self.probe(order),
             Effect::ReadIndex(read) => self.read_index(read),
             Effect::Reply { request, answer } => self.callers.answer(request, answer),
-            Effect::PassOver(term) => self.log.consensus().iter().for_each(|log| log.pass_over(term)),
-            Effect::Stand(term) => {
+            Effect::IgnoreLeader(term) => self.log.consensus().iter().for_each(|log| log.ignore_leader(term)),
+            Effect::StartElection(term) => {
                 if let Some(log) = self.log.consensus() {
-                    tokio::spawn(async move { log.stand(term).await });
+                    tokio::spawn(async move { log.start_election(term).await });
                 }
             }
         }
     }
 
-    pub(super) fn say(&mut self, id: u64, message: &Message) {
+    pub(super) fn send(&mut self, id: u64, message: &Message) {
         let Some(connection) = self.connections.get(id) else { return };
         let wire = match connection.kind {
             ConnectionKind::Session(wire) => wire,
             ConnectionKind::New | ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_) => Wire::Native,
         };
-        if connection.outbox.say(message, wire, self.options.address).is_err() {
+        if connection.outbox.send_message(message, wire, self.options.address).is_err() {
             self.cut_off(id);
         }
     }
@@ -84,37 +84,37 @@ impl Node {
     pub(super) fn cut_off(&mut self, id: u64) {
         self.core.count("connections_cut_off");
         if let Some(connection) = self.connections.remove(id) {
-            connection.outbox.cut();
-            self.is_over(id, connection.kind);
+            connection.outbox.abort();
+            self.handle_closed(id, connection.kind);
         }
     }
 
     pub(super) fn probe(&self, order: ProbeOrder) {
         let prober = self.prober.clone();
-        let arrivals = self.arrivals.0.clone();
+        let task_events = self.task_events.0.clone();
         let probing = self.options.probe_mode;
-        let otherwise = move |_| Arrival::Probed(order, Finding::CannotProbe, HostEvidence::Unknown);
+        let fallback = move |_| TaskEvent::Probed(order, Finding::CannotProbe, HostEvidence::Unknown);
         let work = async move {
             let (finding, host) = match probing {
                 ProbeMode::Sockets => prober.probe(order).await,
                 ProbeMode::Assumed => (Finding::Alive, HostEvidence::Unknown),
             };
-            Arrival::Probed(order, finding, host)
+            TaskEvent::Probed(order, finding, host)
         };
-        report(arrivals, work, otherwise);
+        report(task_events, work, fallback);
     }
 
     pub(super) fn read_index(&self, read: u64) {
         let consensus = self.log.consensus();
         let leader = self.core.leader();
-        let arrivals = self.arrivals.0.clone();
+        let task_events = self.task_events.0.clone();
         let work = async move {
             let index = match consensus {
                 Some(consensus) => consensus.read_index(leader).await,
                 None => None,
             };
-            Arrival::ReadReady(read, index)
+            TaskEvent::ReadReady(read, index)
         };
-        report(arrivals, work, move |_| Arrival::ReadReady(read, None));
+        report(task_events, work, move |_| TaskEvent::ReadReady(read, None));
     }
 }

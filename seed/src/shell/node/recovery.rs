@@ -18,7 +18,7 @@ fn replacement_advice(options: &Options) -> String {
 }
 
 /// The failure of a seed whose store fails verification.
-pub(super) fn is_damaged(options: &Options, error: &io::Error) -> Failure {
+pub(super) fn damaged_store_failure(options: &Options, error: &io::Error) -> Failure {
     Failure::running(format!(
         "data directory {}: {error}. {}",
         options.data.display(),
@@ -27,7 +27,7 @@ pub(super) fn is_damaged(options: &Options, error: &io::Error) -> Failure {
 }
 
 /// The failure of a seed whose directory another seed has reported as a copy, now or in an earlier run.
-pub(super) fn is_a_copy(options: &Options, store: &Store, report: &str) -> Failure {
+pub(super) fn copied_directory_failure(options: &Options, store: &Store, report: &str) -> Failure {
     let clearing = store.runs().map_or_else(
         |_| String::new(),
         |run| format!(" If the report is wrong, start this seed with --clear-copy-mark {run}."),
@@ -45,7 +45,7 @@ pub(super) fn is_a_copy(options: &Options, store: &Store, report: &str) -> Failu
 #[cfg(feature = "cli")]
 pub(in crate::shell) fn clear_copy_mark(options: &Options, run: u64) -> Result<(), Failure> {
     let store = super::open(options)?;
-    let failed = |error| super::unusable(&options.data, &error);
+    let failed = |error| super::data_directory_failure(&options.data, &error);
     match store.copy_mark().map_err(failed)? {
         Some(report) if store.runs().map_err(failed)? == run => {
             store.clear_copy_mark().map_err(failed)?;

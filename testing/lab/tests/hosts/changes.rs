@@ -1,25 +1,25 @@
 //! Tests of the hosts from which the seed set may be changed.
 
-use coterie_lab::Material;
+use coterie_lab::HostKind;
 
 use super::Hosts;
 
-pub(crate) fn seeds_are_changed_by_a_program_on_a_seeds_own_host(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 2);
+pub(crate) fn seed_changes_require_seed_host(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 2);
     let seed = hosts.seeds()[0];
-    let elsewhere = hosts.peers()[0];
+    let other_host = hosts.peers()[0];
     let own = hosts.address(seed).to_string();
     let add = ["seed-add", "192.0.2.1:5014", "--seed", &own];
-    let refused = hosts.run_on(elsewhere, &add);
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(!refused.status.success(), "{said}");
+    let rejected = hosts.run_on(other_host, &add);
+    let stderr = String::from_utf8(rejected.stderr).unwrap();
+    assert!(!rejected.status.success(), "{stderr}");
     assert!(
-        said.contains("not_allowed: this seed's --changes-from setting does not allow this request"),
-        "{said}"
+        stderr.contains("not_allowed: this seed's --changes-from setting does not allow this request"),
+        "{stderr}"
     );
     // The request uses the host's network address, not loopback.
-    let taken = hosts.run_on(seed, &add);
-    assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
+    let accepted = hosts.run_on(seed, &add);
+    assert!(accepted.status.success(), "{}", String::from_utf8_lossy(&accepted.stderr));
     // With a seed list, the command tries each seed until one allows the change.
     let list = hosts.lab.path().join("list-of-all.csv");
     let others = [2, 1, 0].map(|seed| hosts.address(hosts.seeds()[seed]));

@@ -33,11 +33,11 @@ fn output(program: &str, args: &[&str]) -> String {
 /// Returns the installed versions of Compose: the `docker-compose` program and the `docker compose` plugin.
 fn tools() -> Vec<Vec<&'static str>> {
     let all = [vec!["docker-compose"], vec!["docker", "compose"]];
-    let is_there = |tool: &Vec<&str>| {
+    let is_installed = |tool: &Vec<&str>| {
         let version = Command::new(tool[0]).args(&tool[1..]).arg("version").output();
         version.is_ok_and(|output| output.status.success())
     };
-    let tools: Vec<_> = all.into_iter().filter(is_there).collect();
+    let tools: Vec<_> = all.into_iter().filter(is_installed).collect();
     assert!(!tools.is_empty(), "Docker Compose is not installed");
     tools
 }
@@ -112,21 +112,21 @@ fn healthy(project: &str) -> usize {
     output("docker", &["ps", "-q", "--filter", &label, "--filter", "health=healthy"]).lines().count()
 }
 
-pub(crate) fn the_compose_file_starts_nine_healthy_nodes_and_more_on_request(image: &str) {
+pub(crate) fn compose_file_starts_and_scales(image: &str) {
     // The compose file builds the image `coterie` if it is missing, so give the image under test that name.
     if image != "coterie" {
         output("docker", &["tag", image, "coterie"]);
     }
     for tool in tools() {
         let composed = Composed::new(tool);
-        starts_nine_healthy_nodes(&composed, image);
-        what_the_readme_breaks(&composed);
+        check_nine_healthy_nodes(&composed, image);
+        check_documented_faults(&composed);
         composed.run(&["down", "-v"]);
-        the_same_as_a_closed_cluster(&composed);
+        check_secure_cluster(&composed);
     }
 }
 
-fn the_same_as_a_closed_cluster(composed: &Composed) {
+fn check_secure_cluster(composed: &Composed) {
     let run = |args: &[&str]| {
         composed.run(&[&["-f", "docker-compose.yml", "-f", "docker/secure.yml"], args].concat());
     };
@@ -135,8 +135,8 @@ fn the_same_as_a_closed_cluster(composed: &Composed) {
     let marks = composed.marks(&["seed_5001", "peer_6001"]);
     output("docker", &["kill", "peer3"]);
     composed.wait_for(&format!("DEAD_CONFIRMED|dead={NET}.23:6003"), &marks);
-    let asked = Command::new("docker").args(["exec", "seed1", "/coterie", "members"]).output().unwrap();
-    assert!(String::from_utf8_lossy(&asked.stdout).contains(", 5 members"), "{asked:?}");
+    let result = Command::new("docker").args(["exec", "seed1", "/coterie", "members"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&result.stdout).contains(", 5 members"), "{result:?}");
     // A client on another host gets the members only with a token. It gets just the list and the token, because
     // `coterie` would use a seed's key that lies beside the list.
     let given = tempfile::tempdir().unwrap();
@@ -148,17 +148,17 @@ fn the_same_as_a_closed_cluster(composed: &Composed) {
     let ask = |token: &[&str]| {
         let list =
             ["run", "--rm", "--network", "coterie", "-v", &keys, "-e", "COTERIE_CONFIG=/keys/seeds.csv"];
-        let asked =
+        let result =
             Command::new("docker").args(list).args(token).args(["coterie", "members"]).output().unwrap();
-        String::from_utf8_lossy(&[asked.stdout, asked.stderr].concat()).into_owned()
+        String::from_utf8_lossy(&[result.stdout, result.stderr].concat()).into_owned()
     };
     assert!(ask(&[]).contains("needs a token"), "{}", ask(&[]));
-    let told = ask(&["-e", "COTERIE_TOKEN_FILE=/keys/join.token"]);
-    assert!(told.contains(", 5 members"), "{told}");
+    let members = ask(&["-e", "COTERIE_TOKEN_FILE=/keys/join.token"]);
+    assert!(members.contains(", 5 members"), "{members}");
     run(&["down", "-v"]);
 }
 
-fn starts_nine_healthy_nodes(composed: &Composed, image: &str) {
+fn check_nine_healthy_nodes(composed: &Composed, image: &str) {
     composed.run(&["up", "-d", "--no-build"]);
     wait_until("nine healthy nodes", || healthy(&composed.project) == 9);
     let logs: Vec<String> = (1..=6)
@@ -190,7 +190,7 @@ fn starts_nine_healthy_nodes(composed: &Composed, image: &str) {
 }
 
 /// Runs the documented fault examples, with the same commands.
-fn what_the_readme_breaks(composed: &Composed) {
+fn check_documented_faults(composed: &Composed) {
     let seeds = ["seed_5001", "seed_5002", "seed_5003"];
     let others = ["seed_5001", "seed_5002", "seed_5003", "peer_6001", "peer_6002", "peer_6005"];
     let third = format!("{NET}.23:6003");

@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 use coterie_common::clock::wall;
-use coterie_lab::Material;
+use coterie_lab::HostKind;
 use coterie_local_cluster::LogEvent;
 
 use super::Hosts;
-use super::common::{Watched, wait_until};
+use super::common::{ClusterLogs, wait_until};
 
 /// The disk size, which fits the smallest ext4 journal.
 const DISK_MIB: u32 = 32;
 
 /// How long a disk hangs. It exceeds every disk timeout of a seed.
-const HANGS_FOR: Duration = Duration::from_secs(10);
+const HANG_TIME: Duration = Duration::from_secs(10);
 
 /// The time limit for confirming a death on every node, and for electing a leader.
-const WORKS_WITHIN: Duration = Duration::from_millis(1_500);
+const RECOVERY_TIME_MAX: Duration = Duration::from_millis(1_500);
 
 /// The time limit for a peer to rejoin. It may first ask the seed whose disk hangs, or have a session with a seed that
 /// cannot exit, and must then find another.
-const BACK_WITHIN: Duration = Duration::from_secs(3);
+const REJOIN_TIME_MAX: Duration = Duration::from_secs(3);
 
-fn on_real_disks(material: Material) -> Hosts {
-    let mut hosts = Hosts::made(material, 3, 4, &["--messages", "0"]);
+fn on_real_disks(kind: HostKind) -> Hosts {
+    let mut hosts = Hosts::create(kind, 3, 4, &["--messages", "0"]);
     for seed in hosts.seeds() {
         hosts.lab.give_real_disk(seed, DISK_MIB).expect("a loop device");
     }
@@ -32,40 +32,40 @@ fn on_real_disks(material: Material) -> Hosts {
 }
 
 /// Kills and restarts a peer, and checks that every node except seed `but` learns of both in time.
-fn a_death_and_a_return_are_known(hosts: &mut Hosts, but: usize) {
+fn check_death_and_rejoin(hosts: &mut Hosts, but: usize) {
     let mark = hosts.mark();
     let victim = hosts.peers()[0];
     let killed = hosts.kill(victim);
     hosts.wait_for_death(mark, hosts.address(victim), &hosts.all_but(&[victim, but]));
     let deaths = hosts.seen()[mark..].iter().filter(|(at, e)| *at != but && e.event == "DEAD_CONFIRMED");
     let latest = deaths.map(|(_, e)| e.after(killed)).max();
-    assert!(latest.is_some_and(|took| took < WORKS_WITHIN), "the death was confirmed after {latest:?}");
+    assert!(latest.is_some_and(|took| took < RECOVERY_TIME_MAX), "the death was confirmed after {latest:?}");
     let mark = hosts.mark();
     let started = wall();
     hosts.start(victim);
     hosts.wait_for("the node to return", mark, &[victim], |_, e| e.event == "JOINED");
     let took = hosts.events_of(mark, victim).iter().find(|e| e.event == "JOINED").map(|e| e.after(started));
-    assert!(took.is_some_and(|took| took < BACK_WITHIN), "the peer rejoined after {took:?}");
+    assert!(took.is_some_and(|took| took < REJOIN_TIME_MAX), "the peer rejoined after {took:?}");
 }
 
 /// Freezes and thaws a seed's disk, and checks that the cluster does not wait for it. Returns the time from the first
 /// hung write to each `LEADER` event.
-fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) -> Vec<Duration> {
+fn check_hung_disk_is_tolerated(hosts: &mut Hosts, seed: usize) -> Vec<Duration> {
     let mark = hosts.mark();
     let hung = wall();
     hosts.lab.freeze_disk(seed).unwrap();
-    a_death_and_a_return_are_known(hosts, seed);
+    check_death_and_rejoin(hosts, seed);
     let address = hosts.address(seed).to_string();
     wait_until("it is not ready", || {
         !hosts.run_on(seed, &["seed", "the seed to be not ready", &address]).status.success()
     });
-    hosts.live_through(HANGS_FOR.saturating_sub(wall().since(hung)));
-    let said = hosts.lab.stderr(seed);
+    hosts.observe_for(HANG_TIME.saturating_sub(wall().since(hung)));
+    let stderr = hosts.lab.stderr(seed);
     let lines: Vec<&str> =
-        said.lines().filter(|line| line.contains("a write has been stalled for ")).collect();
+        stderr.lines().filter(|line| line.contains("a write has been stalled for ")).collect();
     assert!(
         lines.len() == 1 && lines[0].contains("disk: a write has been stalled for 1."),
-        "expected one warning, after 1 to 2 s: {said}"
+        "expected one warning, after 1 to 2 s: {stderr}"
     );
     let thawed = wall();
     hosts.lab.thaw_disk(seed).unwrap();
@@ -82,27 +82,27 @@ fn nobody_misses_the_disk_of(hosts: &mut Hosts, seed: usize) -> Vec<Duration> {
     times("LEADER").map(|at| at.saturating_sub(written)).collect()
 }
 
-pub(crate) fn a_follower_whose_disk_hangs_is_missed_by_nobody(material: Material) {
-    let mut hosts = on_real_disks(material);
+pub(crate) fn hung_follower_disk_is_tolerated(kind: HostKind) {
+    let mut hosts = on_real_disks(kind);
     let leader = hosts.leader();
     let follower = hosts.seeds().into_iter().find(|seed| *seed != leader).expect("three seeds");
-    assert_eq!(nobody_misses_the_disk_of(&mut hosts, follower), [], "no election takes place");
+    assert_eq!(check_hung_disk_is_tolerated(&mut hosts, follower), [], "no election takes place");
 }
 
 /// The leader commits on the other seeds' disks until it has transferred leadership. It must learn of the new leader
 /// although it cannot persist that.
-pub(crate) fn a_leader_whose_disk_hangs_is_missed_by_nobody(material: Material) {
-    let mut hosts = on_real_disks(material);
+pub(crate) fn hung_leader_disk_transfers_leadership(kind: HostKind) {
+    let mut hosts = on_real_disks(kind);
     let leader = hosts.leader();
-    let elected = nobody_misses_the_disk_of(&mut hosts, leader);
-    assert!(elected.len() == 3 && elected.iter().all(|after| *after < WORKS_WITHIN), "{elected:?}");
+    let elected = check_hung_disk_is_tolerated(&mut hosts, leader);
+    assert!(elected.len() == 3 && elected.iter().all(|after| *after < RECOVERY_TIME_MAX), "{elected:?}");
     assert_ne!(hosts.leader(), leader);
 }
 
 /// The process cannot exit and its connections stay open, so it is replaced because it is silent. The entries that it
 /// committed but did not write are on the other seeds' disks.
-pub(crate) fn a_leader_that_is_killed_while_its_disk_hangs_comes_back(material: Material) {
-    let mut hosts = on_real_disks(material);
+pub(crate) fn leader_killed_on_hung_disk_recovers(kind: HostKind) {
+    let mut hosts = on_real_disks(kind);
     let leader = hosts.leader();
     let rest: Vec<usize> = hosts.seeds().into_iter().filter(|seed| *seed != leader).collect();
     let mark = hosts.mark();
@@ -116,14 +116,17 @@ pub(crate) fn a_leader_that_is_killed_while_its_disk_hangs_comes_back(material: 
     let is_new = |e: &LogEvent| e.event == "LEADER" && e.get("leader") != "none";
     hosts.wait_for("another leader", mark, &rest, |_, e| is_new(e));
     let elected = hosts.seen()[mark..].iter().find(|(_, e)| is_new(e)).map(|(_, e)| e.after(killed));
-    assert!(elected.is_some_and(|took| took < WORKS_WITHIN), "a new leader was elected after {elected:?}");
+    assert!(
+        elected.is_some_and(|took| took < RECOVERY_TIME_MAX),
+        "a new leader was elected after {elected:?}"
+    );
     hosts.wait_for("the node to return", mark, &[victim], |_, e| e.event == "JOINED");
-    a_death_and_a_return_are_known(&mut hosts, leader);
+    check_death_and_rejoin(&mut hosts, leader);
     hosts.lab.thaw_disk(leader).unwrap();
     hosts.kill(leader);
     let mark = hosts.mark();
     hosts.start(leader);
     hosts.wait_for("the node to return", mark, &[leader], |_, e| is_new(e));
-    a_death_and_a_return_are_known(&mut hosts, leader);
-    assert!(hosts.lab.runs(leader), "{}", hosts.lab.stderr(leader));
+    check_death_and_rejoin(&mut hosts, leader);
+    assert!(hosts.lab.is_running(leader), "{}", hosts.lab.stderr(leader));
 }

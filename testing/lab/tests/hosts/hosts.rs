@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use coterie_common::clock::{Clock, wall};
 use coterie_common::{Address, Instant, Role, Timestamp};
-use coterie_lab::{HostLayout, Lab, Material, enter};
+use coterie_lab::{HostKind, HostLayout, Lab, enter};
 use coterie_local_cluster::LogEvent;
 
-use super::common::{Watched, program};
+use super::common::{ClusterLogs, program};
 
 /// A cluster of hosts, and all events read from its logs so far.
 pub(crate) struct Hosts {
@@ -16,7 +16,7 @@ pub(crate) struct Hosts {
     seen: Vec<(usize, LogEvent)>,
 }
 
-impl Watched for Hosts {
+impl ClusterLogs for Hosts {
     fn read_logs(&mut self) -> Vec<(usize, LogEvent)> {
         self.lab.events()
     }
@@ -30,44 +30,45 @@ impl Watched for Hosts {
     }
 
     fn stderr(&self) -> String {
-        let said = |index: usize| format!("{}: {}\n", self.lab.hosts[index].name, self.lab.stderr(index));
-        (0..self.lab.hosts.len()).map(said).collect()
+        let stderr_of =
+            |index: usize| format!("{}: {}\n", self.lab.hosts[index].name, self.lab.stderr(index));
+        (0..self.lab.hosts.len()).map(stderr_of).collect()
     }
 }
 
 impl Hosts {
     /// Starts a cluster, and waits until all peers are members and linked.
-    pub(crate) fn form(material: Material, seeds: usize, peers: usize) -> Self {
-        Self::form_with(material, seeds, peers, &["--messages", "0"])
+    pub(crate) fn start_cluster(kind: HostKind, seeds: usize, peers: usize) -> Self {
+        Self::start_cluster_with(kind, seeds, peers, &["--messages", "0"])
     }
 
     /// Starts a cluster in which each peer broadcasts twice a second.
-    pub(crate) fn form_talking(material: Material, seeds: usize, peers: usize) -> Self {
-        Self::form_with(material, seeds, peers, &["--messages", "10000", "--message-interval", "500ms"])
+    pub(crate) fn start_gossiping_cluster(kind: HostKind, seeds: usize, peers: usize) -> Self {
+        Self::start_cluster_with(kind, seeds, peers, &["--messages", "10000", "--message-interval", "500ms"])
     }
 
-    pub(crate) fn form_with(material: Material, seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
-        let mut hosts = Self::made(material, seeds, peers, peer_args);
+    pub(crate) fn start_cluster_with(kind: HostKind, seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
+        let mut hosts = Self::create(kind, seeds, peers, peer_args);
         hosts.start_all();
         hosts
     }
 
     /// Starts a cluster whose nodes all run with `--network NETWORK`.
-    pub(crate) fn form_on(network: &str, material: Material, seeds: usize, peers: usize) -> Self {
+    pub(crate) fn start_cluster_on(network: &str, kind: HostKind, seeds: usize, peers: usize) -> Self {
         let seed_args = ["--network", network].map(str::to_owned);
         let peer_args = [&seed_args[..], &["--messages", "0"].map(str::to_owned)].concat();
         let plan = HostLayout { seeds, peers, seed_args: seed_args.into(), peer_args };
         let mut hosts =
-            Hosts { lab: Lab::new(material, &plan).expect("the hosts are created"), seen: Vec::new() };
+            Hosts { lab: Lab::new(kind, &plan).expect("the hosts are created"), seen: Vec::new() };
         hosts.start_all();
         hosts
     }
 
     /// Creates the hosts without starting their nodes.
-    pub(crate) fn made(material: Material, seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
+    pub(crate) fn create(kind: HostKind, seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
         let peer_args = peer_args.iter().map(|arg| (*arg).to_owned()).collect();
         let plan = HostLayout { seeds, peers, seed_args: Vec::new(), peer_args };
-        Hosts { lab: Lab::new(material, &plan).expect("the hosts are created"), seen: Vec::new() }
+        Hosts { lab: Lab::new(kind, &plan).expect("the hosts are created"), seen: Vec::new() }
     }
 
     /// Starts all nodes, and waits until all peers are members and linked.
@@ -80,14 +81,14 @@ impl Hosts {
     }
 
     pub(crate) fn seeds(&self) -> Vec<usize> {
-        self.lab.of(Role::Seed)
+        self.lab.with_role(Role::Seed)
     }
 
     pub(crate) fn peers(&self) -> Vec<usize> {
-        self.lab.of(Role::Peer)
+        self.lab.with_role(Role::Peer)
     }
 
-    /// Returns the indices of all hosts except `left_out`.
+    /// Returns the indices of all hosts except `rejected`.
     pub(crate) fn all_but(&self, left_out: &[usize]) -> Vec<usize> {
         (0..self.lab.hosts.len()).filter(|index| !left_out.contains(index)).collect()
     }
@@ -119,19 +120,19 @@ impl Hosts {
 
     /// Returns the current leader according to the logs.
     pub(crate) fn leader(&mut self) -> usize {
-        self.look();
+        self.poll_logs();
         let latest = self.seen.iter().rev().find(|(_, e)| e.event == "LEADER").expect("a leader was logged");
         let name = latest.1.get("leader").split(':').next().unwrap_or_default().to_owned();
-        let is_it = |index: &usize| {
+        let is_leader = |index: &usize| {
             let host = &self.lab.hosts[*index];
             host.name == name || host.address.ip().to_string() == name
         };
-        self.seeds().into_iter().find(is_it).expect("the leader is a seed of this lab")
+        self.seeds().into_iter().find(is_leader).expect("the leader is a seed of this lab")
     }
 
     /// Returns a peer's neighbours according to its own log.
     pub(crate) fn neighbours(&mut self, index: usize) -> Vec<usize> {
-        self.look();
+        self.poll_logs();
         let mut links: Vec<String> = Vec::new();
         for (_, event) in self.seen.iter().filter(|(i, _)| *i == index) {
             let peer = event.get("peer").to_owned();
@@ -151,24 +152,24 @@ impl Hosts {
 
     /// Counts the distinct death ballots since `mark`. Every seed logs each of them.
     pub(crate) fn death_ballots(&mut self, mark: usize) -> usize {
-        self.look();
+        self.poll_logs();
         let proposals = self.seen[mark..].iter().filter(|(_, e)| e.event == "DEAD_PROPOSAL");
         let ballots: std::collections::BTreeSet<&str> = proposals.map(|(_, e)| e.get("ballot")).collect();
         ballots.len()
     }
 
     /// Keeps reading the logs for `time`, so that a test can then assert that an event did not occur.
-    pub(crate) fn live_through(&mut self, time: Duration) {
+    pub(crate) fn observe_for(&mut self, time: Duration) {
         let clock = Clock::start();
         while clock.now() < Instant::START + time {
-            self.look();
-            std::thread::park_timeout(super::common::LOOK_EVERY);
+            self.poll_logs();
+            std::thread::park_timeout(super::common::POLL_INTERVAL);
         }
     }
 
     /// Asserts that no death was confirmed since `mark`.
-    pub(crate) fn assert_nobody_died(&mut self, mark: usize) {
-        self.look();
+    pub(crate) fn assert_no_deaths(&mut self, mark: usize) {
+        self.poll_logs();
         let deaths: Vec<&str> = self.seen[mark..]
             .iter()
             .filter(|(_, e)| e.event == "DEAD_CONFIRMED")
@@ -178,12 +179,13 @@ impl Hosts {
     }
 
     /// Waits until a removed peer has rejoined. Returns the time from `moment` to the rejoin.
-    pub(crate) fn wait_for_return(&mut self, mark: usize, index: usize, moment: Timestamp) -> Duration {
+    pub(crate) fn wait_for_rejoin(&mut self, mark: usize, index: usize, moment: Timestamp) -> Duration {
         self.wait_for("its return", mark, &[index], |_, e| e.event == "the peer to rejoin");
-        let of_it = self.events_of(mark, index);
-        let joined = of_it.iter().rev().find(|e| e.event == "JOINED").expect("the wait saw a JOINED event");
+        let peer_events = self.events_of(mark, index);
+        let joined =
+            peer_events.iter().rev().find(|e| e.event == "JOINED").expect("the wait saw a JOINED event");
         let declared =
-            of_it.iter().find(|e| e.event == "DECLARED_DEAD").expect("the peer logged its removal");
+            peer_events.iter().find(|e| e.event == "DECLARED_DEAD").expect("the peer logged its removal");
         assert!(
             joined.number("incarnation") > declared.number("incarnation"),
             "the peer rejoins with a higher incarnation"

@@ -1,20 +1,20 @@
 //! Tests a path that silently drops large packets, such as a tunnel behind a firewall that drops ICMP.
 
-use coterie_lab::Material;
+use coterie_lab::HostKind;
 
 use super::Hosts;
-use super::common::{Watched, wait_until};
+use super::common::{ClusterLogs, wait_until};
 
-pub(crate) fn a_path_on_which_large_packets_are_lost_is_good_enough(material: Material) {
+pub(crate) fn cluster_works_with_mtu_black_hole(kind: HostKind) {
     // The minimum MTU of IPv6.
-    const MOST: u16 = 1_280;
+    const PACKET_BYTES_MAX: u16 = 1_280;
     let tag = format!("note={}", "x".repeat(900));
-    let mut hosts = Hosts::form_with(material, 3, 5, &["--messages", "0", "--tag", &tag]);
+    let mut hosts = Hosts::start_cluster_with(kind, 3, 5, &["--messages", "0", "--tag", &tag]);
     let peer = hosts.peers()[0];
     let leader = hosts.leader();
     let seed = hosts.seeds().into_iter().find(|seed| *seed != leader).expect("there are three");
-    hosts.lab.lose_large(peer, MOST).unwrap();
-    hosts.lab.lose_large(seed, MOST).unwrap();
+    hosts.lab.drop_large_packets(peer, PACKET_BYTES_MAX).unwrap();
+    hosts.lab.drop_large_packets(seed, PACKET_BYTES_MAX).unwrap();
     // The member list for a joiner takes several packets, and so do the entries that a seed missed.
     hosts.lab.stop(peer).unwrap();
     hosts.kill(seed);
@@ -36,10 +36,10 @@ pub(crate) fn a_path_on_which_large_packets_are_lost_is_good_enough(material: Ma
     let mark = hosts.mark();
     hosts.start(victim);
     hosts.wait_for("the peer to rejoin", mark, &hosts.seeds(), |_, e| e.event == "REGISTERED");
-    hosts.assert_nobody_died(mark);
+    hosts.assert_no_deaths(mark);
     // With an even smaller limit the peer cannot join, and warns what it is waiting for.
     hosts.lab.stop(peer).unwrap();
-    hosts.lab.lose_large(peer, 700).unwrap();
+    hosts.lab.drop_large_packets(peer, 700).unwrap();
     hosts.start(peer);
     wait_until("the peer's warning", || {
         hosts.lab.stderr(peer).contains(" has not answered the registration yet")

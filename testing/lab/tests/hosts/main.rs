@@ -20,127 +20,127 @@ mod soak;
 
 use std::io::Write;
 
-use coterie_lab::{Lab, Material, engine_answers, may_make_disks, may_make_namespaces};
+use coterie_lab::{HostKind, Lab, engine_answers, may_make_disks, may_make_namespaces};
 use hosts::Hosts;
 
 /// Reports a skipped test. It writes to stderr directly, because the harness captures the output of passing tests.
-fn say_missing(what: &str) {
-    let _ = writeln!(std::io::stderr(), "not run: {what}");
+fn report_skipped(reason: &str) {
+    let _ = writeln!(std::io::stderr(), "not run: {reason}");
 }
 
-fn containers() -> Option<Material> {
+fn containers() -> Option<HostKind> {
     match std::env::var("COTERIE_IMAGE") {
         Ok(image) => {
             assert!(engine_answers(), "COTERIE_IMAGE is {image}, but no Docker engine answers");
             assert!(Lab::may_break_networks(), "network faults require root, nsenter and iptables");
-            Some(Material::Containers { image })
+            Some(HostKind::Containers { image })
         }
         Err(_) => {
-            say_missing("containers: COTERIE_IMAGE does not name an image");
+            report_skipped("containers: COTERIE_IMAGE does not name an image");
             None
         }
     }
 }
 
-fn namespaces() -> Option<Material> {
+fn namespaces() -> Option<HostKind> {
     if may_make_namespaces() {
-        return Some(Material::Namespaces { program: common::program() });
+        return Some(HostKind::Namespaces { program: common::program() });
     }
-    say_missing("network namespaces: they require root");
+    report_skipped("network namespaces: they require root");
     None
 }
 
-fn namespaces_with_disks() -> Option<Material> {
+fn namespaces_with_disks() -> Option<HostKind> {
     if may_make_disks() {
         return namespaces();
     }
-    say_missing("disks that hang: there is no loop device, or no mkfs.ext4");
+    report_skipped("disks that hang: there is no loop device, or no mkfs.ext4");
     None
 }
 
 #[test]
-fn the_compose_file_starts_nine_healthy_nodes_and_more_on_request() {
+fn compose_file_starts_and_scales() {
     // This test needs neither root nor network faults.
     if let Ok(image) = std::env::var("COTERIE_IMAGE") {
-        compose::the_compose_file_starts_nine_healthy_nodes_and_more_on_request(&image);
+        compose::compose_file_starts_and_scales(&image);
     }
 }
 
 #[test]
-fn a_path_on_which_large_packets_are_lost_is_good_enough() {
+fn cluster_works_with_mtu_black_hole() {
     // A restarted container would get a new network namespace without the rules.
     if let Some(material) = namespaces() {
-        large_packets::a_path_on_which_large_packets_are_lost_is_good_enough(material);
+        large_packets::cluster_works_with_mtu_black_hole(material);
     }
 }
 
 #[test]
-fn a_name_server_that_is_silent_holds_up_no_end() {
+fn silent_name_server_does_not_delay_exit() {
     if namespaces().is_some() {
-        names::a_name_server_that_is_silent_holds_up_no_end();
+        names::silent_name_server_does_not_delay_exit();
     }
 }
 
 #[test]
-fn of_a_name_with_several_addresses_all_are_tried() {
+fn all_addresses_of_name_are_tried() {
     if namespaces().is_some() {
-        names::of_a_name_with_several_addresses_all_are_tried();
+        names::all_addresses_of_name_are_tried();
     }
 }
 
 #[test]
-fn a_seed_that_returns_under_another_address_is_found_again() {
+fn seed_with_new_ip_reconnects() {
     if let Some(material) = containers() {
-        scenarios::a_seed_that_returns_under_another_address_is_found_again(material);
+        scenarios::seed_with_new_ip_reconnects(material);
     }
 }
 
 #[test]
-fn a_follower_whose_disk_hangs_is_missed_by_nobody() {
+fn hung_follower_disk_is_tolerated() {
     if let Some(material) = namespaces_with_disks() {
-        disks::a_follower_whose_disk_hangs_is_missed_by_nobody(material);
+        disks::hung_follower_disk_is_tolerated(material);
     }
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_is_missed_by_nobody() {
+fn hung_leader_disk_transfers_leadership() {
     if let Some(material) = namespaces_with_disks() {
-        disks::a_leader_whose_disk_hangs_is_missed_by_nobody(material);
+        disks::hung_leader_disk_transfers_leadership(material);
     }
 }
 
 #[test]
-fn a_leader_that_is_killed_while_its_disk_hangs_comes_back() {
+fn leader_killed_on_hung_disk_recovers() {
     if let Some(material) = namespaces_with_disks() {
-        disks::a_leader_that_is_killed_while_its_disk_hangs_comes_back(material);
+        disks::leader_killed_on_hung_disk_recovers(material);
     }
 }
 
 #[test]
-fn seeds_are_changed_by_a_program_on_a_seeds_own_host() {
+fn seed_changes_require_seed_host() {
     if let Some(material) = namespaces() {
-        changes::seeds_are_changed_by_a_program_on_a_seeds_own_host(material);
+        changes::seed_changes_require_seed_host(material);
     }
 }
 
 #[test]
-fn on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody() {
+fn lan_preset_detects_fast_and_tolerates_loss() {
     if let Some(material) = namespaces() {
-        scenarios::on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody(material);
+        scenarios::lan_preset_detects_fast_and_tolerates_loss(material);
     }
 }
 
 #[test]
-fn all_others_go_on_whatever_happens_to_a_leader_or_a_peer() {
+fn cluster_recovers_from_leader_and_peer_faults() {
     if namespaces().is_some() {
-        matrix::all_others_go_on_whatever_happens_to_a_leader_or_a_peer();
+        matrix::cluster_recovers_from_leader_and_peer_faults();
     }
 }
 
 #[test]
-fn nobody_dies_of_the_way_between_two_continents() {
+fn wan_delay_and_loss_remove_no_member() {
     if namespaces().is_some() {
-        soak::nobody_dies_of_the_way_between_two_continents();
+        soak::wan_delay_and_loss_remove_no_member();
     }
 }
 
@@ -167,20 +167,20 @@ macro_rules! tell {
 }
 
 tell! {
-    a_killed_node_is_confirmed_dead_and_returns_when_it_is_started_again
-    a_node_that_is_stopped_leaves_in_order
-    a_paused_peer_is_removed_and_is_back_within_three_seconds
-    a_disconnected_peer_is_removed_and_is_back_within_three_seconds
-    seeds_may_be_killed_one_by_one_and_nothing_is_lost
-    all_seeds_may_be_restarted_at_once
-    a_seed_without_its_disk_ends_with_advice
-    of_two_neighbours_that_hear_each_other_one_way_neither_dies
-    two_peers_that_are_cut_from_each_other_both_live
-    a_peer_that_only_seeds_can_reach_is_no_dead_peer
-    a_peer_that_no_seed_can_reach_is_removed_and_comes_back
-    a_leader_that_is_cut_from_everybody_is_succeeded
-    a_split_of_the_seeds_commits_on_one_side_and_heals_within_five_seconds
-    nobody_dies_of_lost_packets_and_the_dead_are_still_found
-    a_lab_leaves_nothing_behind
-    a_lab_whose_owner_is_killed_leaves_nothing_behind
+    killed_peer_is_removed_and_rejoins
+    stopped_node_leaves_gracefully
+    paused_peer_is_removed_and_rejoins
+    disconnected_peer_is_removed_and_rejoins
+    killing_seeds_in_turn_loses_nothing
+    restarting_all_seeds_keeps_members
+    seed_with_erased_disk_exits_with_advice
+    one_way_cut_removes_neither_peer
+    two_way_cut_removes_neither_peer
+    peer_reachable_only_by_seeds_stays
+    peer_cut_from_seeds_is_removed
+    isolated_leader_is_replaced
+    partition_commits_on_majority_and_heals
+    packet_loss_removes_only_dead_peers
+    dropped_lab_cleans_up
+    killed_lab_process_cleans_up
 }

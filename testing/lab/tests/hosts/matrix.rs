@@ -5,16 +5,16 @@ use serde_json::Value;
 use super::common::run;
 
 /// The time limit for recovery. It exceeds every measured value, and is still acceptable to a user.
-const WORKS_WITHIN_MS: f64 = 3_000.0;
+const RECOVERY_MS_MAX: f64 = 3_000.0;
 
-pub(crate) fn all_others_go_on_whatever_happens_to_a_leader_or_a_peer() {
+pub(crate) fn cluster_recovers_from_leader_and_peer_faults() {
     let faults = "kill,pause,mute,deadlock,starve,descriptors";
-    let ran = run(&["matrix", "--faults", faults, "--victims", "peer,leader", "--rounds", "1", "--json"]);
-    let told: Value = serde_json::from_slice(&ran.stdout).unwrap();
-    let lines = told["results"].as_array().unwrap();
-    assert_eq!(lines.len(), 12, "{told}{}", String::from_utf8_lossy(&ran.stderr));
+    let output = run(&["matrix", "--faults", faults, "--victims", "peer,leader", "--rounds", "1", "--json"]);
+    let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let lines = json["results"].as_array().unwrap();
+    assert_eq!(lines.len(), 12, "{json}{}", String::from_utf8_lossy(&output.stderr));
     for line in lines {
-        let most = line["works_again_max_ms"].as_f64();
-        assert!(most.is_some_and(|most| most < WORKS_WITHIN_MS), "{line}");
+        let max = line["works_again_max_ms"].as_f64();
+        assert!(max.is_some_and(|max| max < RECOVERY_MS_MAX), "{line}");
     }
 }

@@ -10,11 +10,11 @@ use coterie_common::Instant;
 use coterie_common::clock::Clock;
 use coterie_local_cluster::process::DIES_WITH;
 
-use super::common::{TestCluster, own_ip, program};
+use super::common::{TestCluster, program, unique_ip};
 
 /// Resolver options under which an unanswered lookup takes 20 s. The program must not wait for it.
-const LOOK_UP: &str = "options timeout:10 attempts:2";
-const SOON: Duration = Duration::from_secs(4);
+const RESOLVER_OPTIONS: &str = "options timeout:10 attempts:2";
+const EXIT_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Returns a command that runs the program with `file` mounted over `path`.
 fn with_file(file: &Path, path: &str, args: &[&str]) -> Command {
@@ -25,19 +25,19 @@ fn with_file(file: &Path, path: &str, args: &[&str]) -> Command {
     command
 }
 
-pub(crate) fn a_name_server_that_is_silent_holds_up_no_end() {
-    let server = UdpSocket::bind((own_ip(), 53)).unwrap();
+pub(crate) fn silent_name_server_does_not_delay_exit() {
+    let server = UdpSocket::bind((unique_ip(), 53)).unwrap();
     let files = tempfile::tempdir().unwrap();
     let resolver = files.path().join("resolv.conf");
     let ip = server.local_addr().unwrap().ip();
-    std::fs::write(&resolver, format!("nameserver {ip}\n{LOOK_UP}\n")).unwrap();
+    std::fs::write(&resolver, format!("nameserver {ip}\n{RESOLVER_OPTIONS}\n")).unwrap();
     let clock = Clock::start();
     let checked =
         with_file(&resolver, "/etc/resolv.conf", &["seed", "--check", "seed.example:5001"]).output();
     let checked = checked.unwrap();
     assert_eq!(checked.status.code(), Some(1), "{checked:?}");
-    assert!(clock.now() < Instant::START + SOON, "{checked:?} after {:?}", clock.now());
-    server.set_read_timeout(Some(SOON)).unwrap();
+    assert!(clock.now() < Instant::START + EXIT_TIME_MAX, "{checked:?} after {:?}", clock.now());
+    server.set_read_timeout(Some(EXIT_TIME_MAX)).unwrap();
     server.recv(&mut [0; 512]).expect("the name server was asked");
 
     // A peer with such a name in its seed list exits promptly after it logs its shutdown.
@@ -45,8 +45,9 @@ pub(crate) fn a_name_server_that_is_silent_holds_up_no_end() {
     let seed = cluster.address(0);
     let list = files.path().join("config.csv");
     std::fs::write(&list, format!("{},{}\ngone.example,5002\n", seed.ip(), seed.port())).unwrap();
-    let place = format!("{}:{}", own_ip(), seed.port());
-    let args = ["peer", &place, "--log-file", "none", "--messages", "0", "--config", list.to_str().unwrap()];
+    let peer_address = format!("{}:{}", unique_ip(), seed.port());
+    let args =
+        ["peer", &peer_address, "--log-file", "none", "--messages", "0", "--config", list.to_str().unwrap()];
     let mut peer = with_file(&resolver, "/etc/resolv.conf", &args).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(peer.stdout.take().unwrap()).lines().map(Result::unwrap);
     assert!(lines.any(|line| line.contains(" JOINED ")));
@@ -55,19 +56,19 @@ pub(crate) fn a_name_server_that_is_silent_holds_up_no_end() {
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     assert!(lines.any(|line| line.contains(" SHUTTING_DOWN")));
     assert_eq!(peer.wait().unwrap().code(), Some(0));
-    assert!(clock.now() < Instant::START + SOON, "the peer exited {:?} after SIGTERM", clock.now());
+    assert!(clock.now() < Instant::START + EXIT_TIME_MAX, "the peer exited {:?} after SIGTERM", clock.now());
     assert!(cluster.cluster.is_alive(0));
 }
 
-pub(crate) fn of_a_name_with_several_addresses_all_are_tried() {
+pub(crate) fn all_addresses_of_name_are_tried() {
     // The lower address is tried first, and no process listens there.
-    let nobody = own_ip();
+    let unused_ip = unique_ip();
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let seed = cluster.address(0);
-    assert!(nobody < seed.ip());
+    assert!(unused_ip < seed.ip());
     let files = tempfile::tempdir().unwrap();
     let hosts = files.path().join("hosts");
-    std::fs::write(&hosts, format!("{nobody} seeds.example\n{} seeds.example\n", seed.ip())).unwrap();
+    std::fs::write(&hosts, format!("{unused_ip} seeds.example\n{} seeds.example\n", seed.ip())).unwrap();
     let name = format!("seeds.example:{}", seed.port());
     let shown = with_file(&hosts, "/etc/hosts", &["members", "--seed", &name]).output().unwrap();
     assert!(shown.status.success(), "{shown:?}");

@@ -4,16 +4,16 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::clock::wall;
-use coterie_lab::Material;
+use coterie_lab::HostKind;
 
 use super::Hosts;
-use super::common::{Watched, command, wait_until};
+use super::common::{ClusterLogs, command, wait_until};
 
 /// The time limit for confirming a death on every node, under any network fault.
 const DEATH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for a removed peer to rejoin once it can reach the seeds.
-const RETURN_TIME_MAX: Duration = Duration::from_secs(3);
+const REJOIN_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The time limit for all views to converge after a partition heals.
 const HEAL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -24,8 +24,8 @@ const WORST_CUT_TIME: Duration = Duration::from_millis(6_500);
 /// How long a test observes a partition. The cool-down (1, 2, 4 s and so on) allows each reporter four reports in it.
 const CUT_TIME: Duration = Duration::from_secs(12);
 
-pub(crate) fn a_killed_node_is_confirmed_dead_and_returns_when_it_is_started_again(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn killed_peer_is_removed_and_rejoins(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let victim = hosts.peers()[1];
     let mark = hosts.mark();
     let dead = hosts.address(victim);
@@ -52,8 +52,8 @@ fn assert_silence(hosts: &Hosts, mark: usize, with_icmp: &str) {
     assert_eq!(found.contains(&with_icmp), icmp_is_permitted, "{found:?}");
 }
 
-pub(crate) fn a_node_that_is_stopped_leaves_in_order(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn stopped_node_leaves_gracefully(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let leaver = hosts.peers()[2];
     let mark = hosts.mark();
     let address = hosts.address(leaver).to_string();
@@ -63,7 +63,7 @@ pub(crate) fn a_node_that_is_stopped_leaves_in_order(material: Material) {
     });
     hosts.wait_for("its last line", mark, &[leaver], |_, e| e.event == "the peer's shutdown");
     assert_eq!(hosts.count(mark, "SUSPICION"), 0, "no node suspects the leaver");
-    hosts.assert_nobody_died(mark);
+    hosts.assert_no_deaths(mark);
     // A leader that is stopped transfers leadership, and the cluster keeps working.
     let leader = hosts.leader();
     let mark = hosts.mark();
@@ -76,8 +76,8 @@ pub(crate) fn a_node_that_is_stopped_leaves_in_order(material: Material) {
     });
 }
 
-pub(crate) fn a_paused_peer_is_removed_and_is_back_within_three_seconds(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 5);
+pub(crate) fn paused_peer_is_removed_and_rejoins(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 5);
     let victim = hosts.peers()[0];
     let mark = hosts.mark();
     let dead = hosts.address(victim);
@@ -88,16 +88,16 @@ pub(crate) fn a_paused_peer_is_removed_and_is_back_within_three_seconds(material
     let mark = hosts.mark();
     let resumed = wall();
     hosts.lab.resume(victim).unwrap();
-    let took = hosts.wait_for_return(mark, victim, resumed);
-    assert!(took < RETURN_TIME_MAX, "rejoined after {took:?}");
+    let took = hosts.wait_for_rejoin(mark, victim, resumed);
+    assert!(took < REJOIN_TIME_MAX, "rejoined after {took:?}");
     for index in 0..hosts.lab.hosts.len() {
-        let said = hosts.lab.stderr(index).matches("ICMP is unavailable (").count();
-        assert!(said <= 1, "the ICMP warning must appear at most once, not {said} times");
+        let warnings = hosts.lab.stderr(index).matches("ICMP is unavailable (").count();
+        assert!(warnings <= 1, "the ICMP warning must appear at most once, not {warnings} times");
     }
 }
 
-pub(crate) fn a_disconnected_peer_is_removed_and_is_back_within_three_seconds(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 5);
+pub(crate) fn disconnected_peer_is_removed_and_rejoins(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 5);
     let victim = hosts.peers()[0];
     let mark = hosts.mark();
     let dead = hosts.address(victim);
@@ -107,12 +107,12 @@ pub(crate) fn a_disconnected_peer_is_removed_and_is_back_within_three_seconds(ma
     let mark = hosts.mark();
     let connected = wall();
     hosts.lab.connect(victim).unwrap();
-    let took = hosts.wait_for_return(mark, victim, connected);
-    assert!(took < RETURN_TIME_MAX, "rejoined after {took:?}");
+    let took = hosts.wait_for_rejoin(mark, victim, connected);
+    assert!(took < REJOIN_TIME_MAX, "rejoined after {took:?}");
 }
 
-pub(crate) fn seeds_may_be_killed_one_by_one_and_nothing_is_lost(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn killing_seeds_in_turn_loses_nothing(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let seeds = hosts.seeds();
     let peers = hosts.peers();
     let leader = hosts.leader();
@@ -141,8 +141,8 @@ pub(crate) fn seeds_may_be_killed_one_by_one_and_nothing_is_lost(material: Mater
     hosts.wait_for("the join that waited", mark, &[peers[0]], |_, e| e.event == "JOINED");
 }
 
-pub(crate) fn all_seeds_may_be_restarted_at_once(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn restarting_all_seeds_keeps_members(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let mark = hosts.mark();
     for seed in hosts.seeds() {
         hosts.kill(seed);
@@ -151,7 +151,7 @@ pub(crate) fn all_seeds_may_be_restarted_at_once(material: Material) {
         hosts.start(seed);
     }
     hosts.wait_for("a leader", mark, &hosts.seeds(), |_, e| e.event == "LEADER");
-    hosts.assert_nobody_died(mark);
+    hosts.assert_no_deaths(mark);
     // The registry has survived, and the seeds commit again.
     let mark = hosts.mark();
     let victim = hosts.peers()[3];
@@ -164,8 +164,8 @@ pub(crate) fn all_seeds_may_be_restarted_at_once(material: Material) {
     }
 }
 
-pub(crate) fn a_seed_without_its_disk_ends_with_advice(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 3);
+pub(crate) fn seed_with_erased_disk_exits_with_advice(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 3);
     let seed = hosts.seeds()[1];
     hosts.kill(seed);
     hosts.lab.lose_disk(seed).unwrap();
@@ -185,45 +185,45 @@ pub(crate) fn a_seed_without_its_disk_ends_with_advice(material: Material) {
 }
 
 /// Returns two linked peers.
-fn a_link(hosts: &mut Hosts) -> (usize, usize) {
+fn linked_pair(hosts: &mut Hosts) -> (usize, usize) {
     let peer = hosts.peers()[0];
     (peer, hosts.neighbours(peer)[0])
 }
 
-pub(crate) fn of_two_neighbours_that_hear_each_other_one_way_neither_dies(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn one_way_cut_removes_neither_peer(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let mark = hosts.mark();
-    let (heard, deaf) = a_link(&mut hosts);
-    hosts.lab.cut(heard, deaf).unwrap();
+    let (sender, deaf) = linked_pair(&mut hosts);
+    hosts.lab.cut(sender, deaf).unwrap();
     hosts.wait_for("a suspicion", mark, &[deaf], |_, e| e.event == "SUSPICION");
-    hosts.live_through(CUT_TIME);
-    hosts.assert_nobody_died(mark);
+    hosts.observe_for(CUT_TIME);
+    hosts.assert_no_deaths(mark);
     assert_few_ballots(&mut hosts, mark, 2);
     // After the partition heals, the cluster works as before.
     hosts.lab.heal_all().unwrap();
     assert_still_works(&mut hosts);
 }
 
-pub(crate) fn two_peers_that_are_cut_from_each_other_both_live(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn two_way_cut_removes_neither_peer(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let mark = hosts.mark();
-    let (a, b) = a_link(&mut hosts);
-    hosts.lab.part(a, b).unwrap();
+    let (a, b) = linked_pair(&mut hosts);
+    hosts.lab.partition(a, b).unwrap();
     hosts.wait("a suspicion", mark, |events| {
         events.iter().any(|(i, e)| (*i == a || *i == b) && e.event == "SUSPICION")
     });
-    hosts.live_through(CUT_TIME);
-    hosts.assert_nobody_died(mark);
+    hosts.observe_for(CUT_TIME);
+    hosts.assert_no_deaths(mark);
     assert_few_ballots(&mut hosts, mark, 2);
     hosts.lab.heal_all().unwrap();
     assert_still_works(&mut hosts);
 }
 
 /// Asserts that the cool-down (1, 2, 4 s and so on) has limited each reporter to five ballots.
-fn assert_few_ballots(hosts: &mut Hosts, mark: usize, accusers: usize) {
+fn assert_few_ballots(hosts: &mut Hosts, mark: usize, reporters: usize) {
     let ballots = hosts.death_ballots(mark);
-    let most = accusers * 5;
-    assert!(ballots <= most, "{ballots} ballots from {accusers} reporters exceed the limit of {most}");
+    let max = reporters * 5;
+    assert!(ballots <= max, "{ballots} ballots from {reporters} reporters exceed the limit of {max}");
 }
 
 /// Asserts that the healed cluster still confirms a death in time.
@@ -236,37 +236,37 @@ fn assert_still_works(hosts: &mut Hosts) {
     assert!(took < DEATH_TIME_MAX, "confirmed after {took:?}");
 }
 
-pub(crate) fn a_peer_that_only_seeds_can_reach_is_no_dead_peer(material: Material) {
-    let mut hosts = Hosts::form_talking(material, 3, 5);
-    let lonely = hosts.peers()[0];
+pub(crate) fn peer_reachable_only_by_seeds_stays(kind: HostKind) {
+    let mut hosts = Hosts::start_gossiping_cluster(kind, 3, 5);
+    let isolated = hosts.peers()[0];
     let mark = hosts.mark();
-    for peer in hosts.peers().into_iter().filter(|peer| *peer != lonely) {
-        hosts.lab.part(lonely, peer).unwrap();
+    for peer in hosts.peers().into_iter().filter(|peer| *peer != isolated) {
+        hosts.lab.partition(isolated, peer).unwrap();
     }
-    let address = hosts.address(lonely).to_string();
+    let address = hosts.address(isolated).to_string();
     hosts.wait("the neighbours to suspect the isolated peer", mark, |events| {
         events.iter().any(|(_, e)| e.event == "SUSPICION" && e.get("suspect") == address)
     });
-    hosts.live_through(CUT_TIME);
-    hosts.assert_nobody_died(mark);
+    hosts.observe_for(CUT_TIME);
+    hosts.assert_no_deaths(mark);
     // Four peers report the isolated peer, and it reports those four.
     assert_few_ballots(&mut hosts, mark, 8);
     let mark = hosts.mark();
     hosts.lab.heal_all().unwrap();
     // Its gossip arrives again, over new links or over old ones that survived the partition.
-    let others: Vec<usize> = hosts.peers().into_iter().filter(|peer| *peer != lonely).collect();
+    let others: Vec<usize> = hosts.peers().into_iter().filter(|peer| *peer != isolated).collect();
     hosts.wait_for("its words", mark, &others, |_, e| {
         e.event == "GOSSIP" && e.get("gossip from the isolated peer") == address
     });
 }
 
-pub(crate) fn a_peer_that_no_seed_can_reach_is_removed_and_comes_back(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn peer_cut_from_seeds_is_removed(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let lost = hosts.peers()[0];
     let mark = hosts.mark();
     let dead = hosts.address(lost);
     for seed in hosts.seeds() {
-        hosts.lab.part(lost, seed).unwrap();
+        hosts.lab.partition(lost, seed).unwrap();
     }
     // The peer's neighbours still reach it, but only the seeds' probes decide.
     hosts.wait_for_death(mark, dead, &hosts.all_but(&[lost]));
@@ -274,16 +274,16 @@ pub(crate) fn a_peer_that_no_seed_can_reach_is_removed_and_comes_back(material: 
     let mark = hosts.mark();
     let healed = wall();
     hosts.lab.heal_all().unwrap();
-    let took = hosts.wait_for_return(mark, lost, healed);
-    assert!(took < RETURN_TIME_MAX, "rejoined after {took:?}");
+    let took = hosts.wait_for_rejoin(mark, lost, healed);
+    assert!(took < REJOIN_TIME_MAX, "rejoined after {took:?}");
 }
 
-pub(crate) fn a_leader_that_is_cut_from_everybody_is_succeeded(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 4);
+pub(crate) fn isolated_leader_is_replaced(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 4);
     let leader = hosts.leader();
     let mark = hosts.mark();
     for other in hosts.all_but(&[leader]) {
-        hosts.lab.part(leader, other).unwrap();
+        hosts.lab.partition(leader, other).unwrap();
     }
     let rest: Vec<usize> = hosts.seeds().into_iter().filter(|seed| *seed != leader).collect();
     let old = hosts.lab.hosts[leader].name.clone();
@@ -300,16 +300,16 @@ pub(crate) fn a_leader_that_is_cut_from_everybody_is_succeeded(material: Materia
         hosts.lab.hosts.len() - 2,
         "only the killed peer is confirmed dead"
     );
-    let told = hosts.events_of(mark, leader).iter().any(|e| e.event == "DEAD_CONFIRMED");
-    assert!(!told, "the isolated leader commits nothing");
+    let confirmed = hosts.events_of(mark, leader).iter().any(|e| e.event == "DEAD_CONFIRMED");
+    assert!(!confirmed, "the isolated leader commits nothing");
     let healed = wall();
     hosts.lab.heal_all().unwrap();
     let took = hosts.wait_for_one_view(&hosts.all_but(&[victim]), 3, healed);
     assert!(took < HEAL_TIME_MAX, "one view after {took:?}");
 }
 
-pub(crate) fn a_split_of_the_seeds_commits_on_one_side_and_heals_within_five_seconds(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 6);
+pub(crate) fn partition_commits_on_majority_and_heals(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 6);
     let seeds = hosts.seeds();
     let peers = hosts.peers();
     let large = [&seeds[..2], &peers[..3]].concat();
@@ -318,13 +318,13 @@ pub(crate) fn a_split_of_the_seeds_commits_on_one_side_and_heals_within_five_sec
     let cut = wall();
     for a in &large {
         for b in &small {
-            hosts.lab.part(*a, *b).unwrap();
+            hosts.lab.partition(*a, *b).unwrap();
         }
     }
     for peer in &peers[3..] {
         hosts.wait_for_death(mark, hosts.address(*peer), &large);
     }
-    hosts.live_through(WORST_CUT_TIME.saturating_sub(wall().since(cut)));
+    hosts.observe_for(WORST_CUT_TIME.saturating_sub(wall().since(cut)));
     let minority = small[0];
     let decided: Vec<String> = hosts
         .events_of(mark, minority)
@@ -335,8 +335,8 @@ pub(crate) fn a_split_of_the_seeds_commits_on_one_side_and_heals_within_five_sec
     assert_eq!(decided, Vec::<String>::new(), "the minority commits nothing");
     let healed = wall();
     hosts.lab.heal_all().unwrap();
-    let everybody = hosts.all_but(&[]);
-    let took = hosts.wait_for_one_view(&everybody, 6, healed);
+    let all_hosts = hosts.all_but(&[]);
+    let took = hosts.wait_for_one_view(&all_hosts, 6, healed);
     assert!(took < HEAL_TIME_MAX, "one view after {took:?}");
 }
 
@@ -346,17 +346,17 @@ fn loss_time() -> Duration {
     Duration::from_secs(seconds.unwrap_or(60))
 }
 
-pub(crate) fn nobody_dies_of_lost_packets_and_the_dead_are_still_found(material: Material) {
+pub(crate) fn packet_loss_removes_only_dead_peers(kind: HostKind) {
     const SHARE: f64 = 0.2;
-    let mut at_peers = Hosts::form(material.clone(), 3, 6);
-    let mut at_all = Hosts::form(material, 3, 6);
+    let mut at_peers = Hosts::start_cluster(kind.clone(), 3, 6);
+    let mut at_all = Hosts::start_cluster(kind, 3, 6);
     let marks = (at_peers.mark(), at_all.mark());
-    at_peers.peers().into_iter().for_each(|index| at_peers.lab.lose(index, SHARE).unwrap());
-    at_all.all_but(&[]).into_iter().for_each(|index| at_all.lab.lose(index, SHARE).unwrap());
+    at_peers.peers().into_iter().for_each(|index| at_peers.lab.drop_packets(index, SHARE).unwrap());
+    at_all.all_but(&[]).into_iter().for_each(|index| at_all.lab.drop_packets(index, SHARE).unwrap());
     let clock = coterie_common::clock::Clock::start();
     while clock.now() < coterie_common::Instant::START + loss_time() {
-        at_peers.assert_nobody_died(marks.0);
-        at_all.assert_nobody_died(marks.1);
+        at_peers.assert_no_deaths(marks.0);
+        at_all.assert_no_deaths(marks.1);
         std::thread::park_timeout(Duration::from_millis(100));
     }
     // Seeds must keep their connections instead of redialling after every timeout.
@@ -378,16 +378,16 @@ pub(crate) fn nobody_dies_of_lost_packets_and_the_dead_are_still_found(material:
     }
 }
 
-pub(crate) fn on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_nobody(material: Material) {
-    let mut hosts = Hosts::form_on("lan", material, 3, 6);
+pub(crate) fn lan_preset_detects_fast_and_tolerates_loss(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster_on("lan", kind, 3, 6);
     let mark = hosts.mark();
-    hosts.all_but(&[]).into_iter().for_each(|index| hosts.lab.lose(index, 0.02).unwrap());
-    hosts.live_through(loss_time());
-    hosts.assert_nobody_died(mark);
+    hosts.all_but(&[]).into_iter().for_each(|index| hosts.lab.drop_packets(index, 0.02).unwrap());
+    hosts.observe_for(loss_time());
+    hosts.assert_no_deaths(mark);
     assert_eq!(hosts.count(mark, "LEADER"), 0, "no election takes place");
     hosts.lab.heal_all().unwrap();
     // Wait until the nodes' timeouts no longer reflect the loss.
-    hosts.live_through(Duration::from_secs(10));
+    hosts.observe_for(Duration::from_secs(10));
     let mark = hosts.mark();
     let victim = hosts.peers()[1];
     let paused = wall();
@@ -400,8 +400,8 @@ pub(crate) fn on_a_quick_network_silence_is_found_quickly_and_lost_packets_end_n
     );
 }
 
-pub(crate) fn a_seed_that_returns_under_another_address_is_found_again(material: Material) {
-    let mut hosts = Hosts::form(material, 3, 3);
+pub(crate) fn seed_with_new_ip_reconnects(kind: HostKind) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 3);
     let seed = hosts.seeds()[1];
     let leader = hosts.leader();
     let mark = hosts.mark();
@@ -410,7 +410,7 @@ pub(crate) fn a_seed_that_returns_under_another_address_is_found_again(material:
     if leader == seed {
         hosts.wait_for("another leader", mark, &others, |_, e| e.event == "LEADER");
     }
-    let elsewhere = match hosts.address(seed).ip() {
+    let new_ip = match hosts.address(seed).ip() {
         std::net::IpAddr::V4(ip) => {
             let [a, b, c, d] = ip.octets();
             std::net::IpAddr::from([a, b, c, d + 100])
@@ -418,7 +418,7 @@ pub(crate) fn a_seed_that_returns_under_another_address_is_found_again(material:
         std::net::IpAddr::V6(ip) => ip.into(),
     };
     let mark = hosts.mark();
-    hosts.lab.connect_at(seed, elsewhere).unwrap();
+    hosts.lab.connect_at(seed, new_ip).unwrap();
     let name = hosts.lab.hosts[seed].name.clone();
     hosts.wait_for("the seed to be found", mark, &others, |_, e| {
         e.event == "SEED_CONNECTED" && e.get("seed").starts_with(&name)
@@ -429,7 +429,7 @@ pub(crate) fn a_seed_that_returns_under_another_address_is_found_again(material:
 }
 
 /// Returns the containers, networks, volumes or rules on this machine that belong to the lab `name`.
-fn left_of(name: &str, is_containers: bool) -> Vec<String> {
+fn leftovers(name: &str, is_containers: bool) -> Vec<String> {
     let lists: &[(&str, &[&str])] = if is_containers {
         &[
             ("docker", &["ps", "-a", "--format", "{{.Names}}"]),
@@ -446,35 +446,35 @@ fn left_of(name: &str, is_containers: bool) -> Vec<String> {
     lines.filter(|line| line.contains(name)).collect()
 }
 
-pub(crate) fn a_lab_leaves_nothing_behind(material: Material) {
-    let is_containers = matches!(material, Material::Containers { .. });
-    let mut hosts = Hosts::form(material, 1, 2);
+pub(crate) fn dropped_lab_cleans_up(kind: HostKind) {
+    let is_containers = matches!(kind, HostKind::Containers { .. });
+    let mut hosts = Hosts::start_cluster(kind, 1, 2);
     let paused = hosts.peers()[0];
     let cut = hosts.seeds()[0];
-    hosts.lab.lose(cut, 0.1).unwrap();
+    hosts.lab.drop_packets(cut, 0.1).unwrap();
     hosts.lab.pause(paused).unwrap();
     let name = hosts.lab.name().to_owned();
     let files = hosts.lab.path().to_owned();
-    assert!(!left_of(&name, is_containers).is_empty(), "the running lab is visible");
+    assert!(!leftovers(&name, is_containers).is_empty(), "the running lab is visible");
     drop(hosts);
-    assert_eq!(left_of(&name, is_containers), Vec::<String>::new());
+    assert_eq!(leftovers(&name, is_containers), Vec::<String>::new());
     assert!(!files.exists());
 }
 
-pub(crate) fn a_lab_whose_owner_is_killed_leaves_nothing_behind(material: Material) {
+pub(crate) fn killed_lab_process_cleans_up(kind: HostKind) {
     let mut command = command();
     command.args(["hosts", "--seeds", "1", "--peers", "2", "--deaths", "1"]);
-    let is_containers = matches!(material, Material::Containers { .. });
-    if let Material::Containers { image } = material {
+    let is_containers = matches!(kind, HostKind::Containers { .. });
+    if let HostKind::Containers { image } = kind {
         command.args(["--image", &image]);
     }
     let files = tempfile::tempdir().unwrap();
     let mut owner = command.env("TMPDIR", files.path()).stdout(Stdio::null()).spawn().unwrap();
     let name =
         if is_containers { format!("coterie-lab-{}-01", owner.id()) } else { format!("cl{}x01", owner.id()) };
-    wait_until("the lab's hosts", || left_of(&name, is_containers).len() >= 4);
+    wait_until("the lab's hosts", || leftovers(&name, is_containers).len() >= 4);
     owner.kill().unwrap();
     owner.wait().unwrap();
-    wait_until("the lab's hosts to be removed", || left_of(&name, is_containers).is_empty());
+    wait_until("the lab's hosts to be removed", || leftovers(&name, is_containers).is_empty());
     wait_until("the lab's files to be removed", || std::fs::read_dir(files.path()).unwrap().next().is_none());
 }

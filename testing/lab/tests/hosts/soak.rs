@@ -4,16 +4,16 @@ use serde_json::Value;
 
 use super::common::run;
 
-pub(crate) fn nobody_dies_of_the_way_between_two_continents() {
-    let way = ["--network", "wan", "--delay", "65ms", "--jitter", "20ms", "--loss", "1"];
-    let ran = run(&[&["soak", "--peers", "3", "--for", "15s", "--json"], &way[..]].concat());
-    let told: Value = serde_json::from_slice(&ran.stdout).unwrap();
-    assert_eq!(told["complete"], true, "{told}{}", String::from_utf8_lossy(&ran.stderr));
+pub(crate) fn wan_delay_and_loss_remove_no_member() {
+    let network_args = ["--network", "wan", "--delay", "65ms", "--jitter", "20ms", "--loss", "1"];
+    let output = run(&[&["soak", "--peers", "3", "--for", "15s", "--json"], &network_args[..]].concat());
+    let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(json["complete"], true, "{json}{}", String::from_utf8_lossy(&output.stderr));
     let line =
-        |name: &str| told["results"].as_array().unwrap().iter().find(|line| line["name"] == name).unwrap();
-    assert_eq!(line("DEAD_CONFIRMED")["lines"], 0, "{told}");
+        |name: &str| json["results"].as_array().unwrap().iter().find(|line| line["name"] == name).unwrap();
+    assert_eq!(line("DEAD_CONFIRMED")["lines"], 0, "{json}");
     assert!(
         line("death")["known_after_ms"].as_f64() > Some(3.0 * 130.0),
-        "confirming a death takes three round trips: {told}"
+        "confirming a death takes three round trips: {json}"
     );
 }

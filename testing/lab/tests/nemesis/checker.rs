@@ -17,7 +17,7 @@ use super::key::{Key, Op};
 const OPEN_MAX: usize = 128;
 
 /// The maximum number of configurations.
-const WAYS_MAX: usize = 200_000;
+const CONFIGURATIONS_MAX: usize = 200_000;
 
 /// One step of a history, in recording order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,12 +34,12 @@ pub(crate) enum Problem {
     /// The operation's answer is inconsistent with every state that was possible before it.
     Impossible { number: usize, op: Op, before: Vec<Key> },
     /// The search exceeded its limits.
-    Undecided { at: usize, why: &'static str },
+    Undecided { at: usize, reason: &'static str },
 }
 
 /// One possible linearization of the history so far.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Way {
+struct Configuration {
     key: Key,
     /// A bit mask of the linearized open operations that will be answered.
     done: u128,
@@ -55,27 +55,27 @@ struct Open {
 /// Checks a history of one key.
 pub(crate) fn check(history: &[Step]) -> Result<(), Problem> {
     let mut open = Open { slots: vec![None; OPEN_MAX] };
-    let mut ways = vec![Way { key: Key::default(), done: 0, spent: 0 }];
+    let mut configs = vec![Configuration { key: Key::default(), done: 0, spent: 0 }];
     for step in history {
         match step {
             Step::Call { number, op, is_answered } => {
                 if !open.put(*number, op, *is_answered) {
-                    return Err(Problem::Undecided { at: *number, why: "too many operations are open" });
+                    return Err(Problem::Undecided { at: *number, reason: "too many operations are open" });
                 }
-                ways.iter_mut().for_each(|way| open.settle(way));
+                configs.iter_mut().for_each(|config| open.linearize_no_ops(config));
             }
             Step::Return { number } => {
                 let Some(slot) = open.slot_of(*number) else { continue };
-                let before = ways.iter().map(|way| way.key.clone()).collect::<BTreeSet<Key>>();
-                let undecided = Problem::Undecided { at: *number, why: "too many orders are possible" };
-                ways = open.ways_that_include(slot, ways).ok_or(undecided)?;
+                let before = configs.iter().map(|config| config.key.clone()).collect::<BTreeSet<Key>>();
+                let undecided = Problem::Undecided { at: *number, reason: "too many orders are possible" };
+                configs = open.extend_to_include(slot, configs).ok_or(undecided)?;
                 let answered = open.slots[slot].take();
-                if let (true, Some((number, op, _))) = (ways.is_empty(), answered) {
+                if let (true, Some((number, op, _))) = (configs.is_empty(), answered) {
                     return Err(Problem::Impossible { number, op, before: before.into_iter().collect() });
                 }
-                ways.iter_mut().for_each(|way| way.done &= !(1 << slot));
-                open.forget_what_is_past(&mut ways);
-                thin_out(&mut ways);
+                configs.iter_mut().for_each(|config| config.done &= !(1 << slot));
+                open.drop_obsolete(&mut configs);
+                prune(&mut configs);
             }
         }
     }
@@ -100,38 +100,41 @@ impl Open {
     }
 
     /// Linearizes every operation that will be answered and does not change the key.
-    fn settle(&self, way: &mut Way) {
+    fn linearize_no_ops(&self, config: &mut Configuration) {
         for (slot, op, is_answered) in self.iter() {
-            if is_answered && way.done & (1 << slot) == 0 && way.key.apply(op).as_ref() == Some(&way.key) {
-                way.done |= 1 << slot;
+            if is_answered
+                && config.done & (1 << slot) == 0
+                && config.key.apply(op).as_ref() == Some(&config.key)
+            {
+                config.done |= 1 << slot;
             }
         }
     }
 
     /// Extends the configurations until each has linearized the operation in slot `wanted`. Returns `None` if there are
     /// too many.
-    fn ways_that_include(&self, wanted: usize, ways: Vec<Way>) -> Option<Vec<Way>> {
-        let mut seen: BTreeSet<Way> = ways.iter().cloned().collect();
-        let mut to_go_on = ways;
+    fn extend_to_include(&self, wanted: usize, configs: Vec<Configuration>) -> Option<Vec<Configuration>> {
+        let mut seen: BTreeSet<Configuration> = configs.iter().cloned().collect();
+        let mut pending = configs;
         let mut found = Vec::new();
-        while let Some(way) = to_go_on.pop() {
-            if way.done & (1 << wanted) != 0 {
-                found.push(way);
+        while let Some(config) = pending.pop() {
+            if config.done & (1 << wanted) != 0 {
+                found.push(config);
                 continue;
             }
             for (slot, op, is_answered) in self.iter() {
-                if (way.done | way.spent) & (1 << slot) != 0 {
+                if (config.done | config.spent) & (1 << slot) != 0 {
                     continue;
                 }
-                let Some(key) = way.key.apply(op).filter(|key| *key != way.key) else { continue };
-                let mut next = Way { key, ..way.clone() };
+                let Some(key) = config.key.apply(op).filter(|key| *key != config.key) else { continue };
+                let mut next = Configuration { key, ..config.clone() };
                 *(if is_answered { &mut next.done } else { &mut next.spent }) |= 1 << slot;
-                self.settle(&mut next);
+                self.linearize_no_ops(&mut next);
                 if seen.insert(next.clone()) {
-                    to_go_on.push(next);
+                    pending.push(next);
                 }
             }
-            if seen.len() > WAYS_MAX {
+            if seen.len() > CONFIGURATIONS_MAX {
                 return None;
             }
         }
@@ -139,24 +142,26 @@ impl Open {
     }
 
     /// Frees the slots of unanswered operations that can no longer change the key.
-    fn forget_what_is_past(&mut self, ways: &mut [Way]) {
+    fn drop_obsolete(&mut self, configs: &mut [Configuration]) {
         for slot in 0..OPEN_MAX {
-            let is_past =
-                |op: &Op| ways.iter().all(|way| way.spent & (1 << slot) != 0 || way.key.is_past(op));
+            let is_past = |op: &Op| {
+                configs.iter().all(|config| config.spent & (1 << slot) != 0 || config.key.is_obsolete(op))
+            };
             if matches!(&self.slots[slot], Some((_, op, false)) if is_past(op)) {
                 self.slots[slot] = None;
-                ways.iter_mut().for_each(|way| way.spent &= !(1 << slot));
+                configs.iter_mut().for_each(|config| config.spent &= !(1 << slot));
             }
         }
     }
 }
 
 /// Removes duplicate and dominated configurations.
-fn thin_out(ways: &mut Vec<Way>) {
-    ways.sort();
-    ways.dedup();
-    let replaces = |a: &Way, b: &Way| a.key == b.key && a.done == b.done && a.spent & !b.spent == 0;
-    let kept: Vec<Way> =
-        ways.iter().filter(|b| !ways.iter().any(|a| a != *b && replaces(a, b))).cloned().collect();
-    *ways = kept;
+fn prune(configs: &mut Vec<Configuration>) {
+    configs.sort();
+    configs.dedup();
+    let dominates =
+        |a: &Configuration, b: &Configuration| a.key == b.key && a.done == b.done && a.spent & !b.spent == 0;
+    let kept: Vec<Configuration> =
+        configs.iter().filter(|b| !configs.iter().any(|a| a != *b && dominates(a, b))).cloned().collect();
+    *configs = kept;
 }

@@ -8,19 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coterie_bench::stub_peer::StubPeer;
-use coterie_common::message::{Candidate, OwnRequest, OwnWish, Registration, Roster, SessionMessage};
-use coterie_common::net::Guard;
+use coterie_common::message::{Candidate, OwnAction, OwnRequest, Registration, Roster, SessionMessage};
+use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
-use coterie_common::{Address, Ending, Epoch, Event, Incarnation, Life, MemberId, SecretKey};
+use coterie_common::{Address, Ending, Epoch, Event, Incarnation, MemberId, RunId, SecretKey};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
-use super::common::{DEADLINE, LOOK_EVERY};
+use super::common::{DEADLINE, POLL_INTERVAL};
 use super::history::{Answer, Call, History};
 
 /// The range of a client's timeout in milliseconds. Some clients give up early.
-const PATIENCE_MS: std::ops::Range<u64> = 300..12_000;
+const TIMEOUT_MS: std::ops::Range<u64> = 300..12_000;
 
 /// The state that all clients share.
 pub(crate) struct Shared {
@@ -30,36 +30,40 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    fn draw_seed(&self, rng: &mut StdRng) -> String {
+    fn random_seed(&self, rng: &mut StdRng) -> String {
         self.seeds[rng.random_range(0..self.seeds.len())].to_string()
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 }
 
 /// Runs successive peers at `address` until the test stops. Returns the peer that is running then, if any.
-pub(crate) async fn live(shared: Rc<Shared>, address: SocketAddr, number: u64) -> Option<(StubPeer, Life)> {
+pub(crate) async fn run_peers(
+    shared: Rc<Shared>,
+    address: SocketAddr,
+    number: u64,
+) -> Option<(StubPeer, RunId)> {
     let mut rng = StdRng::seed_from_u64(number);
-    for key in (1..).map(|number: u128| SecretKey::drawn(number.to_be_bytes())) {
-        if !shared.goes_on() {
+    for key in (1..).map(|number: u128| SecretKey::derive(number.to_be_bytes())) {
+        if !shared.is_running() {
             break;
         }
         let place = place(address).await;
-        let life = key.public().life(place.address());
-        place.live(life);
-        let incarnation = register_until_admitted(&shared, place.address(), life, &mut rng).await;
+        let run_id = key.public().run_id(place.address());
+        place.set_run_id(run_id);
+        let incarnation = register_until_admitted(&shared, place.address(), run_id, &mut rng).await;
         pause(&mut rng, 100..4_000).await;
-        if !shared.goes_on() && incarnation.is_some() {
-            return Some((place, life));
+        if !shared.is_running() && incarnation.is_some() {
+            return Some((place, run_id));
         }
         let leaves = incarnation.filter(|_| rng.random_range(0..2) == 0);
         let leaving = leaves.map(|incarnation| {
             let id = MemberId { address: place.address(), incarnation };
-            let seed = shared.draw_seed(&mut rng);
-            let patience = draw(&mut rng, PATIENCE_MS);
-            tokio::task::spawn_local(leave(Rc::clone(&shared), seed, id, key, patience))
+            let seed = shared.random_seed(&mut rng);
+            let time_limit = random_duration(&mut rng, TIMEOUT_MS);
+            tokio::task::spawn_local(leave(Rc::clone(&shared), seed, id, key, time_limit))
         });
         if let Some(leaving) = leaving {
             // Some peers exit before their leave is acknowledged.
@@ -68,7 +72,7 @@ pub(crate) async fn live(shared: Rc<Shared>, address: SocketAddr, number: u64) -
                 _ => drop(leaving.await),
             }
         }
-        shared.history.call("", Call::End { address: place.address(), life });
+        shared.history.call("", Call::End { address: place.address(), run_id });
         drop(place);
         if rng.random_range(0..3) > 0 {
             pause(&mut rng, 100..3_000).await;
@@ -81,9 +85,9 @@ pub(crate) async fn live(shared: Rc<Shared>, address: SocketAddr, number: u64) -
 async fn place(address: SocketAddr) -> StubPeer {
     let freed = async {
         loop {
-            match StubPeer::at(address) {
+            match StubPeer::bind(address) {
                 Ok(place) => return place,
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => sleep(LOOK_EVERY).await,
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => sleep(POLL_INTERVAL).await,
                 Err(error) => panic!("{address}: {error}"),
             }
         }
@@ -95,13 +99,13 @@ async fn place(address: SocketAddr) -> StubPeer {
 async fn register_until_admitted(
     shared: &Rc<Shared>,
     address: Address,
-    life: Life,
+    run_id: RunId,
     rng: &mut StdRng,
 ) -> Option<Incarnation> {
     while rng.random_range(0..12) > 0 {
-        let attempt = |seed, patience| register(Rc::clone(shared), seed, address, life, patience);
-        let first = attempt(shared.draw_seed(rng), draw(rng, PATIENCE_MS));
-        let second = attempt(shared.draw_seed(rng), draw(rng, PATIENCE_MS));
+        let attempt = |seed, time_limit| register(Rc::clone(shared), seed, address, run_id, time_limit);
+        let first = attempt(shared.random_seed(rng), random_duration(rng, TIMEOUT_MS));
+        let second = attempt(shared.random_seed(rng), random_duration(rng, TIMEOUT_MS));
         let incarnation = match rng.random_range(0..4) {
             0 => {
                 let (one, other) = tokio::join!(first, second);
@@ -109,7 +113,7 @@ async fn register_until_admitted(
             }
             _ => first.await,
         };
-        if incarnation.is_some() || !shared.goes_on() {
+        if incarnation.is_some() || !shared.is_running() {
             return incarnation;
         }
         pause(rng, 20..300).await;
@@ -121,46 +125,48 @@ async fn register(
     shared: Rc<Shared>,
     seed: String,
     address: Address,
-    life: Life,
-    patience: Duration,
+    run_id: RunId,
+    time_limit: Duration,
 ) -> Option<Incarnation> {
-    let mut session = open(&seed, patience).await?;
-    let number = shared.history.call(&seed, Call::Register { address, life });
-    session.say(SessionMessage::Register(Candidate::new(address, life)));
-    let answered = wait(&mut session, patience, |message| match message {
+    let mut session = open(&seed, time_limit).await?;
+    let number = shared.history.call(&seed, Call::Register { address, run_id });
+    session.send(SessionMessage::Register(Candidate::new(address, run_id)));
+    let answered = wait(&mut session, time_limit, |message| match message {
         SessionMessage::Registered(Registration::Admitted { incarnation, roster }) => {
             Some(Answer::Admitted { incarnation, roster: roster.into_inner() })
         }
-        SessionMessage::Registered(Registration::Refused(refusal)) => Some(Answer::of_refused(refusal)),
+        SessionMessage::Registered(Registration::Rejected(rejection)) => {
+            Some(Answer::from_rejection(rejection))
+        }
         _ => None,
     });
     let answer = answered.await;
     let incarnation = match &answer {
         Answer::Admitted { incarnation, .. } => Some(*incarnation),
-        Answer::Left | Answer::Ended | Answer::Members(_) | Answer::Refused(_) | Answer::Unknown(_) => None,
+        Answer::Left | Answer::Ended | Answer::Members(_) | Answer::Rejected(_) | Answer::Unknown(_) => None,
     };
     shared.history.answer(number, answer);
     incarnation
 }
 
-async fn leave(shared: Rc<Shared>, seed: String, id: MemberId, key: SecretKey, patience: Duration) {
-    let life = key.public().life(id.address);
-    let Some(mut session) = open(&seed, patience).await else { return };
-    let number = shared.history.call(&seed, Call::Leave { id, life });
+async fn leave(shared: Rc<Shared>, seed: String, id: MemberId, key: SecretKey, time_limit: Duration) {
+    let run_id = key.public().run_id(id.address);
+    let Some(mut session) = open(&seed, time_limit).await else { return };
+    let number = shared.history.call(&seed, Call::Leave { id, run_id });
     // A member must send its cluster ID before it identifies itself.
-    session.say(SessionMessage::Cluster(None));
-    let named = session.wait_for(patience, |message| match message {
+    session.send(SessionMessage::Cluster(None));
+    let named = session.wait_for(time_limit, |message| match message {
         SessionMessage::Cluster(cluster) => cluster,
         _ => None,
     });
     match named.await {
-        Ok(cluster) => session.say(SessionMessage::Cluster(Some(cluster))),
+        Ok(cluster) => session.send(SessionMessage::Cluster(Some(cluster))),
         Err(failure) => return shared.history.answer(number, Answer::Unknown(format!("{failure:?}"))),
     };
     // The seed pushes all changes after this epoch, including this member's leave.
-    session.say(SessionMessage::Open { member: id, life, epoch: Epoch(id.incarnation.0) });
-    session.say(SessionMessage::Own(OwnRequest::new(&key, OwnWish::Leave(id))));
-    let answered = wait(&mut session, patience, |message| {
+    session.send(SessionMessage::Open { member: id, run_id, epoch: Epoch(id.incarnation.0) });
+    session.send(SessionMessage::Own(OwnRequest::new(&key, OwnAction::Leave(id))));
+    let answered = wait(&mut session, time_limit, |message| {
         let is_left = match message {
             SessionMessage::Changes { changes, .. } => changes.iter().find_map(|change| match change.event {
                 Event::Left(left) if left == id => Some(true),
@@ -184,10 +190,10 @@ async fn leave(shared: Rc<Shared>, seed: String, id: MemberId, key: SecretKey, p
 /// Reads the view repeatedly until the test stops.
 pub(crate) async fn keep_reading(shared: Rc<Shared>, number: u64) {
     let mut rng = StdRng::seed_from_u64(number);
-    while shared.goes_on() {
-        let seed = shared.draw_seed(&mut rng);
-        let patience = draw(&mut rng, PATIENCE_MS);
-        read(&shared, &seed, rng.random_range(0..3) > 0, patience).await;
+    while shared.is_running() {
+        let seed = shared.random_seed(&mut rng);
+        let time_limit = random_duration(&mut rng, TIMEOUT_MS);
+        read(&shared, &seed, rng.random_range(0..3) > 0, time_limit).await;
         pause(&mut rng, 20..200).await;
     }
 }
@@ -197,12 +203,12 @@ pub(crate) async fn read(
     shared: &Shared,
     seed: &str,
     is_linearizable: bool,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Option<Roster> {
-    let mut session = open(seed, patience).await?;
+    let mut session = open(seed, time_limit).await?;
     let number = shared.history.call(seed, Call::Read { is_linearizable });
-    session.say(SessionMessage::Observe { linearizable: is_linearizable });
-    let answered = wait(&mut session, patience, |message| match message {
+    session.send(SessionMessage::Observe { linearizable: is_linearizable });
+    let answered = wait(&mut session, time_limit, |message| match message {
         SessionMessage::Whole { roster, .. } => Some(Answer::Members(roster.into_inner())),
         _ => None,
     });
@@ -210,31 +216,31 @@ pub(crate) async fn read(
     shared.history.answer(number, answer.clone());
     match answer {
         Answer::Members(roster) => Some(roster),
-        Answer::Admitted { .. } | Answer::Left | Answer::Ended | Answer::Refused(_) | Answer::Unknown(_) => {
+        Answer::Admitted { .. } | Answer::Left | Answer::Ended | Answer::Rejected(_) | Answer::Unknown(_) => {
             None
         }
     }
 }
 
 /// Opens a session. A failure is not recorded, because the seed has received no request.
-async fn open(seed: &str, patience: Duration) -> Option<Observer> {
-    timeout(patience, Observer::open(&Guard::default(), seed)).await.ok()?.ok()
+async fn open(seed: &str, time_limit: Duration) -> Option<Observer> {
+    timeout(time_limit, Observer::open(&Authenticator::default(), seed)).await.ok()?.ok()
 }
 
 /// Waits for the first message that `wanted` maps to an answer.
 async fn wait(
     session: &mut Observer,
-    patience: Duration,
+    time_limit: Duration,
     wanted: impl Fn(SessionMessage) -> Option<Answer>,
 ) -> Answer {
-    let answer = session.wait_for(patience, wanted).await;
+    let answer = session.wait_for(time_limit, wanted).await;
     answer.unwrap_or_else(|failure| Answer::Unknown(format!("{failure:?}")))
 }
 
-pub(crate) fn draw(rng: &mut StdRng, millis: std::ops::Range<u64>) -> Duration {
+pub(crate) fn random_duration(rng: &mut StdRng, millis: std::ops::Range<u64>) -> Duration {
     Duration::from_millis(rng.random_range(millis))
 }
 
 async fn pause(rng: &mut StdRng, millis: std::ops::Range<u64>) {
-    sleep(draw(rng, millis)).await;
+    sleep(random_duration(rng, millis)).await;
 }

@@ -10,12 +10,12 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
-use super::clients::draw;
+use super::clients::random_duration;
 use super::common::program;
 use super::history::History;
 
 /// The range of a fault's duration in milliseconds.
-const LASTS_MS: std::ops::Range<u64> = 200..5_000;
+const DURATION_MS: std::ops::Range<u64> = 200..5_000;
 
 /// The range of the pause between two faults in milliseconds.
 const QUIET_MS: std::ops::Range<u64> = 300..2_500;
@@ -70,19 +70,19 @@ pub(crate) struct Nemesis<'a> {
     lab: &'a mut Lab,
     history: &'a History,
     /// The host on which the clients and the operator's commands run.
-    bystander: usize,
+    client_host: usize,
     rng: StdRng,
     /// The faults injected so far.
     pub(crate) done: Vec<Fault>,
 }
 
 impl<'a> Nemesis<'a> {
-    pub(crate) fn new(lab: &'a mut Lab, history: &'a History, bystander: usize, number: u64) -> Self {
-        Nemesis { lab, history, bystander, rng: StdRng::seed_from_u64(number), done: Vec::new() }
+    pub(crate) fn new(lab: &'a mut Lab, history: &'a History, client_host: usize, number: u64) -> Self {
+        Nemesis { lab, history, client_host, rng: StdRng::seed_from_u64(number), done: Vec::new() }
     }
 
     /// Injects faults for `time`, and leaves the cluster healthy. It uses every fault once before it repeats any.
-    pub(crate) fn rage(&mut self, time: Duration) {
+    pub(crate) fn run(&mut self, time: Duration) {
         let clock = Clock::start();
         let mut turn: Vec<Fault> = Vec::new();
         while clock.now() < Instant::START + time {
@@ -91,54 +91,57 @@ impl<'a> Nemesis<'a> {
                 turn.shuffle(&mut self.rng);
             }
             let Some(fault) = turn.pop() else { continue };
-            self.commit(fault);
+            self.inject(fault);
             self.done.push(fault);
-            let quiet = draw(&mut self.rng, QUIET_MS);
+            let quiet = random_duration(&mut self.rng, QUIET_MS);
             std::thread::park_timeout(quiet);
         }
     }
 
-    fn last(&mut self) {
-        let time = draw(&mut self.rng, LASTS_MS);
+    fn hold_fault(&mut self) {
+        let time = random_duration(&mut self.rng, DURATION_MS);
         std::thread::park_timeout(time);
     }
 
-    fn note(&self, what: &str) {
-        self.history.note(what);
+    fn note(&self, description: &str) {
+        self.history.note(description);
     }
 
     /// Injects one fault and undoes it.
-    fn commit(&mut self, fault: Fault) {
-        let seeds = self.lab.of(Role::Seed);
+    fn inject(&mut self, fault: Fault) {
+        let seeds = self.lab.with_role(Role::Seed);
         let seed = *seeds.choose(&mut self.rng).unwrap();
         let name = self.lab.hosts[seed].name.clone();
         self.note(&format!("{fault:?} {name}"));
         match fault {
             Fault::Kill => {
                 self.lab.kill(seed).unwrap();
-                self.last();
+                self.hold_fault();
             }
             Fault::KillAll => {
                 seeds.iter().for_each(|seed| self.lab.kill(*seed).unwrap());
-                self.last();
+                self.hold_fault();
             }
             Fault::Pause => {
                 self.lab.pause(seed).unwrap();
-                self.last();
+                self.hold_fault();
                 self.lab.resume(seed).unwrap();
             }
             Fault::Disconnect => {
                 self.lab.disconnect(seed).unwrap();
-                self.last();
+                self.hold_fault();
                 self.lab.connect(seed).unwrap();
             }
             Fault::Split => {
                 let size = self.rng.random_range(1..seeds.len());
                 let side: Vec<usize> = seeds.sample(&mut self.rng, size).copied().collect();
                 for a in &side {
-                    seeds.iter().filter(|b| !side.contains(b)).for_each(|b| self.lab.part(*a, *b).unwrap());
+                    seeds
+                        .iter()
+                        .filter(|b| !side.contains(b))
+                        .for_each(|b| self.lab.partition(*a, *b).unwrap());
                 }
-                self.last();
+                self.hold_fault();
             }
             Fault::Deaf | Fault::Mute => {
                 for other in seeds.iter().filter(|other| **other != seed) {
@@ -147,31 +150,31 @@ impl<'a> Nemesis<'a> {
                         _ => self.lab.cut(seed, *other).unwrap(),
                     }
                 }
-                self.last();
+                self.hold_fault();
             }
             Fault::Lose => {
-                self.lab.lose(seed, 0.33).unwrap();
-                self.last();
+                self.lab.drop_packets(seed, 0.33).unwrap();
+                self.hold_fault();
             }
             Fault::FillDisk => {
                 self.lab.fill_disk(seed).unwrap();
-                self.last();
+                self.hold_fault();
                 self.lab.free_disk(seed).unwrap();
             }
             Fault::KillPeer => {
-                let peers = self.lab.of(Role::Peer);
-                let others: Vec<usize> = peers.into_iter().filter(|peer| *peer != self.bystander).collect();
+                let peers = self.lab.with_role(Role::Peer);
+                let others: Vec<usize> = peers.into_iter().filter(|peer| *peer != self.client_host).collect();
                 let peer = *others.choose(&mut self.rng).unwrap();
                 self.lab.kill(peer).unwrap();
-                self.last();
+                self.hold_fault();
             }
             Fault::Exchange => self.exchange(seed),
         }
-        self.mend(fault, seed);
+        self.heal(fault, seed);
     }
 
     /// Heals the network and restarts the nodes that this fault may have ended. Panics if any other node has exited.
-    fn mend(&mut self, fault: Fault, seed: usize) {
+    fn heal(&mut self, fault: Fault, seed: usize) {
         self.lab.heal_all().unwrap();
         let may_have_ended = |host: usize, role: Role| match fault {
             Fault::Kill | Fault::FillDisk => host == seed,
@@ -181,12 +184,12 @@ impl<'a> Nemesis<'a> {
                 false
             }
         };
-        for host in (0..self.lab.hosts.len()).filter(|host| *host != self.bystander).collect::<Vec<_>>() {
-            if !self.lab.runs(host) {
+        for host in (0..self.lab.hosts.len()).filter(|host| *host != self.client_host).collect::<Vec<_>>() {
+            if !self.lab.is_running(host) {
                 let name = &self.lab.hosts[host].name;
                 let role = self.lab.hosts[host].role;
-                let said = self.lab.stderr(host);
-                assert!(may_have_ended(host, role), "{name} ended under {fault:?}: {said}");
+                let stderr = self.lab.stderr(host);
+                assert!(may_have_ended(host, role), "{name} ended under {fault:?}: {stderr}");
                 self.note(&format!("start {}", self.lab.hosts[host].name));
                 self.lab.start(host).unwrap();
             }
@@ -197,9 +200,10 @@ impl<'a> Nemesis<'a> {
     /// Replaces a seed with a new one at the same address. Does nothing if the cluster rejects the removal.
     fn exchange(&mut self, seed: usize) {
         let own = self.lab.hosts[seed].address.to_string();
-        let others: Vec<usize> = self.lab.of(Role::Seed).into_iter().filter(|other| *other != seed).collect();
-        let runs_on = self.rng.random_range(0..2) == 0;
-        if !runs_on {
+        let others: Vec<usize> =
+            self.lab.with_role(Role::Seed).into_iter().filter(|other| *other != seed).collect();
+        let keeps_running = self.rng.random_range(0..2) == 0;
+        if !keeps_running {
             self.lab.kill(seed).unwrap();
         }
         let through = self.lab.hosts[*others.choose(&mut self.rng).unwrap()].address.to_string();
@@ -213,11 +217,11 @@ impl<'a> Nemesis<'a> {
             self.lab.kill(other).unwrap();
             self.lab.start(other).unwrap();
         }
-        if !runs_on {
+        if !keeps_running {
             self.note("restart with the old data");
             self.lab.start(seed).unwrap();
         }
-        self.wait("a removed seed to stop", |nemesis| !nemesis.lab.runs(seed));
+        self.wait("a removed seed to stop", |nemesis| !nemesis.lab.is_running(seed));
         self.lab.lose_disk(seed).unwrap();
         self.wait("a seed to be added", |nemesis| {
             nemesis.operator(&["seed-add", &own, "--seed", &through]).status.success()
@@ -233,14 +237,14 @@ impl<'a> Nemesis<'a> {
     fn remove(&mut self, seed: &str, through: &str) -> bool {
         let mut is_removed = false;
         self.wait("the seed's removal or its rejection", |nemesis| {
-            let asked = nemesis.operator(&["seed-remove", seed, "--seed", through]);
-            let said = String::from_utf8(asked.stderr).unwrap();
+            let output = nemesis.operator(&["seed-remove", seed, "--seed", through]);
+            let stderr = String::from_utf8(output.stderr).unwrap();
             // A repeated request fails this way if the first one succeeded.
-            is_removed = asked.status.success() || said.contains("is not a seed of this cluster");
+            is_removed = output.status.success() || stderr.contains("is not a seed of this cluster");
             if !is_removed {
-                nemesis.note(&format!("not removed: {said}"));
+                nemesis.note(&format!("not removed: {stderr}"));
             }
-            is_removed || said.contains("remaining seeds are available")
+            is_removed || stderr.contains("remaining seeds are available")
         });
         is_removed
     }
@@ -252,17 +256,20 @@ impl<'a> Nemesis<'a> {
         seeds.into_iter().flat_map(|seeds| seeds.split(", ")).map(str::to_owned).collect()
     }
 
-    fn wait(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
+    fn wait(&mut self, description: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let clock = Clock::start();
         while !done(self) {
-            assert!(clock.now() < Instant::START + CHANGE_TIME_MAX, "waited {CHANGE_TIME_MAX:?} for {what}");
+            assert!(
+                clock.now() < Instant::START + CHANGE_TIME_MAX,
+                "waited {CHANGE_TIME_MAX:?} for {description}"
+            );
             std::thread::park_timeout(Duration::from_millis(100));
         }
     }
 
     /// Runs an operator's command on the bystander's host.
     fn operator(&mut self, args: &[&str]) -> Output {
-        let network = self.lab.network(self.bystander).unwrap();
+        let network = self.lab.network(self.client_host).unwrap();
         let run = || {
             enter(&network).expect("entering a namespace requires root");
             Command::new(program()).args(args).output().expect("the program runs")

@@ -9,8 +9,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod checked;
 mod checker;
+mod checker_tests;
 mod clients;
 #[path = "../../../../cli/tests/common/mod.rs"]
 mod common;
@@ -29,11 +29,11 @@ use std::time::Duration;
 use coterie_bench::stub_peer::StubPeer;
 use coterie_common::clock::{Clock, entropy};
 use coterie_common::message::Roster;
-use coterie_common::{Instant, Life, Role};
-use coterie_lab::{HostLayout, Lab, Material, enter, may_make_namespaces};
+use coterie_common::{Instant, Role, RunId};
+use coterie_lab::{HostKind, HostLayout, Lab, enter, may_make_namespaces};
 use tokio::task::LocalSet;
 
-use clients::{Shared, keep_reading, live, read};
+use clients::{Shared, keep_reading, read, run_peers};
 use faults::{FAULTS, Nemesis};
 use history::History;
 
@@ -51,15 +51,15 @@ const DISK_MIB: u32 = 16;
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The interval at which the test polls for that. Each poll costs a read on every seed.
-const SETTLED_LOOK_EVERY: Duration = Duration::from_millis(200);
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[test]
-fn three_seeds_stay_linearizable_under_a_nemesis() {
+fn three_seeds_stay_linearizable() {
     stays_linearizable(3);
 }
 
 #[test]
-fn five_seeds_stay_linearizable_under_a_nemesis() {
+fn five_seeds_stay_linearizable() {
     stays_linearizable(5);
 }
 
@@ -90,39 +90,39 @@ struct Trial {
     lab: Lab,
     history: Arc<History>,
     /// The host of the clients.
-    bystander: usize,
+    client_host: usize,
 }
 
 impl Trial {
     fn new(seeds: usize) -> Self {
-        let material = Material::Namespaces { program: common::program() };
+        let kind = HostKind::Namespaces { program: common::program() };
         let peer_args = ["--messages", "0"].map(str::to_owned).into();
         // The operator's commands come from a host that is not a seed.
         let seed_args = ["--changes-from", "anywhere"].map(str::to_owned).into();
         // The extra peer is never started. The clients use its host.
         let plan = HostLayout { seeds, peers: PEERS + 1, seed_args, peer_args };
-        let mut lab = Lab::new(material, &plan).expect("the hosts are created");
-        let bystander = lab.hosts.len() - 1;
-        for seed in lab.of(Role::Seed) {
+        let mut lab = Lab::new(kind, &plan).expect("the hosts are created");
+        let client_host = lab.hosts.len() - 1;
+        for seed in lab.with_role(Role::Seed) {
             lab.give_disk(seed, DISK_MIB).expect("mounting a disk requires root");
         }
-        (0..bystander).for_each(|host| lab.start(host).expect("the node starts"));
+        (0..client_host).for_each(|host| lab.start(host).expect("the node starts"));
         // A seed that is removed before bootstrap would block the bootstrap forever.
         let mut joined = 0;
         common::wait_until("the cluster to form", || {
             joined += lab.events().iter().filter(|(_, event)| event.event == "JOINED").count();
             joined >= PEERS
         });
-        Trial { lab, history: Arc::new(History::new()), bystander }
+        Trial { lab, history: Arc::new(History::new()), client_host }
     }
 
     fn run(&mut self, number: u64, time: u64) {
         let clients = Clients::start(self, number);
-        let mut nemesis = Nemesis::new(&mut self.lab, &self.history, self.bystander, number);
-        nemesis.rage(Duration::from_secs(time));
+        let mut nemesis = Nemesis::new(&mut self.lab, &self.history, self.client_host, number);
+        nemesis.run(Duration::from_secs(time));
         let done = std::mem::take(&mut nemesis.done);
         clients.finish();
-        self.assert_nobody_suffered();
+        self.assert_no_panic_or_false_death();
         let kinds = FAULTS.iter().filter(|fault| done.contains(fault)).count();
         let tally = self.history.tally();
         println!("{} faults of {kinds} kinds; {tally:?}", done.len());
@@ -132,15 +132,15 @@ impl Trial {
     }
 
     /// Asserts that no node panicked and that no running peer was declared dead.
-    fn assert_nobody_suffered(&mut self) {
+    fn assert_no_panic_or_false_death(&mut self) {
         for host in 0..self.lab.hosts.len() {
-            let said = self.lab.stderr(host);
-            assert!(!said.contains("panicked"), "{}: {said}", self.lab.hosts[host].name);
+            let stderr = self.lab.stderr(host);
+            assert!(!stderr.contains("panicked"), "{}: {stderr}", self.lab.hosts[host].name);
         }
         let events = self.lab.events();
-        let wronged: Vec<&str> =
+        let false_deaths: Vec<&str> =
             events.iter().filter(|(_, e)| e.event == "DECLARED_DEAD").map(|(_, e)| e.line.as_str()).collect();
-        assert_eq!(wronged, Vec::<&str>::new(), "a running peer was declared dead");
+        assert_eq!(false_deaths, Vec::<&str>::new(), "a running peer was declared dead");
     }
 
     fn check(&self) {
@@ -165,19 +165,19 @@ struct Clients {
 impl Clients {
     fn start(trial: &mut Trial, number: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let network = trial.lab.network(trial.bystander).unwrap();
-        let ip = trial.lab.hosts[trial.bystander].address.ip();
-        let seeds = trial.lab.of(Role::Seed).into_iter();
+        let network = trial.lab.network(trial.client_host).unwrap();
+        let ip = trial.lab.hosts[trial.client_host].address.ip();
+        let seeds = trial.lab.with_role(Role::Seed).into_iter();
         let seeds: Vec<SocketAddr> = seeds.map(|seed| trial.lab.hosts[seed].address.socket()).collect();
         let history = Arc::clone(&trial.history);
-        let stop_it = Arc::clone(&stop);
+        let thread_stop = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             enter(&network).expect("entering a namespace requires root");
-            let shared = Rc::new(Shared { history, seeds, stop: stop_it });
+            let shared = Rc::new(Shared { history, seeds, stop: thread_stop });
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             LocalSet::new().block_on(&runtime, async {
-                let alive = live_and_read(&shared, ip, number).await;
-                settle(&shared, &alive).await;
+                let alive = run_clients(&shared, ip, number).await;
+                wait_for_convergence(&shared, &alive).await;
             });
         });
         Clients { stop, thread: Some(thread) }
@@ -201,11 +201,11 @@ impl Drop for Clients {
 }
 
 /// Runs the clients and readers until the test stops. Returns the stub peers that are running then.
-async fn live_and_read(shared: &Rc<Shared>, ip: std::net::IpAddr, number: u64) -> Vec<(StubPeer, Life)> {
+async fn run_clients(shared: &Rc<Shared>, ip: std::net::IpAddr, number: u64) -> Vec<(StubPeer, RunId)> {
     let clients: Vec<_> = (0..CLIENTS)
         .map(|client| {
             let address = SocketAddr::new(ip, 7001 + client);
-            tokio::task::spawn_local(live(Rc::clone(shared), address, number + u64::from(client)))
+            tokio::task::spawn_local(run_peers(Rc::clone(shared), address, number + u64::from(client)))
         })
         .collect();
     let readers: Vec<_> = (0..READERS)
@@ -222,11 +222,11 @@ async fn live_and_read(shared: &Rc<Shared>, ip: std::net::IpAddr, number: u64) -
 }
 
 /// Waits until every seed's view has exactly the running stub peers and the real peers.
-async fn settle(shared: &Rc<Shared>, alive: &[(StubPeer, Life)]) {
+async fn wait_for_convergence(shared: &Rc<Shared>, alive: &[(StubPeer, RunId)]) {
     let clock = Clock::start();
     let is_right = |roster: &Roster| {
-        let is_there = |(place, life): &(StubPeer, Life)| {
-            roster.members.iter().any(|(m, _)| m.id.address == place.address() && m.life == *life)
+        let is_there = |(stub, run_id): &(StubPeer, RunId)| {
+            roster.members.iter().any(|(m, _)| m.id.address == stub.address() && m.life == *run_id)
         };
         alive.iter().all(is_there) && roster.members.len() == alive.len() + PEERS
     };
@@ -243,11 +243,11 @@ async fn settle(shared: &Rc<Shared>, alive: &[(StubPeer, Life)]) {
         if right == shared.seeds.len() && epochs.len() == 1 {
             return println!("settled after {:.1} s", clock.now().since(Instant::START).as_secs_f64());
         }
-        let alive: Vec<_> = alive.iter().map(|(place, life)| (place.address(), life)).collect();
+        let alive: Vec<_> = alive.iter().map(|(stub, run_id)| (stub.address(), run_id)).collect();
         assert!(
             clock.now() < Instant::START + SETTLE_TIME_MAX,
             "the view does not converge; running stub peers: {alive:?}"
         );
-        tokio::time::sleep(SETTLED_LOOK_EVERY).await;
+        tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
     }
 }

@@ -1,10 +1,10 @@
 //! Checks each observation of a run against a set of invariants.
 
-use coterie_common::{Epoch, Instant, Life, Member, MemberId, Tags, Wire};
+use coterie_common::{Epoch, Instant, Member, MemberId, RunId, Tags, Wire};
 use coterie_seed::core::Commit;
 
 use super::invariant::Invariant;
-use super::measure::Measure;
+use super::measure::Measurement;
 use super::observed::Observed;
 use super::processes::Processes;
 use super::report::Violation;
@@ -16,7 +16,7 @@ pub struct Checker {
     invariants: Vec<Box<dyn Invariant>>,
     violation: Option<Violation>,
     /// The measurement in progress. Only scenarios have one.
-    measure: Option<Measure>,
+    measure: Option<Measurement>,
 }
 
 impl Checker {
@@ -41,12 +41,12 @@ impl Checker {
     }
 
     /// Starts passing observations to `measure`.
-    pub(crate) fn begin_measure(&mut self, measure: Measure) {
+    pub(crate) fn begin_measure(&mut self, measure: Measurement) {
         self.measure = Some(measure);
     }
 
     /// Stops the measurement and returns it.
-    pub(crate) fn end_measure(&mut self) -> Option<Measure> {
+    pub(crate) fn end_measure(&mut self) -> Option<Measurement> {
         self.measure.take()
     }
 
@@ -56,14 +56,14 @@ impl Checker {
             measure.observe(now, observed);
         }
         for invariant in &mut self.invariants {
-            if let Err(what) = invariant.observe(now, observed, &self.truth) {
-                self.violation.get_or_insert(Violation { invariant: invariant.name(), at: now, what });
+            if let Err(message) = invariant.observe(now, observed, &self.truth) {
+                self.violation.get_or_insert(Violation { invariant: invariant.name(), at: now, message });
             }
         }
     }
 
     /// Records a violation, unless an earlier one is recorded.
-    pub fn object(&mut self, violation: Violation) {
+    pub fn record_violation(&mut self, violation: Violation) {
         self.violation.get_or_insert(violation);
     }
 
@@ -76,11 +76,11 @@ impl Checker {
     }
 
     /// Returns a made-up member record for `id` if that member was removed. Bug injection uses it.
-    pub fn revenant(&self, id: MemberId) -> Option<Member> {
-        let ended = self.truth.end_of(id).is_some();
+    pub fn resurrected_member(&self, id: MemberId) -> Option<Member> {
+        let ended = self.truth.removal_of(id).is_some();
         ended.then(|| Member {
             id,
-            life: Life(id.incarnation.0),
+            life: RunId(id.incarnation.0),
             wire: Wire::Native,
             tags: Tags::new(),
             updated: Epoch(id.incarnation.0),
@@ -88,18 +88,18 @@ impl Checker {
     }
 
     /// Checks the state of all processes against every invariant.
-    pub fn look(&mut self, now: Instant, processes: &Processes<'_>) {
+    pub fn check_state(&mut self, now: Instant, processes: &Processes<'_>) {
         for invariant in &mut self.invariants {
-            if let Err(what) = invariant.look(now, processes, &self.truth) {
-                self.violation.get_or_insert(Violation { invariant: invariant.name(), at: now, what });
+            if let Err(message) = invariant.check_state(now, processes, &self.truth) {
+                self.violation.get_or_insert(Violation { invariant: invariant.name(), at: now, message });
             }
         }
     }
 
     /// Returns the name and message of the first invariant for which the cluster has not converged.
-    pub fn unsettled(&self, processes: &Processes<'_>) -> Option<(&'static str, String)> {
-        self.invariants
-            .iter()
-            .find_map(|invariant| Some((invariant.name(), invariant.unsettled(processes, &self.truth)?)))
+    pub fn find_unconverged(&self, processes: &Processes<'_>) -> Option<(&'static str, String)> {
+        self.invariants.iter().find_map(|invariant| {
+            Some((invariant.name(), invariant.find_unconverged(processes, &self.truth)?))
+        })
     }
 }

@@ -21,12 +21,17 @@ pub trait Invariant {
     }
 
     /// Checks the state of all processes.
-    fn look(&mut self, _now: Instant, _processes: &Processes<'_>, _truth: &Truth) -> Result<(), String> {
+    fn check_state(
+        &mut self,
+        _now: Instant,
+        _processes: &Processes<'_>,
+        _truth: &Truth,
+    ) -> Result<(), String> {
         Ok(())
     }
 
     /// Describes what has not converged after all faults were healed, or returns `None`.
-    fn unsettled(&self, _processes: &Processes<'_>, _truth: &Truth) -> Option<String> {
+    fn find_unconverged(&self, _processes: &Processes<'_>, _truth: &Truth) -> Option<String> {
         None
     }
 }

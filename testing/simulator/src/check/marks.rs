@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::Line;
+use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
 pub const MARKS: [&str; 71] = [
@@ -91,7 +91,7 @@ pub const MARKS: [&str; 71] = [
 ];
 
 /// The marks that a batch of runs with real nodes must reach. Those runs focus on Raft logs and disks.
-pub const MARKS_OF_NODES: [&str; 23] = [
+pub const REAL_NODE_MARKS: [&str; 23] = [
     "ballots_lost",
     "ballots_joined",
     "cause_connection_lost",
@@ -141,7 +141,7 @@ impl Marks {
     }
 
     /// Counts the mark, if any, that corresponds to a log event.
-    pub fn note(&mut self, line: &Line) {
+    pub fn record_line(&mut self, line: &EventLine) {
         match line.event() {
             "SUSPICION" => {
                 if let Some(cause) = line.get("cause") {

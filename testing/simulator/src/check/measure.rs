@@ -11,7 +11,7 @@ use crate::model::host::Host;
 
 /// A measurement in progress. It starts when the fault is injected.
 #[derive(Debug)]
-pub(crate) struct Measure {
+pub(crate) struct Measurement {
     from: Instant,
     faulty: BTreeSet<Address>,
     faulty_removed: BTreeSet<Address>,
@@ -20,12 +20,12 @@ pub(crate) struct Measure {
     epochs: BTreeSet<Epoch>,
     sizes: BTreeSet<usize>,
     last_confirmation: Option<Instant>,
-    heard: BTreeMap<(Address, Bytes), usize>,
+    deliveries: BTreeMap<(Address, Bytes), usize>,
 }
 
 /// The results of a scenario.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Measured {
+pub struct ScenarioResult {
     /// The number of peers that the fault affected.
     pub faulty: usize,
     /// The number of faulty peers that were removed.
@@ -41,15 +41,15 @@ pub struct Measured {
     /// The time from the fault to the last `DEAD_CONFIRMED` at a healthy peer.
     pub last_confirmation: Option<Duration>,
     /// The time from the fault until the overlay of the running peers was connected again.
-    pub one_again: Option<Duration>,
+    pub reconnected: Option<Duration>,
     /// The share of survivors that a message reached, on average.
     pub reached: Option<f64>,
 }
 
-impl Measure {
+impl Measurement {
     /// Starts a measurement at `from` for a fault that affects the peers in `faulty`.
     pub(crate) fn new(from: Instant, faulty: BTreeSet<Address>) -> Self {
-        Measure {
+        Measurement {
             from,
             faulty,
             faulty_removed: BTreeSet::new(),
@@ -58,7 +58,7 @@ impl Measure {
             epochs: BTreeSet::new(),
             sizes: BTreeSet::new(),
             last_confirmation: None,
-            heard: BTreeMap::new(),
+            deliveries: BTreeMap::new(),
         }
     }
 
@@ -75,40 +75,40 @@ impl Measure {
                     }
                 }
             }
-            Observed::Viewed { peer, view, .. } if !self.faulty.contains(peer) => {
+            Observed::ViewChanged { peer, view, .. } if !self.faulty.contains(peer) => {
                 self.epochs.insert(view.epoch);
                 self.sizes.insert(view.len());
             }
-            Observed::Said { by: by @ Host::Peer(_), line }
+            Observed::Logged { by: by @ Host::Peer(_), line }
                 if line.event() == "DEAD_CONFIRMED" && !self.faulty.contains(&by.address()) =>
             {
                 self.last_confirmation = Some(now);
             }
             Observed::Delivered { origin, content, .. } => {
-                *self.heard.entry((*origin, (*content).clone())).or_insert(0) += 1;
+                *self.deliveries.entry((*origin, (*content).clone())).or_insert(0) += 1;
             }
             _ => {}
         }
     }
 
     /// Returns the mean share of the `others` peers that each message reached.
-    fn reached(&self, said: &[(Address, Bytes)], others: usize) -> Option<f64> {
+    fn reached(&self, sent: &[(Address, Bytes)], others: usize) -> Option<f64> {
         let share = |message: &(Address, Bytes)| {
-            self.heard.get(message).copied().unwrap_or(0) as f64 / others.max(1) as f64
+            self.deliveries.get(message).copied().unwrap_or(0) as f64 / others.max(1) as f64
         };
-        (!said.is_empty()).then(|| said.iter().map(share).sum::<f64>() / said.len() as f64)
+        (!sent.is_empty()).then(|| sent.iter().map(share).sum::<f64>() / sent.len() as f64)
     }
 
     /// Returns the results. `sent` lists the broadcasts of the `survivors` healthy peers, and `reconnected` is the time
     /// at which the overlay was connected again.
     pub(crate) fn finish(
         &self,
-        said: &[(Address, Bytes)],
+        sent: &[(Address, Bytes)],
         survivors: usize,
-        one_again: Option<Instant>,
-    ) -> Measured {
+        reconnected: Option<Instant>,
+    ) -> ScenarioResult {
         let since = |at: Instant| at.since(self.from);
-        Measured {
+        ScenarioResult {
             faulty: self.faulty.len(),
             faulty_removed: self.faulty_removed.len(),
             removals: self.removals,
@@ -116,8 +116,8 @@ impl Measure {
             views: self.epochs.len(),
             sizes: self.sizes.len(),
             last_confirmation: self.last_confirmation.map(since),
-            one_again: one_again.map(since),
-            reached: self.reached(said, survivors.saturating_sub(1)),
+            reconnected: reconnected.map(since),
+            reached: self.reached(sent, survivors.saturating_sub(1)),
         }
     }
 }

@@ -5,7 +5,9 @@
 use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
-use coterie_common::{Address, Epoch, Finding, Incarnation, Instant, Life, Line, MemberId, Message, View};
+use coterie_common::{
+    Address, Epoch, EventLine, Finding, Incarnation, Instant, MemberId, Message, RunId, View,
+};
 use coterie_peer::core::Effect;
 use coterie_seed::core::entry::{Entry, Outcome};
 use coterie_seed::core::{Payload, Registry};
@@ -17,7 +19,7 @@ pub const FORGED: &[u8] = b"forged: ";
 
 /// Returns whether suspicions cause this kind of message: jury requests and votes, hints, reports, proposals and votes
 /// of seeds.
-pub fn is_of_doubts(message: &Message) -> bool {
+pub fn is_suspicion_traffic(message: &Message) -> bool {
     match message {
         Message::Link(message) => matches!(
             message,
@@ -29,7 +31,7 @@ pub fn is_of_doubts(message: &Message) -> bool {
             message,
             SessionMessage::Hint { .. } | SessionMessage::Report(_) | SessionMessage::Rejected { .. }
         ),
-        Message::Mesh(message) => is_of_ballots(message),
+        Message::Mesh(message) => is_ballot_traffic(message),
         Message::Ping { .. } | Message::Pong { .. } | Message::Close(_) | Message::Log(_) => false,
         // Only clients request these.
         Message::ConfirmedRequest(_) | Message::ConfirmedAt { .. } => false,
@@ -37,7 +39,7 @@ pub fn is_of_doubts(message: &Message) -> bool {
 }
 
 /// Returns whether a message between seeds belongs to a death ballot. Votes on registrations count too.
-pub fn is_of_ballots(message: &MeshMessage) -> bool {
+pub fn is_ballot_traffic(message: &MeshMessage) -> bool {
     matches!(message, MeshMessage::DeathProposal(_) | MeshMessage::Vote(_))
 }
 
@@ -50,29 +52,29 @@ pub enum Observed<'a> {
     /// An entry was committed. `outcome` is its effect on the registry.
     Committed { index: u64, outcome: Option<&'a Outcome> },
     /// A seed's log delivers a committed entry to its core.
-    HandedOver { seed: SeedId, index: u64, payload: &'a Payload },
+    EntryDelivered { seed: SeedId, index: u64, payload: &'a Payload },
     /// A leader proposes an entry.
     Proposed { entry: &'a Entry },
     /// A seed opened a ballot about a death.
     Ballot { dead: MemberId },
     /// A peer's view has changed. `source_cluster` is the cluster of the seed that sent the change, if known.
-    Viewed { peer: Address, start: u64, from: Epoch, view: &'a View, told_by: Option<ClusterId> },
+    ViewChanged { peer: Address, start: u64, from: Epoch, view: &'a View, source_cluster: Option<ClusterId> },
     /// A seed has applied entries or a snapshot.
     Applied { seed: SeedId, start: u64, registry: &'a Registry },
     /// A seed participates in Raft with this data directory.
-    TakesPart { seed: SeedId, directory_id: u64 },
+    Participates { seed: SeedId, directory_id: u64 },
     /// A seed lost its data directory before any seed had a log, so no acknowledged state was lost.
-    LostBeforeTheBeginning { seed: SeedId },
+    DirectoryLostBeforeBootstrap { seed: SeedId },
     /// A seed accepts the handshake of another seed, whose data directory has this ID and state. `clusters` holds the
     /// cluster IDs of the accepting and the accepted seed.
-    Greeted {
+    HandshakeAccepted {
         by: Host,
         directory_id: u64,
         state: &'a DirectoryState,
         clusters: (Option<ClusterId>, Option<ClusterId>),
     },
     /// A seed receives the state of another seed's data directory. A later handshake can overtake this message.
-    Heard { by: Host, directory_id: u64, state: &'a DirectoryState },
+    DirectoryStateReceived { by: Host, directory_id: u64, state: &'a DirectoryState },
     /// A seed's directory was emptied, or an older copy took its place.
     DirectoryReplaced { host: Host },
     /// The disks of all seeds were backed up.
@@ -84,11 +86,11 @@ pub enum Observed<'a> {
     /// A peer has discarded its view, because it found that the seeds have another history.
     EpochsReset { peer: Address, start: u64 },
     /// A step of a peer changed its view or reported a change, and had these effects.
-    Reported { peer: Address, effects: &'a [Effect], view: &'a View },
+    ChangesReported { peer: Address, effects: &'a [Effect], view: &'a View },
     /// A peer sends a request to a seed.
     Requested { peer: Address, request: &'a SessionMessage },
     /// An operator starts to revoke a member.
-    Revoking { member: MemberId, life: Life },
+    Revoking { member: MemberId, run_id: RunId },
     /// A process started.
     Started { host: Host },
     /// A node starts a probe that opens this number of connections.
@@ -96,33 +98,33 @@ pub enum Observed<'a> {
     /// A seed's probe has ended.
     Probed { seed: SeedId, target: ProbeTarget, finding: Finding },
     /// A seed answered a registration with `ok`.
-    Answered { member: MemberId },
+    RegistrationAccepted { member: MemberId },
     /// A peer considers itself active as `member` until `until`, even if it receives nothing more.
     Active { member: MemberId, until: Instant },
     /// A node logged an event.
-    Said { by: Host, line: &'a Line },
+    Logged { by: Host, line: &'a EventLine },
     /// A node logged a warning.
     Warned { by: Host, text: &'a str },
     /// A peer asks to be registered.
     Registering { peer: Address },
     /// A node sends a frame that a suspicion caused.
-    Doubting,
+    SuspicionFrameSent,
     /// A fault affects this number of hosts.
-    Hit { hosts: usize },
+    HostsAffected { hosts: usize },
     /// This number of links is cut, in one or both directions, until the network is healed.
-    Parted { links: usize },
+    LinksCut { links: usize },
     /// The network is healed.
     Healed,
     /// A seed instructs a peer to repair the overlay by dialling `target`.
-    Mends { peer: Address, target: Address },
+    RepairRequested { peer: Address, target: Address },
     /// A peer delivers a broadcast to its application.
-    Delivered { peer: Address, life: Life, origin: Address, content: &'a Bytes },
+    Delivered { peer: Address, run_id: RunId, origin: Address, content: &'a Bytes },
     /// A member left gracefully.
-    LeftInOrder { member: MemberId },
+    LeftGracefully { member: MemberId },
 }
 
 /// Returns the member that a log event names in its fields `key` and `incarnation`.
-pub fn named(line: &Line, key: &str) -> Option<MemberId> {
+pub fn member_in_line(line: &EventLine, key: &str) -> Option<MemberId> {
     let address = line.get(key)?.to_string().parse().ok()?;
     let incarnation = line.get("incarnation")?.to_string().parse().ok()?;
     Some(MemberId { address, incarnation: Incarnation(incarnation) })

@@ -14,7 +14,7 @@ pub struct Processes<'a> {
     /// The seeds that participate in Raft.
     pub seeds: Vec<(SeedId, &'a Seed)>,
     /// The origin and content of the broadcasts that were sent after convergence. Every peer must receive them.
-    pub last_words: &'a [(Address, Bytes)],
+    pub final_broadcasts: &'a [(Address, Bytes)],
     /// The maximum number of links per peer.
     pub max_neighbours: usize,
 }

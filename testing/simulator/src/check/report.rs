@@ -15,12 +15,12 @@ pub struct Violation {
     /// The simulated time of the violation.
     pub at: Instant,
     /// A description of the violation.
-    pub what: String,
+    pub message: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {:.3} s: {}", self.invariant, self.at.as_nanos() as f64 / 1e9, self.what)
+        write!(f, "{} at {:.3} s: {}", self.invariant, self.at.as_nanos() as f64 / 1e9, self.message)
     }
 }
 

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use coterie_common::message::SeedId;
 use coterie_common::{
-    Address, Change, Ending, Epoch, Event, Incarnation, Instant, Life, Member, MemberId, View,
+    Address, Change, Ending, Epoch, Event, Incarnation, Instant, Member, MemberId, RunId, View,
 };
 use coterie_seed::core::entry::Outcome;
 use coterie_seed::core::{Commit, Payload, Registry};
 
 /// The incarnation of the member at an address, and the epoch at which its tags last changed.
-pub type Tenant = (Incarnation, Epoch);
+pub type MemberVersion = (Incarnation, Epoch);
 
 /// Returns the incarnation of `member` and the epoch at which its tags last changed.
-pub fn tenant(member: &Member) -> Tenant {
+pub fn member_version(member: &Member) -> MemberVersion {
     (member.id.incarnation, member.updated)
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct History {
     /// The number of members at each epoch.
     sizes: BTreeMap<Epoch, usize>,
     /// The successive members at each address, each with its first epoch.
-    tenants: BTreeMap<Address, Vec<(Epoch, Option<Tenant>)>>,
+    versions: BTreeMap<Address, Vec<(Epoch, Option<MemberVersion>)>>,
     /// The addresses that each epoch changed.
     changes: BTreeMap<Epoch, Vec<Address>>,
     /// The epoch and reason of each member's removal.
@@ -45,7 +45,7 @@ pub struct Truth {
     /// The peers that ran during a restore of all seeds and may still act on the discarded history.
     stale: BTreeSet<Address>,
     /// The run ID at each peer's address, and the time since which each seed can reach that process.
-    reached: BTreeMap<Address, (Life, BTreeMap<SeedId, Instant>)>,
+    reached: BTreeMap<Address, (RunId, BTreeMap<SeedId, Instant>)>,
     /// The time since which the network has no faults and no node is paused or down.
     calm_since: Option<Instant>,
 }
@@ -57,11 +57,11 @@ impl Truth {
         match payload {
             Payload::Entry(entry) => {
                 let outcome = self.history.registry.apply(*index, entry);
-                self.note(&outcome.changes);
+                self.record_changes(&outcome.changes);
                 Some(outcome)
             }
             Payload::Seeds(sets) => {
-                self.history.registry.set_seeds(*index, sets.clone());
+                self.history.registry.set_voter_sets(*index, sets.clone());
                 None
             }
             Payload::Blank => {
@@ -71,16 +71,18 @@ impl Truth {
         }
     }
 
-    fn note(&mut self, changes: &[Change]) {
+    fn record_changes(&mut self, changes: &[Change]) {
         for change in changes {
             if let Event::Joined(new) | Event::Updated(new) | Event::Replaced { new, .. } = &change.event {
                 self.history.records.insert(change.epoch, Arc::clone(new));
             }
-            let (address, now_there) = match &change.event {
-                Event::Joined(member) | Event::Updated(member) => (member.id.address, Some(tenant(member))),
+            let (address, version) = match &change.event {
+                Event::Joined(member) | Event::Updated(member) => {
+                    (member.id.address, Some(member_version(member)))
+                }
                 Event::Replaced { old, new } => {
                     self.history.ended.insert(*old, (change.epoch, Ending::Replaced));
-                    (new.id.address, Some(tenant(new)))
+                    (new.id.address, Some(member_version(new)))
                 }
                 Event::Left(id) => {
                     self.history.ended.insert(*id, (change.epoch, Ending::Left));
@@ -91,7 +93,7 @@ impl Truth {
                     (id.address, None)
                 }
             };
-            self.history.tenants.entry(address).or_default().push((change.epoch, now_there));
+            self.history.versions.entry(address).or_default().push((change.epoch, version));
             self.history.changes.entry(change.epoch).or_default().push(address);
             self.history.sizes.insert(change.epoch, self.history.registry.members().len());
         }
@@ -126,19 +128,19 @@ impl Truth {
     /// Returns whether the present history has exactly this view at its epoch, including run IDs and tags.
     pub fn has_view(&self, view: &View) -> bool {
         let is_right = |member: &Arc<Member>| {
-            self.tenant(view.epoch, member.id.address) == Some(tenant(member))
+            self.version_at(view.epoch, member.id.address) == Some(member_version(member))
                 && self.history.records.get(&member.updated) == Some(member)
         };
         self.is_epoch(view.epoch) && view.len() == self.size(view.epoch) && view.members().all(is_right)
     }
 
     /// Returns the epoch and reason of a member's removal.
-    pub fn end_of(&self, id: MemberId) -> Option<(Epoch, Ending)> {
+    pub fn removal_of(&self, id: MemberId) -> Option<(Epoch, Ending)> {
         self.history.ended.get(&id).copied()
     }
 
     /// Returns whether another member was removed at the address of `id`.
-    pub fn has_another_life(&self, id: MemberId) -> bool {
+    pub fn has_other_removed_member(&self, id: MemberId) -> bool {
         self.history.ended.keys().any(|ended| ended.address == id.address && *ended != id)
     }
 
@@ -153,9 +155,13 @@ impl Truth {
     }
 
     /// Returns the member that was at `address` at `epoch`.
-    pub fn tenant(&self, epoch: Epoch, address: Address) -> Option<Tenant> {
-        let history = self.history.tenants.get(&address)?;
-        history.iter().rev().find(|(since, _)| *since <= epoch).and_then(|(_, tenant)| *tenant)
+    pub fn version_at(&self, epoch: Epoch, address: Address) -> Option<MemberVersion> {
+        let history = self.history.versions.get(&address)?;
+        history
+            .iter()
+            .rev()
+            .find(|(since, _)| *since <= epoch)
+            .and_then(|(_, member_version)| *member_version)
     }
 
     /// Returns the number of members at `epoch`.
@@ -179,28 +185,34 @@ impl Truth {
     }
 
     /// Returns the seeds that have been able to reach this process without interruption for at least `time`.
-    pub fn reached_by(&self, address: Address, life: Life, now: Instant, time: Duration) -> BTreeSet<SeedId> {
-        let Some((well, since)) = self.reached.get(&address) else { return BTreeSet::new() };
+    pub fn reached_by(
+        &self,
+        address: Address,
+        run_id: RunId,
+        now: Instant,
+        time: Duration,
+    ) -> BTreeSet<SeedId> {
+        let Some((known_run_id, since)) = self.reached.get(&address) else { return BTreeSet::new() };
         let long = |(seed, since): (&SeedId, &Instant)| (now.since(*since) >= time).then_some(*seed);
-        if *well == life { since.iter().filter_map(long).collect() } else { BTreeSet::new() }
+        if *known_run_id == run_id { since.iter().filter_map(long).collect() } else { BTreeSet::new() }
     }
 
     /// Records that `seed` failed to reach the process at `peer`.
-    pub fn does_not_reach(&mut self, seed: SeedId, peer: Address) {
+    pub fn set_unreachable(&mut self, seed: SeedId, peer: Address) {
         if let Some((_, since)) = self.reached.get_mut(&peer) {
             since.remove(&seed);
         }
     }
 
     /// Records the run ID at `peer` and the seeds that can reach it. `None` means that no process can answer there.
-    pub fn reaches(&mut self, now: Instant, peer: Address, life: Option<(Life, BTreeSet<SeedId>)>) {
-        let Some((life, seeds)) = life else {
+    pub fn set_reachable(&mut self, now: Instant, peer: Address, run_id: Option<(RunId, BTreeSet<SeedId>)>) {
+        let Some((run_id, seeds)) = run_id else {
             self.reached.remove(&peer);
             return;
         };
-        let known = self.reached.entry(peer).or_insert_with(|| (life, BTreeMap::new()));
-        if known.0 != life {
-            *known = (life, BTreeMap::new());
+        let known = self.reached.entry(peer).or_insert_with(|| (run_id, BTreeMap::new()));
+        if known.0 != run_id {
+            *known = (run_id, BTreeMap::new());
         }
         known.1.retain(|seed, _| seeds.contains(seed));
         for seed in seeds {

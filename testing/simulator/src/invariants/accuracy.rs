@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coterie_common::limits::EVIDENCE_AGE_MAX;
 use coterie_common::message::BallotId;
-use coterie_common::{Event, Instant, MemberId, Patience, majority};
+use coterie_common::{Event, Instant, MemberId, Timeouts, majority};
 use coterie_seed::core::Payload;
 use coterie_seed::core::entry::{Body, DeathRecord};
 
@@ -18,14 +18,14 @@ use crate::check::observed::Observed;
 use crate::check::truth::Truth;
 
 /// The longest probe timeout.
-const PROBE: Duration = Duration::from_millis(1_500);
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 
 /// The allowance for clock drift.
 const DRIFT: Duration = Duration::from_millis(500);
 
 /// Returns the period that evidence can come from: its maximum age, plus a probe timeout, plus clock drift.
-fn well_for() -> Duration {
-    Patience::default().scale(EVIDENCE_AGE_MAX.get() + PROBE) + DRIFT
+fn evidence_window() -> Duration {
+    Timeouts::default().scale(EVIDENCE_AGE_MAX.get() + PROBE_TIMEOUT_MAX) + DRIFT
 }
 
 #[derive(Default)]
@@ -46,24 +46,24 @@ impl Invariant for Accuracy {
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Proposed { entry, .. } => {
-                let Body::Deaths(verdicts) = &entry.body else { return Ok(()) };
-                for verdict in verdicts {
-                    let Some(member) = truth.registry().member(verdict.dead) else { continue };
-                    let reached = truth.reached_by(member.id.address, member.life, now, well_for());
+                let Body::Deaths(records) = &entry.body else { return Ok(()) };
+                for record in records {
+                    let Some(member) = truth.registry().member(record.dead) else { continue };
+                    let reached = truth.reached_by(member.id.address, member.life, now, evidence_window());
                     let enough =
                         |set: &BTreeSet<_>| set.intersection(&reached).count() >= majority(set.len());
-                    if truth.registry().seed_sets().iter().all(enough) {
-                        self.wrong.insert((verdict.dead, verdict.ballot), reached.len());
-                    } else if self.discarded.remove(&(verdict.dead, verdict.ballot)) {
-                        self.wrong.remove(&(verdict.dead, verdict.ballot));
+                    if truth.registry().voter_sets().iter().all(enough) {
+                        self.wrong.insert((record.dead, record.ballot), reached.len());
+                    } else if self.discarded.remove(&(record.dead, record.ballot)) {
+                        self.wrong.remove(&(record.dead, record.ballot));
                     }
                 }
                 Ok(())
             }
             Observed::Committing { payload: Payload::Entry(entry), .. } => {
-                let Body::Deaths(verdicts) = &entry.body else { return Ok(()) };
+                let Body::Deaths(records) = &entry.body else { return Ok(()) };
                 let wrong = |v: &DeathRecord| Some((v.dead, *self.wrong.get(&(v.dead, v.ballot))?));
-                self.committing = verdicts.iter().filter_map(wrong).collect();
+                self.committing = records.iter().filter_map(wrong).collect();
                 Ok(())
             }
             Observed::Committed { outcome: Some(outcome), .. } => {
@@ -73,7 +73,7 @@ impl Invariant for Accuracy {
                         return Err(format!(
                             "{dead} was confirmed dead although {seeds} seeds had been able to reach it for \
                              {:?}",
-                            well_for()
+                            evidence_window()
                         ));
                     }
                 }

@@ -12,13 +12,13 @@ use coterie_common::{Address, Epoch, Instant, View};
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
-use crate::check::truth::{Truth, tenant};
+use crate::check::truth::{Truth, member_version};
 
 /// The number of views that each state check compares in full. Otherwise only the changed addresses are compared.
-const LOOKED_AT: usize = 4;
+const VIEWS_PER_CHECK: usize = 4;
 
 /// A registry with at most this many members is compared after every entry.
-const COMPARED_ALWAYS: usize = 100;
+const SMALL_REGISTRY_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Agreement {
@@ -31,22 +31,22 @@ fn compare(
     view: &View,
     truth: &Truth,
     addresses: impl Iterator<Item = Address>,
-    whose: Address,
+    peer: Address,
 ) -> Result<(), String> {
     let epoch = view.epoch;
     for address in addresses {
-        let seen = view.at(address).map(tenant);
-        let expected = truth.tenant(epoch, address);
+        let seen = view.at(address).map(member_version);
+        let expected = truth.version_at(epoch, address);
         if seen != expected {
             return Err(format!(
-                "at epoch {epoch}, {whose} sees {seen:?} at {address}, but the log has {expected:?}"
+                "at epoch {epoch}, {peer} sees {seen:?} at {address}, but the log has {expected:?}"
             ));
         }
     }
     match (view.len(), truth.size(epoch)) {
         (seen, expected) if seen == expected => Ok(()),
         (seen, expected) => {
-            Err(format!("at epoch {epoch}, {whose} sees {seen} members, but the log has {expected}"))
+            Err(format!("at epoch {epoch}, {peer} sees {seen} members, but the log has {expected}"))
         }
     }
 }
@@ -58,7 +58,9 @@ impl Invariant for Agreement {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Viewed { peer, from, view, .. } if !view.is_empty() && !truth.may_be_stale(*peer) => {
+            Observed::ViewChanged { peer, from, view, .. }
+                if !view.is_empty() && !truth.may_be_stale(*peer) =>
+            {
                 if !truth.is_epoch(view.epoch) {
                     return Err(format!(
                         "{peer} has a view of epoch {}, which no log entry produced",
@@ -69,11 +71,11 @@ impl Invariant for Agreement {
             }
             Observed::Applied { seed, registry, .. } => {
                 // Comparing large registries after every entry would dominate the run time.
-                let is_news = self.seeds.insert(*seed, registry.epoch()) != Some(registry.epoch());
-                let is_compared = is_news || registry.members().len() <= COMPARED_ALWAYS;
+                let is_new_epoch = self.seeds.insert(*seed, registry.epoch()) != Some(registry.epoch());
+                let is_compared = is_new_epoch || registry.members().len() <= SMALL_REGISTRY_MAX;
                 let differs =
                     || registry.applied() == truth.registry().applied() && *registry != truth.registry();
-                if is_compared && !registry.seed_sets().is_empty() && differs() {
+                if is_compared && !registry.voter_sets().is_empty() && differs() {
                     Err(format!(
                         "seed {seed} built a different registry from the log up to entry {}",
                         registry.applied()
@@ -86,8 +88,8 @@ impl Invariant for Agreement {
         }
     }
 
-    fn look(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
-        for _ in 0..LOOKED_AT.min(processes.peers.len()) {
+    fn check_state(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
+        for _ in 0..VIEWS_PER_CHECK.min(processes.peers.len()) {
             self.next = (self.next + 1) % processes.peers.len();
             let (address, core) = processes.peers[self.next];
             let Some(view) = core.map(coterie_peer::core::Peer::view).filter(|view| !view.is_empty()) else {
@@ -100,7 +102,7 @@ impl Invariant for Agreement {
         Ok(())
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let truth = truth.registry();
         let (seed, core) = processes.seeds.iter().find(|(_, core)| core.registry() != truth)?;
         let has = core.registry().applied();

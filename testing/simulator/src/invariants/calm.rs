@@ -13,7 +13,7 @@ impl Invariant for Calm {
         "calm"
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, _truth: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, _truth: &Truth) -> Option<String> {
         let suspicions = processes.peers.iter().filter_map(|(at, core)| {
             let suspect = (*core)?.suspicions().next()?;
             Some(format!("{at} suspects {suspect}"))

@@ -12,13 +12,13 @@ impl Invariant for Comeback {
         "comeback"
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = &truth.registry();
         processes.peers.iter().find_map(|(address, core)| {
             let core = (*core)?;
             match registry.at(*address) {
                 None => Some(format!("{address} is alive but is not a member")),
-                Some(member) if member.life != core.life() => {
+                Some(member) if member.life != core.run_id() => {
                     Some(format!("{} has the run ID of an earlier run", member.id))
                 }
                 Some(_) if core.view().epoch != registry.epoch() => {
@@ -26,7 +26,7 @@ impl Invariant for Comeback {
                     let all = registry.epoch();
                     Some(format!("{address} is at epoch {own}, but the log is at epoch {all}"))
                 }
-                Some(_) if !core.carries_its_tags() => {
+                Some(_) if !core.has_desired_tags() => {
                     Some(format!("{address} does not have the tags that it requested"))
                 }
                 Some(_) => None,

@@ -2,7 +2,7 @@
 //! that die at once, and a peer that died while all seeds were down. A member that an operator keeps revoking is
 //! removed too.
 
-use coterie_common::{Instant, Life, MemberId};
+use coterie_common::{Instant, MemberId, RunId};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -11,7 +11,7 @@ use crate::check::truth::Truth;
 
 #[derive(Default)]
 pub(super) struct Completeness {
-    revoked: Vec<(MemberId, Life)>,
+    revoked: Vec<(MemberId, RunId)>,
 }
 
 impl Invariant for Completeness {
@@ -20,15 +20,16 @@ impl Invariant for Completeness {
     }
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
-        if let Observed::Revoking { member, life } = observed {
-            self.revoked.push((*member, *life));
+        if let Observed::Revoking { member, run_id } = observed {
+            self.revoked.push((*member, *run_id));
         }
         Ok(())
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
-        let is_member =
-            |(id, life): &&(MemberId, Life)| truth.registry().member(*id).is_some_and(|it| it.life == *life);
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        let is_member = |(id, run_id): &&(MemberId, RunId)| {
+            truth.registry().member(*id).is_some_and(|it| it.life == *run_id)
+        };
         if let Some((member, _)) = self.revoked.iter().find(is_member) {
             return Some(format!("{member} is revoked but is still a member"));
         }

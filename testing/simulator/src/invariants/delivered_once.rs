@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use coterie_common::{Address, Instant, Life};
+use coterie_common::{Address, Instant, RunId};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -12,7 +12,7 @@ use crate::check::truth::Truth;
 #[derive(Default)]
 pub(super) struct DeliveredOnce {
     /// The deliveries so far, by peer, run ID, origin and content. Every broadcast of a run has unique content.
-    given: BTreeSet<(Address, Life, Address, Bytes)>,
+    delivered: BTreeSet<(Address, RunId, Address, Bytes)>,
 }
 
 impl Invariant for DeliveredOnce {
@@ -21,8 +21,8 @@ impl Invariant for DeliveredOnce {
     }
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
-        let Observed::Delivered { peer, life, origin, content } = observed else { return Ok(()) };
-        if self.given.insert((*peer, *life, *origin, (*content).clone())) {
+        let Observed::Delivered { peer, run_id, origin, content } = observed else { return Ok(()) };
+        if self.delivered.insert((*peer, *run_id, *origin, (*content).clone())) {
             Ok(())
         } else {
             Err(format!("{peer} received {content:?} from {origin} twice"))

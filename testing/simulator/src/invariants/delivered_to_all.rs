@@ -13,7 +13,7 @@ use crate::check::truth::Truth;
 
 #[derive(Default)]
 pub(super) struct DeliveredToAll {
-    heard: BTreeSet<(Address, Address, Bytes)>,
+    delivered: BTreeSet<(Address, Address, Bytes)>,
 }
 
 impl Invariant for DeliveredToAll {
@@ -23,18 +23,19 @@ impl Invariant for DeliveredToAll {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         if let Observed::Delivered { peer, origin, content, .. } = observed {
-            self.heard.insert((*peer, *origin, (*content).clone()));
+            self.delivered.insert((*peer, *origin, (*content).clone()));
         }
         Ok(())
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
         let alive = || processes.peers.iter().filter(|(_, core)| core.is_some()).map(|(address, _)| *address);
         // An origin that was already leaving may have exited before it sent its broadcast.
-        let stayed = processes.last_words.iter().filter(|(origin, _)| alive().any(|peer| peer == *origin));
+        let stayed =
+            processes.final_broadcasts.iter().filter(|(origin, _)| alive().any(|peer| peer == *origin));
         for (origin, content) in stayed {
             for peer in alive().filter(|peer| peer != origin) {
-                if !self.heard.contains(&(peer, *origin, content.clone())) {
+                if !self.delivered.contains(&(peer, *origin, content.clone())) {
                     return Some(format!("{peer} has not received {content:?} from {origin}"));
                 }
             }

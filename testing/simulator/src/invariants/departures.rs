@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::at_longest;
+use coterie_common::knob::max_scaled;
 use coterie_common::{Instant, MemberId};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
-use crate::check::observed::named;
+use crate::check::observed::member_in_line;
 use crate::check::truth::Truth;
 
 /// The fault-free period that must precede a departure, so that the effects of earlier faults are over.
@@ -29,19 +29,22 @@ impl Invariant for Departures {
     }
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
-        let calm = truth.calm_since().is_some_and(|since| now.since(since) >= at_longest(CALM_FOR));
+        let calm = truth.calm_since().is_some_and(|since| now.since(since) >= max_scaled(CALM_FOR));
         match observed {
-            Observed::LeftInOrder { member } if calm => {
+            Observed::LeftGracefully { member } if calm => {
                 self.left.insert(*member, now);
             }
-            Observed::Said { by, line } if line.event() == "SUSPICION" && calm => {
-                let suspect = named(line, "suspect").ok_or("the SUSPICION event names no suspect")?;
+            Observed::Logged { by, line } if line.event() == "SUSPICION" && calm => {
+                let suspect =
+                    member_in_line(line, "suspect").ok_or("the SUSPICION event names no suspect")?;
                 if let Some(at) = self.left.get(&suspect) {
                     return Err(format!("{by} suspects {suspect}, which left {:?} ago", now.since(*at)));
                 }
             }
             // The restored seeds list those members again, so finding them dead is right.
-            Observed::SeedsRestored { .. } => self.left.retain(|member, _| truth.end_of(*member).is_some()),
+            Observed::SeedsRestored { .. } => {
+                self.left.retain(|member, _| truth.removal_of(*member).is_some())
+            }
             _ => {}
         }
         Ok(())

@@ -11,7 +11,7 @@ use coterie_seed::core::Payload;
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
-use crate::check::observed::named;
+use crate::check::observed::member_in_line;
 use crate::check::truth::Truth;
 
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Invariant for Durability {
                     Some(_) | None => Ok(()),
                 }
             }
-            Observed::HandedOver { seed, index, payload } => match self.decided.get(index) {
+            Observed::EntryDelivered { seed, index, payload } => match self.decided.get(index) {
                 Some(decided) if decided == *payload => Ok(()),
                 decided => Err(format!(
                     "seed {seed} applies {payload:?} as entry {index}, but the committed entry is \
@@ -50,12 +50,12 @@ impl Invariant for Durability {
                 }
                 Ok(())
             }
-            Observed::Answered { member } if !self.admitted.contains_key(member) => {
+            Observed::RegistrationAccepted { member } if !self.admitted.contains_key(member) => {
                 Err(format!("the registration of {member} succeeded, but no committed entry admits it"))
             }
-            Observed::Said { by, line } if line.event() == "DEAD_CONFIRMED" => {
-                let dead = named(line, "dead").ok_or("the DEAD_CONFIRMED event names no member")?;
-                if truth.end_of(dead).is_some() || truth.may_be_stale(by.address()) {
+            Observed::Logged { by, line } if line.event() == "DEAD_CONFIRMED" => {
+                let dead = member_in_line(line, "dead").ok_or("the DEAD_CONFIRMED event names no member")?;
+                if truth.removal_of(dead).is_some() || truth.may_be_stale(by.address()) {
                     Ok(())
                 } else {
                     Err(format!("{by} announced the death of {dead}, which is not in any committed entry"))

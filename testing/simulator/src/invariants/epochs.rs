@@ -25,7 +25,7 @@ impl Invariant for Epochs {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Viewed { peer, start, view, .. } => {
+            Observed::ViewChanged { peer, start, view, .. } => {
                 let before = self.peers.insert((*peer, *start), view.epoch).unwrap_or_default();
                 if before > view.epoch {
                     Err(format!("{peer} went back from epoch {before} to {}", view.epoch))

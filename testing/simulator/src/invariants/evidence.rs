@@ -14,25 +14,25 @@ use crate::check::truth::Truth;
 
 pub(super) struct Evidence;
 
-fn check(verdict: &DeathRecord, seeds: usize) -> Result<(), String> {
-    let dead = verdict.dead;
-    let voters: BTreeSet<_> = verdict.votes.iter().map(|vote| vote.seed).collect();
-    if voters.len() != verdict.votes.len() || voters.len() < majority(seeds) {
+fn check(record: &DeathRecord, seeds: usize) -> Result<(), String> {
+    let dead = record.dead;
+    let voters: BTreeSet<_> = record.votes.iter().map(|vote| vote.seed).collect();
+    if voters.len() != record.votes.len() || voters.len() < majority(seeds) {
         return Err(format!(
             "{dead} was confirmed dead by {} votes of {} seeds",
-            verdict.votes.len(),
+            record.votes.len(),
             voters.len()
         ));
     }
-    for vote in &verdict.votes {
+    for vote in &record.votes {
         if vote.subject != Subject::Death(dead)
-            || vote.ballot != verdict.ballot
+            || vote.ballot != record.ballot
             || vote.finding.is_dead() != Some(true)
         {
             return Err(format!("{dead} was confirmed dead by an unrelated vote: {vote:?}"));
         }
     }
-    let stages = &verdict.stages;
+    let stages = &record.stages;
     // The default timestamp means that the stage was not recorded.
     if [stages.opened, stages.carried, stages.proposed].contains(&Timestamp::default()) {
         return Err(format!("a stage of {dead}'s death has no timestamp: {stages:?}"));
@@ -45,11 +45,11 @@ fn check(verdict: &DeathRecord, seeds: usize) -> Result<(), String> {
     if suspected_late {
         return Err(format!("{dead} was reported before it was suspected: {stages:?}"));
     }
-    match (verdict.reporter, verdict.cause) {
+    match (record.reporter, record.cause) {
         (None, Cause::Absent | Cause::Lapsing) => Ok(()),
         (None, cause) => Err(format!("{dead} was confirmed dead with cause {cause}, but has no reporter")),
         (Some(reporter), _) if reporter == dead.address => Err(format!("{dead} reported its own death")),
-        (Some(_), _) if verdict.jurors.iter().any(|juror| juror.juror.address == dead.address) => {
+        (Some(_), _) if record.jurors.iter().any(|juror| juror.juror.address == dead.address) => {
             Err(format!("{dead} was on its own jury"))
         }
         (Some(_), _) => Ok(()),
@@ -63,7 +63,7 @@ impl Invariant for Evidence {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         let Observed::Committed { index, .. } = observed else { return Ok(()) };
-        let seeds = truth.registry().seed_sets().iter().map(BTreeSet::len).max().unwrap_or(0);
+        let seeds = truth.registry().voter_sets().iter().map(BTreeSet::len).max().unwrap_or(0);
         let mut new = truth.registry().deaths().rev().take_while(|death| death.epoch.0 == *index);
         new.try_for_each(|death| check(&death.record, seeds))
     }

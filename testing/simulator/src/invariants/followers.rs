@@ -58,7 +58,7 @@ impl Invariant for Followers {
             Observed::Started { host: host @ Host::Peer(index) } if *index < FOLLOWERS_MAX => {
                 self.by_peer.insert(host.address(), Follower::default());
             }
-            Observed::Reported { peer, effects, view } => {
+            Observed::ChangesReported { peer, effects, view } => {
                 let Some(follower) = self.by_peer.get_mut(peer) else { return Ok(()) };
                 for effect in *effects {
                     match effect {

@@ -65,13 +65,15 @@ impl Invariant for Leases {
                     }
                 }
             }
-            Observed::SeedsRestored { .. } => self.removed.retain(|member| truth.end_of(*member).is_some()),
+            Observed::SeedsRestored { .. } => {
+                self.removed.retain(|member| truth.removal_of(*member).is_some())
+            }
             _ => {}
         }
         Ok(())
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
         let without = processes.peers.iter().find(|(_, core)| core.is_some_and(Peer::lacks_lease));
         without.map(|(address, _)| format!("{address} is a member but has no lease"))
     }

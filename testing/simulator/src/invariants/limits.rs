@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::{DEATHS_KEPT, ENDED_KEPT, SUSPICIONS_MAX};
+use coterie_common::limits::{DEATHS_KEPT, SUSPICIONS_MAX, TOMBSTONES_KEPT};
 use coterie_common::{Address, Instant};
 
-use super::drawn;
+use super::knob_slack;
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
@@ -14,20 +14,20 @@ use crate::model::host::Host;
 
 /// The rate per second, and the burst, of connections that a peer's probes may open beyond the first of each probe.
 /// Seeds are exempt, because they also probe joiners, which has a separate limit.
-const FURTHER_CONNECTIONS: f64 = 256.0;
+const EXTRA_CONNECTIONS_MAX: f64 = 256.0;
 
 /// A leaky bucket of the extra connections that a peer's probes have opened.
 #[derive(Default)]
 struct Opened {
     at: Instant,
-    further: f64,
+    extra: f64,
 }
 
 #[derive(Default)]
 pub(super) struct Limits {
     opened: BTreeMap<Host, Opened>,
     /// The number of repair links per peer that seeds requested. Such links may exceed the neighbour limit.
-    mended: BTreeMap<Address, usize>,
+    repair_links: BTreeMap<Address, usize>,
 }
 
 impl Invariant for Limits {
@@ -36,41 +36,41 @@ impl Invariant for Limits {
     }
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
-        if let Observed::Mends { peer, target } = observed {
-            *self.mended.entry(*peer).or_insert(0) += 1;
-            *self.mended.entry(*target).or_insert(0) += 1;
+        if let Observed::RepairRequested { peer, target } = observed {
+            *self.repair_links.entry(*peer).or_insert(0) += 1;
+            *self.repair_links.entry(*target).or_insert(0) += 1;
         }
         if let Observed::Started { host } = observed {
             // A new process starts with a full budget.
             self.opened.remove(host);
         }
         if let Observed::Probing { by: by @ Host::Peer(_), connections } = observed {
-            let most = FURTHER_CONNECTIONS * drawn();
+            let limit = EXTRA_CONNECTIONS_MAX * knob_slack();
             let opened = self.opened.entry(*by).or_default();
-            let leaked = now.since(opened.at).as_secs_f64() * most;
-            opened.further = (opened.further - leaked).max(0.0) + connections.saturating_sub(1) as f64;
+            let leaked = now.since(opened.at).as_secs_f64() * limit;
+            opened.extra = (opened.extra - leaked).max(0.0) + connections.saturating_sub(1) as f64;
             opened.at = now;
-            if opened.further > most {
+            if opened.extra > limit {
                 return Err(format!(
-                    "{by:?} opened {} extra connections, but the limit is {most}",
-                    opened.further
+                    "{by:?} opened {} extra connections, but the limit is {limit}",
+                    opened.extra
                 ));
             }
         }
         Ok(())
     }
 
-    fn look(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
+    fn check_state(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
         let registry = &truth.registry();
-        if registry.deaths().count() > DEATHS_KEPT || registry.ended().count() > ENDED_KEPT {
+        if registry.deaths().count() > DEATHS_KEPT || registry.ended().count() > TOMBSTONES_KEPT {
             return Err("the registry holds more deaths or removed members than its limit".to_owned());
         }
         for (address, core) in &processes.peers {
             let Some(core) = core else { continue };
-            let most = processes.max_neighbours + self.mended.get(address).copied().unwrap_or(0);
-            if core.neighbours().len() > most {
+            let limit = processes.max_neighbours + self.repair_links.get(address).copied().unwrap_or(0);
+            if core.neighbours().len() > limit {
                 return Err(format!(
-                    "{address} has {} links, but the limit is {most}",
+                    "{address} has {} links, but the limit is {limit}",
                     core.neighbours().len()
                 ));
             }

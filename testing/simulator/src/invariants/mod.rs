@@ -26,18 +26,18 @@ mod proportion;
 mod restores;
 mod seats;
 
-pub(crate) use overlay::overlay_pieces;
+pub(crate) use overlay::overlay_components;
 
 use std::time::Duration;
 
-use coterie_common::knob::at_longest;
+use coterie_common::knob::max_scaled;
 
 use crate::check::invariant::Invariant;
 
 /// Returns the factor by which bounds grow in a run with random knobs. There, limits may be four times as high and
 /// pauses a quarter as long.
-fn drawn() -> f64 {
-    at_longest(Duration::from_secs(1)).as_secs_f64()
+fn knob_slack() -> f64 {
+    max_scaled(Duration::from_secs(1)).as_secs_f64()
 }
 
 /// Returns all invariants.

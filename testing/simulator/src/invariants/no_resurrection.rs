@@ -10,7 +10,7 @@ use crate::check::truth::Truth;
 pub(super) struct NoResurrection;
 
 fn resurrected(view: &View, member: MemberId, truth: &Truth) -> bool {
-    truth.end_of(member).is_some_and(|(epoch, _)| epoch <= view.epoch)
+    truth.removal_of(member).is_some_and(|(epoch, _)| epoch <= view.epoch)
 }
 
 impl Invariant for NoResurrection {
@@ -20,7 +20,7 @@ impl Invariant for NoResurrection {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Viewed { peer, from, view, .. } if !truth.may_be_stale(*peer) => {
+            Observed::ViewChanged { peer, from, view, .. } if !truth.may_be_stale(*peer) => {
                 let there =
                     truth.changed(*from, view.epoch).filter_map(|address| view.at(address)).map(|m| m.id);
                 match there.into_iter().find(|member| resurrected(view, *member, truth)) {
@@ -32,9 +32,10 @@ impl Invariant for NoResurrection {
         }
     }
 
-    fn look(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
+    fn check_state(&mut self, _now: Instant, processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
         for member in truth.registry().members() {
-            if truth.registry().is_ended(member.id.address, member.life) || truth.end_of(member.id).is_some()
+            if truth.registry().is_ended(member.id.address, member.life)
+                || truth.removal_of(member.id).is_some()
             {
                 return Err(format!("the removed member {} is a member again", member.id));
             }

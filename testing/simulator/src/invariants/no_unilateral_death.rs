@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::limits::{EVIDENCE_AGE_MAX, PROBE_LATE_MAX, PROBE_SERVES_FOR};
+use coterie_common::limits::{EVIDENCE_AGE_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME};
 use coterie_common::message::{BallotId, SeedId};
-use coterie_common::{Event, Instant, MemberId, Patience, ProbeTarget, majority};
+use coterie_common::{Event, Instant, MemberId, ProbeTarget, Timeouts, majority};
 use coterie_seed::core::Payload;
 use coterie_seed::core::entry::Body;
 
@@ -20,9 +20,9 @@ const DRIFT: Duration = Duration::from_millis(500);
 
 /// Returns the maximum time from a probe to the proposal that uses it. This is the sum of the maximum age of evidence,
 /// the time for which a result is reused, the allowed delay in reading a result, and clock drift.
-fn evidence_counts_for() -> Duration {
-    let serves = PROBE_LATE_MAX.get() + PROBE_SERVES_FOR.get();
-    Patience::default().scale(EVIDENCE_AGE_MAX.get()) + serves + DRIFT
+fn evidence_window() -> Duration {
+    let reuse_time = PROBE_LATE_MAX.get() + PROBE_REUSE_TIME.get();
+    Timeouts::default().scale(EVIDENCE_AGE_MAX.get()) + reuse_time + DRIFT
 }
 
 #[derive(Default)]
@@ -46,30 +46,30 @@ impl Invariant for NoUnilateralDeath {
                 self.found_dead.insert((*seed, *target), now);
             }
             Observed::Proposed { entry, .. } => {
-                let Body::Deaths(verdicts) = &entry.body else { return Ok(()) };
-                for verdict in verdicts {
-                    let Some(member) = truth.registry().member(verdict.dead) else { continue };
-                    let target = ProbeTarget { address: member.id.address, life: member.life };
-                    let lately = |seed: &SeedId| {
+                let Body::Deaths(records) = &entry.body else { return Ok(()) };
+                for record in records {
+                    let Some(member) = truth.registry().member(record.dead) else { continue };
+                    let target = ProbeTarget { address: member.id.address, run_id: member.life };
+                    let probed_recently = |seed: &SeedId| {
                         self.found_dead
                             .get(&(*seed, target))
-                            .is_some_and(|at| now.since(*at) <= evidence_counts_for())
+                            .is_some_and(|at| now.since(*at) <= evidence_window())
                     };
                     let found: BTreeSet<SeedId> =
-                        verdict.votes.iter().map(|v| v.seed).filter(lately).collect();
-                    self.proposed.insert((verdict.dead, verdict.ballot), found);
+                        record.votes.iter().map(|v| v.seed).filter(probed_recently).collect();
+                    self.proposed.insert((record.dead, record.ballot), found);
                 }
             }
             Observed::Committing { payload: Payload::Entry(entry), .. } => {
                 self.unfounded.clear();
-                let Body::Deaths(verdicts) = &entry.body else { return Ok(()) };
-                for verdict in verdicts.iter().filter(|v| truth.registry().member(v.dead).is_some()) {
-                    let found = self.proposed.get(&(verdict.dead, verdict.ballot));
+                let Body::Deaths(records) = &entry.body else { return Ok(()) };
+                for record in records.iter().filter(|v| truth.registry().member(v.dead).is_some()) {
+                    let found = self.proposed.get(&(record.dead, record.ballot));
                     let found = found.cloned().unwrap_or_default();
                     let enough =
                         |set: &BTreeSet<SeedId>| found.intersection(set).count() >= majority(set.len());
-                    if !truth.registry().seed_sets().iter().all(enough) {
-                        self.unfounded.insert(verdict.dead, found);
+                    if !truth.registry().voter_sets().iter().all(enough) {
+                        self.unfounded.insert(record.dead, found);
                     }
                 }
             }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::knob::at_longest;
+use coterie_common::knob::max_scaled;
 use coterie_peer::core::Peer;
 use coterie_seed::core::Seed;
 
@@ -19,33 +19,34 @@ use crate::model::host::Host;
 const SILENT_MAX: Duration = Duration::from_secs(10);
 
 /// A node that takes no step for this long is stalled, because a node that is not ready retries every 2 s.
-const STOOD_STILL: Duration = Duration::from_millis(2_500);
+const STALLED_AFTER: Duration = Duration::from_millis(2_500);
 
 /// The warnings that report that a node is not ready. Other warnings do not count.
-const COMPLAINTS: [&str; 2] = ["no seed with a quorum is reachable", "this seed cannot commit changes"];
+const NOT_READY_WARNINGS: [&str; 2] =
+    ["no seed with a quorum is reachable", "this seed cannot commit changes"];
 
 #[derive(Default)]
 pub(super) struct NotSilent {
     /// The warnings that each node has raised and not cleared.
-    complaints: BTreeMap<Host, BTreeSet<String>>,
+    warnings: BTreeMap<Host, BTreeSet<String>>,
     /// For each node, how long it has been not ready, and the time of its last step. Stalls do not count.
-    useless: BTreeMap<Host, (Duration, Instant)>,
+    not_ready: BTreeMap<Host, (Duration, Instant)>,
 }
 
 impl NotSilent {
-    fn judge(&mut self, host: Host, is_useful: bool, now: Instant) -> Result<(), String> {
-        if is_useful {
-            self.useless.remove(&host);
+    fn check_node(&mut self, host: Host, is_ready: bool, now: Instant) -> Result<(), String> {
+        if is_ready {
+            self.not_ready.remove(&host);
             return Ok(());
         }
-        let (time, last) = self.useless.entry(host).or_insert((Duration::ZERO, now));
+        let (time, last) = self.not_ready.entry(host).or_insert((Duration::ZERO, now));
         let passed = now.since(*last);
-        *time += if passed < at_longest(STOOD_STILL) { passed } else { Duration::ZERO };
+        *time += if passed < max_scaled(STALLED_AFTER) { passed } else { Duration::ZERO };
         *last = now;
         let time = *time;
-        let most = at_longest(SILENT_MAX);
-        let complains = self.complaints.get(&host).is_some_and(|complaints| !complaints.is_empty());
-        if time > most && !complains {
+        let limit = max_scaled(SILENT_MAX);
+        let has_warning = self.warnings.get(&host).is_some_and(|warnings| !warnings.is_empty());
+        if time > limit && !has_warning {
             Err(format!("{host} has not been ready for {time:?} and has raised no health warning"))
         } else {
             Ok(())
@@ -61,16 +62,16 @@ impl Invariant for NotSilent {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Started { host } => {
-                self.complaints.remove(host);
-                self.useless.remove(host);
+                self.warnings.remove(host);
+                self.not_ready.remove(host);
             }
             Observed::Warned { by, text } => {
-                let (what, why) = text.split_once(": ").unwrap_or((text, ""));
-                let complaints = self.complaints.entry(*by).or_default();
-                if why.starts_with("cleared after ") {
-                    complaints.remove(what);
-                } else if COMPLAINTS.contains(&what) {
-                    complaints.insert(what.to_owned());
+                let (warning, detail) = text.split_once(": ").unwrap_or((text, ""));
+                let warnings = self.warnings.entry(*by).or_default();
+                if detail.starts_with("cleared after ") {
+                    warnings.remove(warning);
+                } else if NOT_READY_WARNINGS.contains(&warning) {
+                    warnings.insert(warning.to_owned());
                 }
             }
             _ => {}
@@ -78,16 +79,21 @@ impl Invariant for NotSilent {
         Ok(())
     }
 
-    fn look(&mut self, _now: Instant, processes: &Processes<'_>, _truth: &Truth) -> Result<(), String> {
-        let peer = |core: &Peer| core.incarnation().is_none() || core.is_served();
+    fn check_state(
+        &mut self,
+        _now: Instant,
+        processes: &Processes<'_>,
+        _truth: &Truth,
+    ) -> Result<(), String> {
+        let peer = |core: &Peer| core.incarnation().is_none() || core.has_seed_quorum();
         for (host, core) in processes.peers.iter().filter_map(|(at, core)| Some((Host::at(*at)?, (*core)?))) {
-            self.judge(host, peer(core), core.now())?;
+            self.check_node(host, peer(core), core.now())?;
         }
-        let seed = |core: &Seed| core.registry().cluster().is_none() || core.takes_part();
+        let seed = |core: &Seed| core.registry().cluster().is_none() || core.is_ready();
         for (host, core) in
             processes.seeds.iter().filter_map(|(_, core)| Some((Host::at(core.address())?, core)))
         {
-            self.judge(host, seed(core), core.now())?;
+            self.check_node(host, seed(core), core.now())?;
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::model::host::Host;
 #[derive(Default)]
 pub(super) struct OneHistory {
     /// The newest state that each host has seen of each data directory.
-    heard: BTreeMap<(Host, u64), DirectoryState>,
+    seen: BTreeMap<(Host, u64), DirectoryState>,
     /// The cluster from which each peer process, by address and start number, has taken views.
     clusters: BTreeMap<(Address, u64), ClusterId>,
 }
@@ -28,10 +28,10 @@ impl Invariant for OneHistory {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Greeted { by, clusters: (Some(own), Some(other)), .. } if own != other => {
+            Observed::HandshakeAccepted { by, clusters: (Some(own), Some(other)), .. } if own != other => {
                 return Err(format!("{by} belongs to cluster {own} but accepted a seed of cluster {other}"));
             }
-            Observed::Viewed { peer, start, told_by: Some(cluster), .. } => {
+            Observed::ViewChanged { peer, start, source_cluster: Some(cluster), .. } => {
                 let known = *self.clusters.entry((*peer, *start)).or_insert(*cluster);
                 if known != *cluster {
                     return Err(format!(
@@ -39,19 +39,21 @@ impl Invariant for OneHistory {
                     ));
                 }
             }
-            Observed::Greeted { by, directory_id, state, .. } => {
-                let had = self.heard.get(&(*by, *directory_id)).copied().unwrap_or_default();
+            Observed::HandshakeAccepted { by, directory_id, state, .. } => {
+                let had = self.seen.get(&(*by, *directory_id)).copied().unwrap_or_default();
                 if state.last < had.committed || state.term < had.term || state.run < had.run {
                     return Err(format!(
                         "{by} accepted data directory {directory_id} in state {state:?}, although it had \
                          seen the state {had:?}"
                     ));
                 }
-                self.hear(*by, *directory_id, state);
+                self.record_state(*by, *directory_id, state);
             }
-            Observed::Heard { by, directory_id, state } => self.hear(*by, *directory_id, state),
+            Observed::DirectoryStateReceived { by, directory_id, state } => {
+                self.record_state(*by, *directory_id, state)
+            }
             // The seed stored what it had seen in its former data directory.
-            Observed::DirectoryReplaced { host } => self.heard.retain(|(by, _), _| by != host),
+            Observed::DirectoryReplaced { host } => self.seen.retain(|(by, _), _| by != host),
             _ => {}
         }
         Ok(())
@@ -59,8 +61,8 @@ impl Invariant for OneHistory {
 }
 
 impl OneHistory {
-    fn hear(&mut self, by: Host, directory_id: u64, state: &DirectoryState) {
-        let known = self.heard.entry((by, directory_id)).or_insert(*state);
+    fn record_state(&mut self, by: Host, directory_id: u64, state: &DirectoryState) {
+        let known = self.seen.entry((by, directory_id)).or_insert(*state);
         known.committed = known.committed.max(state.committed);
         known.term = known.term.max(state.term);
         known.run = known.run.max(state.run);

@@ -13,7 +13,7 @@ use crate::check::truth::Truth;
 pub(super) struct Overlay;
 
 /// Returns the connected components of the overlay of the running peers, largest first.
-pub(crate) fn overlay_pieces<'a>(
+pub(crate) fn overlay_components<'a>(
     peers: impl Iterator<Item = (Address, Option<&'a Peer>)>,
 ) -> Vec<Vec<Address>> {
     let links = |core: &Peer| core.neighbours().map(|id| id.address).collect();
@@ -27,10 +27,10 @@ impl Invariant for Overlay {
         "overlay"
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
-        let pieces = overlay_pieces(processes.peers.iter().copied());
-        pieces.get(1).map(|piece| {
-            format!("the overlay is split into {} components, including {piece:?}", pieces.len())
+    fn find_unconverged(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
+        let pieces = overlay_components(processes.peers.iter().copied());
+        pieces.get(1).map(|component| {
+            format!("the overlay is split into {} components, including {component:?}", pieces.len())
         })
     }
 }

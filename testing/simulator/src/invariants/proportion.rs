@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coterie_common::{Address, Instant};
 
-use super::drawn;
+use super::knob_slack;
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
@@ -17,22 +17,23 @@ use crate::model::host::Host;
 
 /// While faults are active, each member adds one budget unit per this many seconds, because lost packets and
 /// unreachable members cause repeated suspicions.
-const SECONDS_OF_TROUBLE: f64 = 5.0;
+const FAULT_SECONDS_PER_UNIT: f64 = 5.0;
 
 /// The initial budget, which covers the start of the cluster.
-const AT_FIRST: f64 = 10.0;
+const INITIAL_BUDGET: f64 = 10.0;
 
 /// The allowed cost per budget unit: at least twice the highest cost in 3,000 runs. A unit is added for each fault, for
 /// each member per minute, and for each registration request, because every seed probes the joiner.
-const MOST: [(&str, f64); 4] = [("probes", 18.0), ("connections", 56.0), ("ballots", 3.5), ("frames", 70.0)];
+const COST_PER_UNIT: [(&str, f64); 4] =
+    [("probes", 18.0), ("connections", 56.0), ("ballots", 3.5), ("frames", 70.0)];
 
 /// The maximum registration requests of one peer per second. Retries start at 250 ms and double, and a change of leader
 /// adds more.
-const REGISTRATIONS_OF_ONE: u64 = 8;
+const REGISTRATIONS_PER_SECOND_MAX: u64 = 8;
 
 /// The maximum ballots about one member per second, in addition to one per reporting peer. This covers a ballot for its
 /// absence, and retries after a change of leader or stale evidence.
-const BALLOTS_OF_ONE: u64 = 8;
+const BALLOTS_PER_SECOND_MAX: u64 = 8;
 
 /// The registrations and ballots per address within the current second.
 #[derive(Default)]
@@ -48,7 +49,7 @@ struct Second {
 struct Cuts(Vec<(Instant, usize)>);
 
 impl Cuts {
-    fn worth(&self, now: Instant) -> f64 {
+    fn budget(&self, now: Instant) -> f64 {
         let one = |(since, links): &(Instant, usize)| {
             *links as f64 * (1.0 + (1.0 + now.since(*since).as_secs_f64()).log2())
         };
@@ -63,10 +64,10 @@ pub(super) struct Proportion {
     population: BTreeSet<Host>,
     last: Instant,
     /// The budget units accumulated so far.
-    reasons: f64,
+    budget: f64,
     cuts: Cuts,
     /// The costs so far, in the order of [`COST_PER_UNIT`].
-    made: [u64; 4],
+    costs: [u64; 4],
 }
 
 impl Second {
@@ -75,17 +76,19 @@ impl Second {
         if now.since(self.began) >= Duration::from_secs(1) {
             *self = Second { began: now, ..Second::default() };
         }
-        let (life, what, counts, most) = match observed {
+        let (address, kind, counts, limit) = match observed {
             Observed::Registering { peer } => {
-                (*peer, "registrations", &mut self.registrations, REGISTRATIONS_OF_ONE)
+                (*peer, "registrations", &mut self.registrations, REGISTRATIONS_PER_SECOND_MAX)
             }
-            Observed::Ballot { dead } => (dead.address, "ballots", &mut self.ballots, BALLOTS_OF_ONE + peers),
+            Observed::Ballot { dead } => {
+                (dead.address, "ballots", &mut self.ballots, BALLOTS_PER_SECOND_MAX + peers)
+            }
             _ => return Ok(()),
         };
-        let count = counts.entry(life).or_insert(0);
+        let count = counts.entry(address).or_insert(0);
         *count += 1;
-        if *count as f64 > most as f64 * drawn() {
-            Err(format!("{life} caused {count} {what} within one second, but the limit is {most}"))
+        if *count as f64 > limit as f64 * knob_slack() {
+            Err(format!("{address} caused {count} {kind} within one second, but the limit is {limit}"))
         } else {
             Ok(())
         }
@@ -93,13 +96,13 @@ impl Second {
 }
 
 impl Proportion {
-    fn pass(&mut self, now: Instant, truth: &Truth) {
+    fn accrue_budget(&mut self, now: Instant, truth: &Truth) {
         let members = truth.registry().members().len() as f64;
         let seconds = now.since(self.last).as_secs_f64();
         self.last = now;
-        self.reasons += members * seconds / 60.0;
+        self.budget += members * seconds / 60.0;
         if truth.calm_since().is_none() {
-            self.reasons += members * seconds / SECONDS_OF_TROUBLE;
+            self.budget += members * seconds / FAULT_SECONDS_PER_UNIT;
         }
     }
 }
@@ -112,34 +115,35 @@ impl Invariant for Proportion {
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Started { host: host @ Host::Peer(_) } => drop(self.population.insert(*host)),
-            Observed::Hit { hosts } => self.reasons += *hosts as f64,
-            Observed::Parted { links } => self.cuts.0.push((now, *links)),
+            Observed::HostsAffected { hosts } => self.budget += *hosts as f64,
+            Observed::LinksCut { links } => self.cuts.0.push((now, *links)),
             Observed::Healed => {
-                self.reasons += self.cuts.worth(now);
+                self.budget += self.cuts.budget(now);
                 self.cuts.0.clear();
             }
-            Observed::Registering { .. } => self.reasons += 1.0,
+            Observed::Registering { .. } => self.budget += 1.0,
             Observed::Probing { connections, .. } => {
-                self.made[0] += 1;
-                self.made[1] += *connections as u64;
+                self.costs[0] += 1;
+                self.costs[1] += *connections as u64;
             }
-            Observed::Ballot { .. } => self.made[2] += 1,
-            Observed::Doubting => self.made[3] += 1,
+            Observed::Ballot { .. } => self.costs[2] += 1,
+            Observed::SuspicionFrameSent => self.costs[3] += 1,
             _ => {}
         }
         self.second.observe(now, observed, self.population.len() as u64)
     }
 
-    fn look(&mut self, now: Instant, _processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
-        self.pass(now, truth);
-        let reasons = AT_FIRST + self.reasons + self.cuts.worth(now);
-        let most = |each: f64| each * reasons * drawn();
-        let dear = MOST.iter().zip(self.made).find(|((_, each), made)| *made as f64 > most(*each));
-        match dear {
-            Some(((what, each), made)) => {
-                let most = most(*each);
+    fn check_state(&mut self, now: Instant, _processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
+        self.accrue_budget(now, truth);
+        let budget = INITIAL_BUDGET + self.budget + self.cuts.budget(now);
+        let limit = |each: f64| each * budget * knob_slack();
+        let exceeded =
+            COST_PER_UNIT.iter().zip(self.costs).find(|((_, each), costs)| *costs as f64 > limit(*each));
+        match exceeded {
+            Some(((kind, each), costs)) => {
+                let limit = limit(*each);
                 Err(format!(
-                    "suspicions caused {made} {what}, but the injected faults justify at most {most:.0}"
+                    "suspicions caused {costs} {kind}, but the injected faults justify at most {limit:.0}"
                 ))
             }
             None => Ok(()),

@@ -26,7 +26,7 @@ impl Invariant for Restores {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Started { host } => drop(self.diverged.remove(&host.address())),
-            Observed::Viewed { peer, view, .. } | Observed::SurvivedRestore { peer, view }
+            Observed::ViewChanged { peer, view, .. } | Observed::SurvivedRestore { peer, view }
                 if truth.may_be_stale(*peer) && !truth.has_view(view) =>
             {
                 self.diverged.insert(*peer);
@@ -39,12 +39,12 @@ impl Invariant for Restores {
                     "{peer} reset its epochs although its view belongs to the seeds' history"
                 ));
             }
-            Observed::Said { by, line } if line.event() == "DECLARED_DEAD" => {
+            Observed::Logged { by, line } if line.event() == "DECLARED_DEAD" => {
                 let incarnation = line.get("incarnation").and_then(|value| value.to_string().parse().ok());
                 let incarnation =
                     Incarnation(incarnation.ok_or("the DECLARED_DEAD event has no incarnation")?);
                 let member = MemberId { address: by.address(), incarnation };
-                if truth.end_of(member).is_none() && !truth.may_be_stale(member.address) {
+                if truth.removal_of(member).is_none() && !truth.may_be_stale(member.address) {
                     return Err(format!("{member} rejoins although no committed entry has removed it"));
                 }
             }
@@ -53,7 +53,7 @@ impl Invariant for Restores {
         Ok(())
     }
 
-    fn unsettled(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         processes.peers.iter().find_map(|(address, core)| {
             let view = core.filter(|_| truth.may_be_stale(*address))?.view();
             Some(format!("{address} has the view [{view}], but the seeds have [{}]", truth.registry().view()))

@@ -23,8 +23,8 @@ impl Invariant for Seats {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         let (seed, directory_id) = match observed {
-            Observed::TakesPart { seed, directory_id } => (seed, directory_id),
-            Observed::LostBeforeTheBeginning { seed } => {
+            Observed::Participates { seed, directory_id } => (seed, directory_id),
+            Observed::DirectoryLostBeforeBootstrap { seed } => {
                 self.directory_ids.remove(seed);
                 return Ok(());
             }

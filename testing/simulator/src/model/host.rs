@@ -51,4 +51,4 @@ impl fmt::Display for Host {
 }
 
 /// Identifies a process by its host and its start number on that host.
-pub(crate) type Start = (Host, u64);
+pub(crate) type ProcessId = (Host, u64);

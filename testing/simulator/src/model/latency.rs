@@ -17,7 +17,7 @@ pub enum Latency {
 
 impl Latency {
     /// Returns a random latency from this distribution.
-    pub fn draw(self, rng: &mut impl Rng) -> Duration {
+    pub fn sample(self, rng: &mut impl Rng) -> Duration {
         match self {
             Latency::Uniform(least, most) => rng.random_range(least..=most),
             Latency::Tail(least, mean) => {
@@ -35,7 +35,7 @@ impl Latency {
     }
 
     /// Returns a random distribution.
-    pub(crate) fn any(rng: &mut impl Rng) -> Self {
+    pub(crate) fn generate(rng: &mut impl Rng) -> Self {
         let micros = |rng: &mut _, range| Duration::from_micros(RngExt::random_range(rng, range));
         match rng.random_range(0..3) {
             0 => Latency::Uniform(micros(rng, 20..100), micros(rng, 100..20_000)),

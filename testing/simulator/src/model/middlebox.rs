@@ -1,6 +1,6 @@
 //! Firewalls, proxies and other processes that answer connections in place of a host's own process.
 
-use coterie_common::Life;
+use coterie_common::RunId;
 
 /// A firewall rule on a host's input that answers with TCP resets. The host itself notices nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,5 +28,5 @@ pub(crate) enum Interception {
     /// A proxy accepts the connection and cannot forward it.
     Proxied(Proxy),
     /// A second process accepts the connection. It answers probes with this run ID and closes all other connections.
-    Impostor(Life),
+    Impostor(RunId),
 }

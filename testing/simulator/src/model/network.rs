@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::{Address, Instant, Life, ProbeOrder};
+use coterie_common::{Address, Instant, ProbeOrder, RunId};
 use rand::{Rng, RngExt};
 
 use super::latency::Latency;
 use super::middlebox::{Firewall, Proxy};
 
 /// The initial TCP retransmission timeout. It doubles with each retransmission.
-const REPEAT_AFTER: Duration = Duration::from_millis(200);
+const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
 
 /// The initial retransmission timeout of a SYN.
-const SYN_AFTER: Duration = Duration::from_secs(1);
+const SYN_RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 
 /// The network's latency and its active faults.
 #[derive(Debug)]
@@ -25,9 +25,9 @@ pub(crate) struct Network {
     /// The (source, target) pairs between which all packets are dropped.
     cuts: BTreeSet<(Address, Address)>,
     /// The hosts whose inbound packets are dropped.
-    deaf: BTreeSet<Address>,
+    drop_inbound: BTreeSet<Address>,
     /// The hosts whose outbound packets are dropped.
-    mute: BTreeSet<Address>,
+    drop_outbound: BTreeSet<Address>,
     /// The loss rate of all packets. `lossy` adds a rate for the packets to and from single hosts.
     loss: f64,
     lossy: BTreeMap<Address, f64>,
@@ -37,7 +37,7 @@ pub(crate) struct Network {
     firewalls: BTreeMap<(Address, Address), Firewall>,
     proxies: BTreeMap<Address, Proxy>,
     /// The run IDs of second processes that accept the connections to an address.
-    impostors: BTreeMap<Address, Life>,
+    impostors: BTreeMap<Address, RunId>,
     changed: Instant,
 }
 
@@ -46,8 +46,8 @@ impl Network {
         Network {
             latency,
             cuts: BTreeSet::new(),
-            deaf: BTreeSet::new(),
-            mute: BTreeSet::new(),
+            drop_inbound: BTreeSet::new(),
+            drop_outbound: BTreeSet::new(),
             loss: 0.0,
             lossy: BTreeMap::new(),
             slow: BTreeMap::new(),
@@ -64,16 +64,16 @@ impl Network {
         self.cuts.insert((from, to));
     }
 
-    pub(crate) fn deafen(&mut self, host: Address) {
-        self.deaf.insert(host);
+    pub(crate) fn drop_inbound(&mut self, host: Address) {
+        self.drop_inbound.insert(host);
     }
 
-    pub(crate) fn mute(&mut self, host: Address) {
-        self.mute.insert(host);
+    pub(crate) fn drop_outbound(&mut self, host: Address) {
+        self.drop_outbound.insert(host);
     }
 
-    pub(crate) fn undeafen(&mut self, now: Instant, host: Address) {
-        self.deaf.remove(&host);
+    pub(crate) fn restore_inbound(&mut self, now: Instant, host: Address) {
+        self.drop_inbound.remove(&host);
         self.changed = now;
     }
 
@@ -81,11 +81,11 @@ impl Network {
         self.slow.insert(host, by);
     }
 
-    pub(crate) fn lose(&mut self, share: f64) {
+    pub(crate) fn set_loss(&mut self, share: f64) {
         self.loss = share;
     }
 
-    pub(crate) fn lose_at(&mut self, host: Address, share: f64) {
+    pub(crate) fn set_loss_at(&mut self, host: Address, share: f64) {
         self.lossy.insert(host, share);
     }
 
@@ -100,14 +100,14 @@ impl Network {
         self.proxies.insert(host, proxy);
     }
 
-    pub(crate) fn set_impostor(&mut self, host: Address, life: Life) {
-        self.impostors.insert(host, life);
+    pub(crate) fn set_impostor(&mut self, host: Address, run_id: RunId) {
+        self.impostors.insert(host, run_id);
     }
 
     pub(crate) fn heal(&mut self, now: Instant) {
         self.cuts.clear();
-        self.deaf.clear();
-        self.mute.clear();
+        self.drop_inbound.clear();
+        self.drop_outbound.clear();
         self.loss = 0.0;
         self.lossy.clear();
         self.slow.clear();
@@ -131,7 +131,9 @@ impl Network {
 
     /// Returns whether packets get as far as the firewall of `to`.
     fn is_routed(&self, from: Address, to: Address) -> bool {
-        !self.cuts.contains(&(from, to)) && !self.deaf.contains(&to) && !self.mute.contains(&from)
+        !self.cuts.contains(&(from, to))
+            && !self.drop_inbound.contains(&to)
+            && !self.drop_outbound.contains(&from)
     }
 
     /// Returns whether a firewall rejects every packet in this direction.
@@ -148,7 +150,7 @@ impl Network {
         self.proxies.get(&host).copied()
     }
 
-    pub(crate) fn impostor(&self, host: Address) -> Option<Life> {
+    pub(crate) fn impostor(&self, host: Address) -> Option<RunId> {
         self.impostors.get(&host).copied()
     }
 
@@ -158,10 +160,10 @@ impl Network {
     }
 
     /// Returns whether no network fault is active.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.cuts.is_empty()
-            && self.deaf.is_empty()
-            && self.mute.is_empty()
+            && self.drop_inbound.is_empty()
+            && self.drop_outbound.is_empty()
             && self.loss == 0.0
             && self.lossy.is_empty()
             && self.slow.is_empty()
@@ -182,21 +184,21 @@ impl Network {
         1.0 - (1.0 - self.loss) * (1.0 - at(from)) * (1.0 - at(to))
     }
 
-    fn lost(&self, from: Address, to: Address, rng: &mut impl Rng) -> bool {
+    fn sample_loss(&self, from: Address, to: Address, rng: &mut impl Rng) -> bool {
         let loss = self.loss(from, to);
         loss > 0.0 && rng.random_bool(loss)
     }
 
-    fn once(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
+    fn sample_latency(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
         let slow = |host| self.slow.get(&host).copied().unwrap_or_default();
-        self.latency.draw(rng) + slow(from) + slow(to)
+        self.latency.sample(rng) + slow(from) + slow(to)
     }
 
     /// Samples the one-way delay of data, including retransmissions.
     pub(crate) fn delay(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
-        let mut delay = self.once(from, to, rng);
-        let mut pause = REPEAT_AFTER;
-        while self.lost(from, to, rng) && pause < Duration::from_secs(4) {
+        let mut delay = self.sample_latency(from, to, rng);
+        let mut pause = RETRANSMIT_AFTER;
+        while self.sample_loss(from, to, rng) && pause < Duration::from_secs(4) {
             delay += pause;
             pause *= 2;
         }
@@ -205,9 +207,11 @@ impl Network {
 
     /// Samples the time to open a connection, including retransmissions of the SYN.
     pub(crate) fn handshake(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
-        let mut delay = self.once(from, to, rng) + self.once(to, from, rng);
-        let mut pause = SYN_AFTER;
-        while (self.lost(from, to, rng) || self.lost(to, from, rng)) && pause < Duration::from_secs(16) {
+        let mut delay = self.sample_latency(from, to, rng) + self.sample_latency(to, from, rng);
+        let mut pause = SYN_RETRANSMIT_AFTER;
+        while (self.sample_loss(from, to, rng) || self.sample_loss(to, from, rng))
+            && pause < Duration::from_secs(16)
+        {
             delay += pause;
             pause *= 2;
         }
@@ -226,7 +230,7 @@ impl Network {
         let to = order.address;
         let mut opened: Vec<Duration> = Vec::new();
         let mut answers = Duration::MAX;
-        for at in order.opens_at() {
+        for at in order.connect_schedule() {
             if at >= answers {
                 break;
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::{Address, Instant};
 
 /// The number of consecutive expired deadlines that counts as a busy loop.
-const SPIN: u32 = 100;
+const SPINS_MAX: u32 = 100;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
@@ -18,7 +18,7 @@ pub(crate) struct Process<C, I> {
     pub(crate) start: u64,
     pub(crate) address: Address,
     /// Whether the host is powered off, so that it does not even refuse connections.
-    pub(crate) is_dark: bool,
+    pub(crate) is_powered_off: bool,
     pub(crate) is_paused: bool,
     /// The input that arrived while the process was paused.
     pub(crate) held: Vec<I>,
@@ -45,7 +45,7 @@ impl DriftingClock {
     }
 
     /// Returns the earliest simulation time at which this clock shows at least `local`.
-    fn world(self, local: Instant) -> Instant {
+    fn to_sim_time(self, local: Instant) -> Instant {
         if local == NEVER {
             return NEVER;
         }
@@ -64,7 +64,7 @@ impl<C, I> Process<C, I> {
             core: None,
             start: 0,
             address,
-            is_dark: false,
+            is_powered_off: false,
             is_paused: false,
             held: Vec::new(),
             inbox: VecDeque::new(),
@@ -79,7 +79,7 @@ impl<C, I> Process<C, I> {
     pub(crate) fn begin(&mut self, now: Instant, core: C, drift_ppm: i64) {
         self.start += 1;
         self.core = Some(core);
-        self.is_dark = false;
+        self.is_powered_off = false;
         self.is_paused = false;
         self.held = Vec::new();
         self.inbox.clear();
@@ -92,19 +92,19 @@ impl<C, I> Process<C, I> {
     // ---- scheduling ----
 
     /// Queues an input.
-    pub(crate) fn wait(&mut self, input: I) {
+    pub(crate) fn enqueue(&mut self, input: I) {
         self.inbox.push_back(input);
     }
 
     /// Queues the input that arrived during a pause, behind the input that was already waiting.
-    pub(crate) fn wait_with_held(&mut self) {
+    pub(crate) fn enqueue_held(&mut self) {
         self.inbox.extend(self.held.drain(..));
     }
 
     /// Drops the pending input that matches. A shell delivers nothing from a connection that its core has closed.
-    pub(crate) fn drop_waiting(&mut self, is_of_it: impl Fn(&I) -> bool) {
-        self.inbox.retain(|input| !is_of_it(input));
-        self.held.retain(|input| !is_of_it(input));
+    pub(crate) fn drop_waiting(&mut self, should_drop: impl Fn(&I) -> bool) {
+        self.inbox.retain(|input| !should_drop(input));
+        self.held.retain(|input| !should_drop(input));
     }
 
     /// Returns the start number if the process must join the run queue: it has input, is not paused and is not queued
@@ -120,16 +120,16 @@ impl<C, I> Process<C, I> {
         if start != self.start {
             return None;
         }
-        let next = if self.runs() { self.inbox.pop_front() } else { None };
+        let next = if self.is_running() { self.inbox.pop_front() } else { None };
         self.has_turn = next.is_some();
         next
     }
 
     /// Ends a step, and returns whether `start` is still the current process.
     pub(crate) fn end_step(&mut self, start: u64) -> bool {
-        let is_it = start == self.start;
-        self.has_turn &= !is_it;
-        is_it
+        let is_current = start == self.start;
+        self.has_turn &= !is_current;
+        is_current
     }
 
     /// Returns the number of queued inputs.
@@ -138,7 +138,7 @@ impl<C, I> Process<C, I> {
     }
 
     /// Returns whether the process exists and is not paused.
-    pub(crate) fn runs(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.core.is_some() && !self.is_paused
     }
 
@@ -148,25 +148,25 @@ impl<C, I> Process<C, I> {
     }
 
     /// Returns the earliest simulation time at which the process's clock shows at least `local`.
-    pub(crate) fn world(&self, local: Instant) -> Instant {
-        self.clock.world(local)
+    pub(crate) fn to_sim_time(&self, local: Instant) -> Instant {
+        self.clock.to_sim_time(local)
     }
 
     /// Sets the local time of the next wake-up. If it has changed, returns the simulation time to schedule.
     ///
     /// # Panics
     /// If the core keeps returning expired deadlines, which would be a busy loop.
-    pub(crate) fn wish(&mut self, now: Instant, deadline: Instant) -> Option<Instant> {
-        let at = self.clock.world(deadline);
+    pub(crate) fn set_deadline(&mut self, now: Instant, deadline: Instant) -> Option<Instant> {
+        let at = self.clock.to_sim_time(deadline);
         self.spins = if at <= now { self.spins + 1 } else { 0 };
-        assert!(self.spins < SPIN, "{} keeps returning expired deadlines", self.address);
+        assert!(self.spins < SPINS_MAX, "{} keeps returning expired deadlines", self.address);
         let at = at.max(now);
         (std::mem::replace(&mut self.wake, at) != at).then_some(at)
     }
 
     /// Consumes the wake-up that is due at `now`. Returns false if it was superseded or the process does not run.
-    pub(crate) fn wakes(&mut self, now: Instant) -> bool {
-        let due = self.runs() && self.wake == now;
+    pub(crate) fn take_wake(&mut self, now: Instant) -> bool {
+        let due = self.is_running() && self.wake == now;
         if due {
             self.wake = NEVER;
         }
@@ -179,12 +179,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_drifts_never_wakes_its_process_too_early() {
+    fn drifting_clock_never_wakes_early() {
         for drift_ppm in [-50_000, -77, 0, 1, 50_000] {
             let clock = DriftingClock { began: Instant::from_nanos(12_345), drift_ppm };
             for nanos in [0, 1, 999, 1_000_000_007, 60_000_000_000] {
                 let local = Instant::from_nanos(nanos);
-                let at = clock.world(local);
+                let at = clock.to_sim_time(local);
                 let early = clock.local(at).as_nanos() as i64 - nanos as i64;
                 assert!((0..=3).contains(&early), "{drift_ppm} ppm: {nanos} ns are off by {early}");
             }

@@ -9,14 +9,16 @@ use std::rc::Rc;
 
 use coterie_common::SecretKey;
 use coterie_common::majority;
-use coterie_common::message::{ClusterId, DirectoryState, History, LogPosition, OwnRequest, OwnWish, SeedId};
+use coterie_common::message::{
+    ClusterId, DirectoryState, History, LogPosition, OwnAction, OwnRequest, SeedId,
+};
+use coterie_seed::core::bootstrap::update_history_with;
 use coterie_seed::core::directories::Acknowledged;
 use coterie_seed::core::entry::Body;
-use coterie_seed::core::formation::note_entry;
 use coterie_seed::core::{Commit, Entry, Payload, Registry};
 
 /// The offset that is added to directory IDs to get those of a foreign cluster.
-const OF_ANOTHER_CLUSTER: u64 = 1_000_000;
+const FOREIGN_DIRECTORY_OFFSET: u64 = 1_000_000;
 
 /// An entry in a log, and the term in which it was appended.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ pub(crate) struct ReplicatedLog {
     /// The leader of `term`, if this seed knows it.
     pub(crate) leader: Option<SeedId>,
     /// The term whose leader this seed knows to be dead.
-    pub(crate) gone_in: u64,
+    pub(crate) dead_leader_term: u64,
     entries: Vec<Rc<LogSlot>>,
     /// The number of entries on disk.
     written: usize,
@@ -99,7 +101,7 @@ impl ReplicatedLog {
 
     /// Bootstraps the log with these voters, in term 0. Leaves a non-empty log unchanged, because a seed that crashed
     /// during bootstrap bootstraps again.
-    pub(crate) fn begin(&mut self, seeds: BTreeSet<SeedId>) {
+    pub(crate) fn bootstrap(&mut self, seeds: BTreeSet<SeedId>) {
         if self.entries.is_empty() {
             self.push(Rc::new(LogSlot { term: 0, payload: Payload::Seeds(vec![seeds]) }));
         }
@@ -111,14 +113,14 @@ impl ReplicatedLog {
         self.history.as_ref()
     }
 
-    fn note(&mut self, payload: &Payload) {
+    fn update_history(&mut self, payload: &Payload) {
         if let Payload::Entry(entry) = payload {
-            note_entry(&mut self.history, self.entries.len() as u64, entry);
+            update_history_with(&mut self.history, self.entries.len() as u64, entry);
         }
     }
 
     fn push(&mut self, slot: Rc<LogSlot>) {
-        self.note(&slot.payload);
+        self.update_history(&slot.payload);
         self.entries.push(slot);
     }
 
@@ -129,7 +131,7 @@ impl ReplicatedLog {
         self.history = None;
         for (index, slot) in self.entries.iter().enumerate() {
             if let Payload::Entry(entry) = &slot.payload {
-                note_entry(&mut self.history, index as u64, entry);
+                update_history_with(&mut self.history, index as u64, entry);
             }
         }
     }
@@ -158,12 +160,12 @@ impl ReplicatedLog {
 
     // ---- leading ----
 
-    pub(crate) fn leads(&self, me: SeedId) -> bool {
+    pub(crate) fn is_leader(&self, me: SeedId) -> bool {
         self.leader == Some(me)
     }
 
     /// Becomes the leader of `term` and appends a blank entry.
-    pub(crate) fn lead(&mut self, me: SeedId, term: u64) {
+    pub(crate) fn become_leader(&mut self, me: SeedId, term: u64) {
         self.term = term;
         self.leader = Some(me);
         self.matched.clear();
@@ -187,7 +189,7 @@ impl ReplicatedLog {
     }
 
     /// At the leader, returns the number of entries that can be committed. Only an entry of its own term advances it.
-    pub(crate) fn majority_has(&self, me: SeedId) -> usize {
+    pub(crate) fn quorum_len(&self, me: SeedId) -> usize {
         let has = |seed: &SeedId| {
             if *seed == me { self.written } else { self.matched.get(seed).copied().unwrap_or(0) }
         };
@@ -204,7 +206,7 @@ impl ReplicatedLog {
     // ---- following ----
 
     /// Appends a leader's entries from index `from` on. Returns the number of conflicting entries that were truncated.
-    pub(crate) fn follow(
+    pub(crate) fn append_from_leader(
         &mut self,
         (leader, term): (SeedId, u64),
         from: usize,
@@ -218,13 +220,13 @@ impl ReplicatedLog {
         let same = |(own, other): &(&Rc<LogSlot>, &Rc<LogSlot>)| own.term == other.term;
         let common = from + self.entries[from..].iter().zip(entries).take_while(same).count();
         let conflicts = common < self.entries.len() && self.last_term() != term;
-        let given_up = if conflicts { self.entries.len() - common } else { 0 };
+        let truncated = if conflicts { self.entries.len() - common } else { 0 };
         if conflicts {
             self.truncate(common);
         }
         let here = self.entries.len() - from;
         entries.iter().skip(here).for_each(|slot| self.push(Rc::clone(slot)));
-        given_up
+        truncated
     }
 
     /// At the leader, returns the first index that `seed` has not written, and the entries from there on.
@@ -234,7 +236,7 @@ impl ReplicatedLog {
     }
 
     /// Records that the first `len` entries are on disk, unless they have been replaced since the write began.
-    pub(crate) fn wrote(&mut self, term: u64, len: usize) {
+    pub(crate) fn mark_written(&mut self, term: u64, len: usize) {
         let same = len > 0 && self.entries.get(len - 1).is_some_and(|slot| slot.term == term);
         if same {
             self.written = self.written.max(len);
@@ -242,7 +244,7 @@ impl ReplicatedLog {
     }
 
     /// If some entries are unwritten, returns the arguments for `mark_written` once they are on disk.
-    pub(crate) fn to_write(&self) -> Option<(u64, usize)> {
+    pub(crate) fn pending_write(&self) -> Option<(u64, usize)> {
         (self.written < self.entries.len()).then(|| (self.last_term(), self.entries.len()))
     }
 
@@ -267,7 +269,7 @@ impl ReplicatedLog {
     }
 
     /// Stores a snapshot on disk.
-    pub(crate) fn keep_snapshot(&mut self, registry: Registry) {
+    pub(crate) fn store_snapshot(&mut self, registry: Registry) {
         self.snapshot = Some((registry.applied() as usize + 1, registry));
     }
 
@@ -295,25 +297,25 @@ impl ReplicatedLog {
     ///
     /// The copy has the same seeds but other cluster and directory IDs. One member has left in it, so its views are
     /// newer.
-    pub(crate) fn of_another_cluster(&self) -> Option<ReplicatedLog> {
+    pub(crate) fn to_foreign_cluster(&self) -> Option<ReplicatedLog> {
         let mut registry = Registry::default();
         let mut other = ReplicatedLog { term: self.term, ..ReplicatedLog::default() };
         let payloads = self.entries[..self.committed].iter().map(|slot| (slot.term, slot.payload.clone()));
         for (index, (term, mut payload)) in (0..).zip(payloads) {
             if let Payload::Entry(entry) = &mut payload {
                 match &mut entry.body {
-                    Body::Found { cluster, seeds } => {
+                    Body::Bootstrap { cluster, seeds } => {
                         *cluster = ClusterId(cluster.0.map(|byte| !byte));
                         let ids = seeds.values_mut().filter_map(|record| record.directory_id.as_mut());
-                        ids.for_each(|id| *id += OF_ANOTHER_CLUSTER);
+                        ids.for_each(|id| *id += FOREIGN_DIRECTORY_OFFSET);
                     }
-                    Body::SeedDirectory { directory_id, .. } => *directory_id += OF_ANOTHER_CLUSTER,
+                    Body::SeedDirectory { directory_id, .. } => *directory_id += FOREIGN_DIRECTORY_OFFSET,
                     _ => {}
                 }
             }
             match &payload {
                 Payload::Entry(entry) => drop(registry.apply(index, entry)),
-                Payload::Seeds(sets) => registry.set_seeds(index, sets.clone()),
+                Payload::Seeds(sets) => registry.set_voter_sets(index, sets.clone()),
                 Payload::Blank => registry.skip(index),
             }
             other.push(Rc::new(LogSlot { term, payload }));
@@ -323,7 +325,7 @@ impl ReplicatedLog {
         if let Some(member) = first {
             let leave = Entry::new(Body::Own(OwnRequest::new(
                 &SecretKey::from_bytes([1; 32]),
-                OwnWish::Leave(member),
+                OwnAction::Leave(member),
             )));
             registry.apply(other.len() as u64, &leave);
             other.push(Rc::new(LogSlot { term: self.term, payload: Payload::Entry(leave) }));
@@ -349,17 +351,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_has_begun_is_not_begun_again() {
+    fn second_bootstrap_keeps_the_log() {
         let seeds = BTreeSet::from([SeedId(0), SeedId(1), SeedId(2)]);
         let mut log = ReplicatedLog::default();
-        log.begin(seeds.clone());
-        log.lead(SeedId(0), 1);
-        let (term, len) = log.to_write().expect("the entries should be unwritten");
-        log.wrote(term, len);
+        log.bootstrap(seeds.clone());
+        log.become_leader(SeedId(0), 1);
+        let (term, len) = log.pending_write().expect("the entries should be unwritten");
+        log.mark_written(term, len);
 
         // All seeds crash before the bootstrap completes, and then bootstrap again.
         log.crash();
-        log.begin(seeds.clone());
+        log.bootstrap(seeds.clone());
 
         let payloads: Vec<&Payload> = log.entries().iter().map(|slot| &slot.payload).collect();
         assert_eq!(payloads, [&Payload::Seeds(vec![seeds]), &Payload::Blank]);

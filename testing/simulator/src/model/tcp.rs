@@ -17,13 +17,13 @@ pub(crate) const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
 
 /// The purpose for which a connection was opened.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Use {
+pub(crate) enum Purpose {
     /// A link between neighbours.
     Link,
     /// A session of a peer with a seed.
     Session(SeedSlot),
     /// One vote request to a juror.
-    Question(Address),
+    VoteRequest(Address),
     /// A mesh connection, with the target's host index and the ID by which the dialling seed knows it.
     Mesh(usize, SeedId),
 }
@@ -47,7 +47,7 @@ pub(crate) struct TcpEnd {
 pub(crate) struct TcpConnection {
     /// The end that dialled, then the end that accepted.
     pub(crate) ends: [TcpEnd; 2],
-    pub(crate) purpose: Use,
+    pub(crate) purpose: Purpose,
     /// Whether each end has it open.
     open: [bool; 2],
     /// The arrival time of the last packet towards each end. Later packets cannot overtake it.
@@ -68,7 +68,7 @@ pub(crate) struct Awaited {
     /// A seed waits until a push is written.
     pub(crate) drained: bool,
     /// A peer waits for capacity to send the gossip that it skipped.
-    pub(crate) room: bool,
+    pub(crate) capacity: bool,
 }
 
 impl TcpConnection {
@@ -97,7 +97,7 @@ impl TcpConnection {
     }
 
     /// Returns the number of packets from `side` that are held back or unread.
-    pub(crate) fn waits(&self, side: usize) -> usize {
+    pub(crate) fn outbox_len(&self, side: usize) -> usize {
         self.stalled[side].len() + self.unread[1 - side].len()
     }
 
@@ -127,7 +127,7 @@ pub(crate) struct TcpConnections {
 }
 
 impl TcpConnections {
-    pub(crate) fn open(&mut self, ends: [TcpEnd; 2], purpose: Use) -> u64 {
+    pub(crate) fn open(&mut self, ends: [TcpEnd; 2], purpose: Purpose) -> u64 {
         self.last += 1;
         let connection = TcpConnection {
             ends,
@@ -147,7 +147,7 @@ impl TcpConnections {
     }
 
     /// Opens a connection that never reaches the process at the second end.
-    pub(crate) fn open_dead_end(&mut self, ends: [TcpEnd; 2], purpose: Use) -> u64 {
+    pub(crate) fn open_dead_end(&mut self, ends: [TcpEnd; 2], purpose: Purpose) -> u64 {
         let id = self.open(ends, purpose);
         if let Some(connection) = self.all.get_mut(&id) {
             connection.open[1] = false;

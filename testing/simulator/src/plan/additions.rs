@@ -26,16 +26,16 @@ const HAS_RESTORE: f64 = 0.2;
 type Faults = Vec<(u64, Fault)>;
 
 /// Returns the additional faults of the plan with this RNG seed, unsorted.
-pub(super) fn draw(number: u64, swarm: &Swarm) -> Faults {
+pub(super) fn generate(rng_seed: u64, swarm: &Swarm) -> Faults {
     let mut faults = Vec::new();
-    let mut add = |stream: u64, share: f64, draw: fn(&mut ChaCha8Rng, &Swarm) -> Faults| {
-        let mut rng = ChaCha8Rng::seed_from_u64(number.rotate_left(32) ^ stream);
+    let mut add = |stream: u64, share: f64, generate: fn(&mut ChaCha8Rng, &Swarm) -> Faults| {
+        let mut rng = ChaCha8Rng::seed_from_u64(rng_seed.rotate_left(32) ^ stream);
         if rng.random_bool(share) {
-            faults.extend(draw(&mut rng, swarm));
+            faults.extend(generate(&mut rng, swarm));
         }
     };
     add(3, if swarm.lease.is_zero() { HAS_MIDDLEBOXES.1 } else { HAS_MIDDLEBOXES.0 }, middleboxes);
-    add(4, if swarm.is_closed { HAS_REVOCATIONS } else { 0.0 }, revocations);
+    add(4, if swarm.is_secure { HAS_REVOCATIONS } else { 0.0 }, revocations);
     add(5, HAS_RESTORE, restore);
     faults.retain(|(at, _)| *at < chaos_ms(swarm));
     faults
@@ -86,7 +86,7 @@ fn proxy(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Faults {
     let seed = Host::Seed(rng.random_range(0..swarm.seeds));
     let host = if rng.random_bool(0.7) { Host::Peer(peer) } else { seed };
     let proxy = if rng.random_bool(0.5) { Proxy::Closes } else { Proxy::StaysSilent };
-    let failure = if rng.random_bool(0.5) { Fault::Kill(host) } else { Fault::Deafen(host) };
+    let failure = if rng.random_bool(0.5) { Fault::Kill(host) } else { Fault::DropInbound(host) };
     let fails_at = at + rng.random_range(0..1_000);
     let restart = (fails_at + rng.random_range(50..8_000), Fault::Start(host));
     vec![(at, Fault::Proxy(host, proxy)), (fails_at, failure), restart]
@@ -97,7 +97,7 @@ fn seed_failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64) -> Faults {
     let at = at + rng.random_range(0..=swarm.lease.as_millis() as u64 + 300);
     let seed = Host::Seed(rng.random_range(0..swarm.seeds));
     if rng.random_bool(0.5) {
-        vec![(at, Fault::Depose)]
+        vec![(at, Fault::DeposeLeader)]
     } else {
         vec![(at, Fault::Kill(seed)), (at + rng.random_range(1..500), Fault::Start(seed))]
     }

@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom;
 use super::swarm::{FaultKind, Swarm};
 use super::trigger::Trigger;
 use crate::model::host::Host;
-use crate::model::machine::Prices;
+use crate::model::machine::CpuModel;
 use crate::model::middlebox::{Firewall, Proxy};
 
 /// The number of spare hosts on which seeds can be added later.
@@ -41,15 +41,15 @@ pub enum Fault {
     /// All packets between the two groups are dropped.
     Partition(Vec<Host>, Vec<Host>),
     /// All packets to a host are dropped.
-    Deafen(Host),
+    DropInbound(Host),
     /// A host receives packets again.
-    Undeafen(Host),
+    RestoreInbound(Host),
     /// All packets from a host are dropped.
-    Mute(Host),
+    DropOutbound(Host),
     /// This percentage of all packets is lost.
-    Lose(u32),
+    PacketLoss(u32),
     /// This percentage of the packets to and from a host is lost.
-    LoseAt(Host, u32),
+    PacketLossAt(Host, u32),
     /// A firewall in front of a peer answers these hosts with TCP resets.
     Firewall(usize, Firewall, Vec<Host>),
     /// A proxy accepts the connections to a host, also while the host is down or cut off.
@@ -63,14 +63,14 @@ pub enum Fault {
     /// A seed is killed and restarted with an empty data directory.
     Wipe(usize),
     /// An operator copies a seed's data directory, and restores the copy after this time.
-    Copy(usize, Duration),
+    CopyDirectory(usize, Duration),
     /// A seed is restarted on the copy of its data directory.
-    Restore(usize),
+    RestoreDirectory(usize),
     /// A seed is restarted on the data directory of a foreign cluster with the same seeds. After this time it gets its
     /// own directory back.
-    Mistake(usize, Duration),
+    UseForeignDirectory(usize, Duration),
     /// A seed is restarted on its own data directory.
-    Undo(usize),
+    UseOwnDirectory(usize),
     /// An operator backs up the disks of all seeds at one moment.
     BackUpSeeds,
     /// An operator kills all seeds, restores the latest backup, and starts them after this time.
@@ -84,9 +84,9 @@ pub enum Fault {
     /// An operator replaces a seed that lost its directory, and starts it again.
     ReplaceSeed(usize),
     /// Another seed is elected leader.
-    Depose,
+    DeposeLeader,
     /// These seeds vote in an election without a winner.
-    ElectNobody(Vec<usize>),
+    FailElection(Vec<usize>),
     /// A peer sends a broadcast.
     Say(usize),
     /// A peer changes its tags.
@@ -104,11 +104,11 @@ impl Fault {
             | Fault::Start(host)
             | Fault::Pause(host, _)
             | Fault::Slow(host, _)
-            | Fault::Deafen(host)
-            | Fault::Undeafen(host)
-            | Fault::Mute(host)
+            | Fault::DropInbound(host)
+            | Fault::RestoreInbound(host)
+            | Fault::DropOutbound(host)
             | Fault::Proxy(host, _)
-            | Fault::LoseAt(host, _) => vec![*host],
+            | Fault::PacketLossAt(host, _) => vec![*host],
             Fault::Leave(peer) | Fault::Say(peer) | Fault::Carry(peer) => vec![Host::Peer(*peer)],
             // A firewall's sources need not exist, so the fault survives shrinking to fewer peers.
             Fault::Firewall(peer, ..) | Fault::Impostor(peer) | Fault::Revoke(peer) => {
@@ -117,36 +117,41 @@ impl Fault {
             Fault::BackUpSeeds | Fault::RestoreSeeds(_) => Vec::new(),
             Fault::Cut(from, to) => vec![*from, *to],
             Fault::Partition(some, others) => [&some[..], &others[..]].concat(),
-            Fault::Copy(seed, _) | Fault::Restore(seed) | Fault::Mistake(seed, _) | Fault::Undo(seed) => {
+            Fault::CopyDirectory(seed, _)
+            | Fault::RestoreDirectory(seed)
+            | Fault::UseForeignDirectory(seed, _)
+            | Fault::UseOwnDirectory(seed) => {
                 vec![Host::Seed(*seed)]
             }
             Fault::Wipe(seed) | Fault::AddSeed(seed) | Fault::RemoveSeed(seed) | Fault::ReplaceSeed(seed) => {
                 vec![Host::Seed(*seed)]
             }
-            Fault::ElectNobody(voters) => voters.iter().copied().map(Host::Seed).collect(),
+            Fault::FailElection(voters) => voters.iter().copied().map(Host::Seed).collect(),
             Fault::Trigger(Trigger::MassDeath(peers) | Trigger::Questions(peers)) => {
                 peers.iter().copied().map(Host::Peer).collect()
             }
-            Fault::Lose(_) | Fault::Heal | Fault::KillAllSeeds | Fault::Depose | Fault::Trigger(_) => {
-                Vec::new()
-            }
+            Fault::PacketLoss(_)
+            | Fault::Heal
+            | Fault::KillAllSeeds
+            | Fault::DeposeLeader
+            | Fault::Trigger(_) => Vec::new(),
         }
     }
 
     /// Generates the faults of a run, each with its time in milliseconds.
-    pub fn draw(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
+    pub fn generate(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Vec<(u64, Fault)> {
         let until = swarm.chaos.as_millis() as u64;
         let mut faults = Vec::new();
         for _ in 0..swarm.faults {
             let kind = swarm.kinds.choose_weighted(rng, |(_, weight)| *weight).map(|(kind, _)| *kind);
             let Ok(kind) = kind else { break };
             let at = rng.random_range(1_000..until);
-            faults.push((at, Fault::of(kind, rng, swarm)));
+            faults.push((at, Fault::generate_one(kind, rng, swarm)));
             if rng.random_bool(0.3) {
                 // Faults in quick succession find races.
                 let kind = swarm.kinds.choose(rng).map_or(kind, |(kind, _)| *kind);
                 let at = (at + rng.random_range(0..50)).min(until - 1);
-                faults.push((at, Fault::of(kind, rng, swarm)));
+                faults.push((at, Fault::generate_one(kind, rng, swarm)));
             }
         }
         faults.sort_by_key(|(at, _)| *at);
@@ -154,62 +159,66 @@ impl Fault {
     }
 
     /// Generates the triggers of a run without other faults. Each is followed by time to recover.
-    pub(super) fn triggers(rng: &mut ChaCha8Rng, swarm: &Swarm, prices: &Prices) -> Vec<(u64, Fault)> {
+    pub(super) fn triggers(rng: &mut ChaCha8Rng, swarm: &Swarm, cpu_model: &CpuModel) -> Vec<(u64, Fault)> {
         let mut at = FIRST_TRIGGER;
         let mut faults = Vec::new();
         loop {
-            let trigger = Trigger::any(rng, swarm, prices);
-            let lasts = trigger.lasts();
+            let trigger = Trigger::generate(rng, swarm, cpu_model);
+            let duration = trigger.duration();
             // The last trigger also needs time to recover.
-            if at + lasts + TRIGGERS_APART > swarm.chaos {
+            if at + duration + TRIGGERS_APART > swarm.chaos {
                 break;
             }
             faults.push((at.as_millis() as u64, Fault::Trigger(trigger)));
-            at += lasts + TRIGGERS_APART;
+            at += duration + TRIGGERS_APART;
         }
         faults
     }
 
-    fn of(kind: FaultKind, rng: &mut ChaCha8Rng, swarm: &Swarm) -> Fault {
+    fn generate_one(kind: FaultKind, rng: &mut ChaCha8Rng, swarm: &Swarm) -> Fault {
         let peer = rng.random_range(0..swarm.peers);
         let seed = rng.random_range(0..swarm.seeds);
         let other_peer = (peer + rng.random_range(1..swarm.peers)) % swarm.peers;
         let other_seed = (seed + rng.random_range(1..swarm.seeds)) % swarm.seeds;
         let millis = |rng: &mut ChaCha8Rng, range| Duration::from_millis(rng.random_range(range));
-        let here = Host::Peer(peer);
-        let there = Host::Seed(seed);
+        let peer_host = Host::Peer(peer);
+        let seed_host = Host::Seed(seed);
         match kind {
-            FaultKind::KillPeer => Fault::Kill(here),
-            FaultKind::DarkenPeer => Fault::Darken(here),
-            FaultKind::StartPeer => Fault::Start(here),
-            FaultKind::PausePeer => Fault::Pause(here, millis(rng, 20..8_000)),
+            FaultKind::KillPeer => Fault::Kill(peer_host),
+            FaultKind::DarkenPeer => Fault::Darken(peer_host),
+            FaultKind::StartPeer => Fault::Start(peer_host),
+            FaultKind::PausePeer => Fault::Pause(peer_host, millis(rng, 20..8_000)),
             FaultKind::LeavePeer => Fault::Leave(peer),
-            FaultKind::SlowPeer => Fault::Slow(here, millis(rng, 1..60)),
-            FaultKind::CutPeers => Fault::Cut(here, Host::Peer(other_peer)),
-            FaultKind::CutSeeds => Fault::Cut(there, Host::Seed(other_seed)),
-            FaultKind::CutPeerFromSeed if rng.random_bool(0.5) => Fault::Cut(here, there),
-            FaultKind::CutPeerFromSeed => Fault::Cut(there, here),
+            FaultKind::SlowPeer => Fault::Slow(peer_host, millis(rng, 1..60)),
+            FaultKind::CutPeers => Fault::Cut(peer_host, Host::Peer(other_peer)),
+            FaultKind::CutSeeds => Fault::Cut(seed_host, Host::Seed(other_seed)),
+            FaultKind::CutPeerFromSeed if rng.random_bool(0.5) => Fault::Cut(peer_host, seed_host),
+            FaultKind::CutPeerFromSeed => Fault::Cut(seed_host, peer_host),
             FaultKind::Partition => Fault::partition(rng, swarm),
-            FaultKind::Deafen => Fault::Deafen(if rng.random_bool(0.7) { here } else { there }),
-            FaultKind::Mute => Fault::Mute(if rng.random_bool(0.7) { here } else { there }),
-            FaultKind::Lose => Fault::Lose(rng.random_range(1..=20)),
-            FaultKind::LoseAt => Fault::LoseAt(here, rng.random_range(20..=90)),
+            FaultKind::DropInbound => {
+                Fault::DropInbound(if rng.random_bool(0.7) { peer_host } else { seed_host })
+            }
+            FaultKind::DropOutbound => {
+                Fault::DropOutbound(if rng.random_bool(0.7) { peer_host } else { seed_host })
+            }
+            FaultKind::PacketLoss => Fault::PacketLoss(rng.random_range(1..=20)),
+            FaultKind::PacketLossAt => Fault::PacketLossAt(peer_host, rng.random_range(20..=90)),
             FaultKind::Heal => Fault::Heal,
-            FaultKind::KillSeed => Fault::Kill(there),
-            FaultKind::DarkenSeed => Fault::Darken(there),
-            FaultKind::StartSeed => Fault::Start(there),
-            FaultKind::PauseSeed => Fault::Pause(there, millis(rng, 20..5_000)),
+            FaultKind::KillSeed => Fault::Kill(seed_host),
+            FaultKind::DarkenSeed => Fault::Darken(seed_host),
+            FaultKind::StartSeed => Fault::Start(seed_host),
+            FaultKind::PauseSeed => Fault::Pause(seed_host, millis(rng, 20..5_000)),
             FaultKind::KillAllSeeds => Fault::KillAllSeeds,
             FaultKind::WipeSeed => Fault::Wipe(seed),
-            FaultKind::CopySeed => {
+            FaultKind::CopyDirectory => {
                 let seed = rng.random_range(0..swarm.seeds + SPARE_SEEDS);
-                Fault::Copy(seed, millis(rng, 20..15_000))
+                Fault::CopyDirectory(seed, millis(rng, 20..15_000))
             }
-            FaultKind::MistakeDirectory => Fault::Mistake(seed, millis(rng, 500..15_000)),
+            FaultKind::UseForeignDirectory => Fault::UseForeignDirectory(seed, millis(rng, 500..15_000)),
             FaultKind::AddSeed => Fault::AddSeed(swarm.seeds + rng.random_range(0..SPARE_SEEDS)),
             FaultKind::RemoveSeed => Fault::RemoveSeed(rng.random_range(0..swarm.seeds + SPARE_SEEDS)),
             FaultKind::ReplaceSeed => Fault::ReplaceSeed(rng.random_range(0..swarm.seeds + SPARE_SEEDS)),
-            FaultKind::Depose => Fault::Depose,
+            FaultKind::DeposeLeader => Fault::DeposeLeader,
             FaultKind::Say => Fault::Say(peer),
             FaultKind::Carry => Fault::Carry(peer),
         }

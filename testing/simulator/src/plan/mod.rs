@@ -2,9 +2,9 @@
 
 mod additions;
 pub mod fault;
-pub mod planted_bug;
+pub mod fault_sequence;
+pub mod injected_bug;
 pub(crate) mod script;
-pub mod story;
 pub mod swarm;
 pub mod trigger;
 
@@ -15,34 +15,34 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use self::fault::Fault;
-use self::planted_bug::PlantedBug;
-use self::story::Story;
+use self::fault_sequence::FaultSequence;
+use self::injected_bug::InjectedBug;
 use self::swarm::Swarm;
 use crate::model::host::Host;
-use crate::model::machine::Prices;
+use crate::model::machine::CpuModel;
 
 /// The share of plans with fault sequences.
-const HAS_STORIES: f64 = 0.3;
+const HAS_SEQUENCES: f64 = 0.3;
 
 /// The share of plans in which seeds behave as if they had thousands of sessions.
 const IS_CROWDED: f64 = 0.1;
 
 /// The share of plans with a secure cluster.
-const IS_CLOSED: f64 = 0.25;
+const IS_SECURE: f64 = 0.25;
 
 /// The complete description of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// The RNG seed, which determines every random choice during the run.
-    pub number: u64,
+    pub rng_seed: u64,
     /// The options of the run.
     pub swarm: Swarm,
     /// The faults, each with its time in milliseconds.
     pub faults: Vec<(u64, Fault)>,
     /// The fault sequences that are included in `faults`.
-    pub stories: Vec<Story>,
+    pub sequences: Vec<FaultSequence>,
     /// A bug to inject, to check that an invariant detects it.
-    pub planted_bug: Option<PlantedBug>,
+    pub injected_bug: Option<InjectedBug>,
     /// The host whose messages are corrupted in transit.
     pub garbled: Option<Host>,
 }
@@ -60,58 +60,59 @@ pub struct Restriction {
 
 impl Plan {
     /// Generates the plan for an RNG seed.
-    pub fn draw(number: u64) -> Self {
-        let mut rng = ChaCha8Rng::seed_from_u64(number);
-        let mut swarm = Swarm::any(&mut rng);
-        let mut faults = Fault::draw(&mut rng, &swarm);
+    pub fn generate(rng_seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
+        let mut swarm = Swarm::generate(&mut rng);
+        let mut faults = Fault::generate(&mut rng, &swarm);
         // Sampled last, so that the plans that tests name by RNG seed do not change.
-        swarm.draws_knobs = rng.random_bool(0.5);
+        swarm.has_random_knobs = rng.random_bool(0.5);
         // These use separate RNGs for the same reason.
-        swarm.is_crowded = ChaCha8Rng::seed_from_u64(!number).random_bool(IS_CROWDED);
-        swarm.is_closed = ChaCha8Rng::seed_from_u64(number.rotate_left(32) ^ 1).random_bool(IS_CLOSED);
-        swarm.draw_lease(&mut ChaCha8Rng::seed_from_u64(number.rotate_left(32) ^ 2));
+        swarm.is_crowded = ChaCha8Rng::seed_from_u64(!rng_seed).random_bool(IS_CROWDED);
+        swarm.is_secure = ChaCha8Rng::seed_from_u64(rng_seed.rotate_left(32) ^ 1).random_bool(IS_SECURE);
+        swarm.sample_lease(&mut ChaCha8Rng::seed_from_u64(rng_seed.rotate_left(32) ^ 2));
         if rng.random_bool(0.1) {
-            return Plan::triggered(number, &swarm, &mut rng);
+            return Plan::triggered(rng_seed, &swarm, &mut rng);
         }
-        let stories = if rng.random_bool(HAS_STORIES) { Story::any(&mut rng) } else { Vec::new() };
-        faults.extend(stories.iter().flat_map(|story| story.faults(&mut rng, &swarm)));
-        faults.extend(additions::draw(number, &swarm));
+        let sequences =
+            if rng.random_bool(HAS_SEQUENCES) { FaultSequence::generate(&mut rng) } else { Vec::new() };
+        faults.extend(sequences.iter().flat_map(|sequence| sequence.faults(&mut rng, &swarm)));
+        faults.extend(additions::generate(rng_seed, &swarm));
         faults.sort_by_key(|(at, _)| *at);
-        Plan { number, swarm, faults, stories, planted_bug: None, garbled: None }
+        Plan { rng_seed, swarm, faults, sequences, injected_bug: None, garbled: None }
     }
 
     /// Generates a plan with CPU contention whose only faults are triggers. It tests recovery from overload.
-    fn triggered(number: u64, drawn: &Swarm, rng: &mut ChaCha8Rng) -> Self {
-        let mut swarm = Swarm { overlay: drawn.overlay, ..Swarm::calm(drawn.seeds, drawn.peers) };
+    fn triggered(rng_seed: u64, base: &Swarm, rng: &mut ChaCha8Rng) -> Self {
+        let mut swarm = Swarm { overlay: base.overlay, ..Swarm::calm(base.seeds, base.peers) };
         swarm.chaos = Duration::from_secs(rng.random_range(60..150));
-        let prices = Prices::any(rng);
-        let faults = Fault::triggers(rng, &swarm, &prices);
-        swarm.prices = Some(prices);
-        Plan { number, swarm, faults, stories: Vec::new(), planted_bug: None, garbled: None }
+        let cpu_model = CpuModel::generate(rng);
+        let faults = Fault::triggers(rng, &swarm, &cpu_model);
+        swarm.cpu_model = Some(cpu_model);
+        Plan { rng_seed, swarm, faults, sequences: Vec::new(), injected_bug: None, garbled: None }
     }
 
     /// Generates the plan for an RNG seed with a given number of peers.
-    pub fn large(number: u64, peers: usize) -> Self {
-        let mut rng = ChaCha8Rng::seed_from_u64(number);
-        let mut swarm = Swarm::any(&mut rng);
+    pub fn large(rng_seed: u64, peers: usize) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
+        let mut swarm = Swarm::generate(&mut rng);
         swarm.peers = peers;
         swarm.max_neighbours = 16;
         // If all peers started at once, the run would test only the registration queue.
         swarm.start_within = Duration::from_millis(2 * peers as u64);
         swarm.chaos += swarm.start_within;
-        let faults = Fault::draw(&mut rng, &swarm);
-        Plan { number, swarm, faults, stories: Vec::new(), planted_bug: None, garbled: None }
+        let faults = Fault::generate(&mut rng, &swarm);
+        Plan { rng_seed, swarm, faults, sequences: Vec::new(), injected_bug: None, garbled: None }
     }
 
     /// Creates a plan from explicit options and faults.
-    pub fn of(number: u64, swarm: Swarm, faults: Vec<(u64, Fault)>) -> Self {
-        Plan { number, swarm, faults, stories: Vec::new(), planted_bug: None, garbled: None }
+    pub fn new(rng_seed: u64, swarm: Swarm, faults: Vec<(u64, Fault)>) -> Self {
+        Plan { rng_seed, swarm, faults, sequences: Vec::new(), injected_bug: None, garbled: None }
     }
 
     /// Returns the part of the plan that `to` keeps.
     pub fn restricted(&self, to: &Restriction) -> Plan {
         let peers = to.peers.unwrap_or(self.swarm.peers);
-        let there = |host: &Host| match host {
+        let exists = |host: &Host| match host {
             Host::Peer(index) => *index < peers,
             Host::Seed(_) => true,
         };
@@ -119,7 +120,7 @@ impl Plan {
         let until = to.until.unwrap_or(u64::MAX);
         let faults = self.faults.iter().enumerate().filter(|(place, _)| kept(place)).map(|(_, fault)| fault);
         let faults =
-            faults.filter(|(at, fault)| *at <= until && fault.hosts().iter().all(there)).cloned().collect();
+            faults.filter(|(at, fault)| *at <= until && fault.hosts().iter().all(exists)).cloned().collect();
         let mut swarm = self.swarm.clone();
         swarm.peers = peers;
         swarm.chaos = swarm.chaos.min(Duration::from_millis(until));
@@ -134,8 +135,8 @@ impl fmt::Display for Restriction {
             write!(f, " --peers {peers}")?;
         }
         if let Some(keep) = &self.keep {
-            let places: Vec<String> = keep.iter().map(ToString::to_string).collect();
-            write!(f, " --keep {}", if places.is_empty() { "none".to_owned() } else { places.join(",") })?;
+            let indices: Vec<String> = keep.iter().map(ToString::to_string).collect();
+            write!(f, " --keep {}", if indices.is_empty() { "none".to_owned() } else { indices.join(",") })?;
         }
         match self.until {
             Some(until) => write!(f, " --until {until}ms"),

@@ -28,39 +28,39 @@ pub(crate) struct Script {
     pub(crate) time: Duration,
     /// The number of broadcasts that the survivors send, about one per millisecond.
     pub(crate) messages: usize,
-    pub(crate) what: What,
+    pub(crate) fault: ScriptFault,
 }
 
 /// The fault that a script applies to the chosen peers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum What {
+pub(crate) enum ScriptFault {
     Killed,
-    Darkened,
-    Deafened,
-    MadeLossy,
-    Stopped,
+    PoweredOff,
+    InboundDropped,
+    Lossy,
+    Paused,
 }
 
 impl Script {
     /// Returns the faults for the `faulty` peers, each with its offset in milliseconds.
     pub(crate) fn faults(&self, faulty: &[usize], rng: &mut ChaCha8Rng) -> Vec<(u64, Fault)> {
         let hosts = faulty.iter().map(|index| Host::Peer(*index));
-        match self.what {
-            What::Killed => hosts.map(|host| (0, Fault::Kill(host))).collect(),
-            What::Darkened => hosts.map(|host| (0, Fault::Darken(host))).collect(),
-            What::Deafened => hosts
+        match self.fault {
+            ScriptFault::Killed => hosts.map(|host| (0, Fault::Kill(host))).collect(),
+            ScriptFault::PoweredOff => hosts.map(|host| (0, Fault::Darken(host))).collect(),
+            ScriptFault::InboundDropped => hosts
                 .flat_map(|host| {
-                    let spells = 0..self.time.as_millis() as u64 / 40_000;
-                    spells.flat_map(move |spell| {
+                    let periods = 0..self.time.as_millis() as u64 / 40_000;
+                    periods.flat_map(move |period| {
                         [
-                            (spell * 40_000, Fault::Deafen(host)),
-                            (spell * 40_000 + 20_000, Fault::Undeafen(host)),
+                            (period * 40_000, Fault::DropInbound(host)),
+                            (period * 40_000 + 20_000, Fault::RestoreInbound(host)),
                         ]
                     })
                 })
                 .collect(),
-            What::MadeLossy => hosts.map(|host| (0, Fault::LoseAt(host, 80))).collect(),
-            What::Stopped => hosts.flat_map(|host| self.stops(host, rng)).collect(),
+            ScriptFault::Lossy => hosts.map(|host| (0, Fault::PacketLossAt(host, 80))).collect(),
+            ScriptFault::Paused => hosts.flat_map(|host| self.stops(host, rng)).collect(),
         }
     }
 
@@ -79,8 +79,8 @@ impl Script {
 }
 
 /// Returns the indices of the faulty peers. `links` holds each peer's number of links.
-pub(crate) fn choose(script: &Script, links: &[usize], number: u64) -> Vec<usize> {
-    let mut rng = ChaCha8Rng::seed_from_u64(number);
+pub(crate) fn choose(script: &Script, links: &[usize], rng_seed: u64) -> Vec<usize> {
+    let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
     let mut all: Vec<usize> = (0..links.len()).collect();
     match script.choice {
         Choice::Random => all.sample(&mut rng, script.count).copied().collect(),

@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 
 use crate::model::latency::Latency;
-use crate::model::machine::Prices;
+use crate::model::machine::CpuModel;
 
 /// A kind of fault that a run can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,10 +28,10 @@ pub enum FaultKind {
     CutSeeds,
     CutPeerFromSeed,
     Partition,
-    Deafen,
-    Mute,
-    Lose,
-    LoseAt,
+    DropInbound,
+    DropOutbound,
+    PacketLoss,
+    PacketLossAt,
     Heal,
     KillSeed,
     DarkenSeed,
@@ -39,12 +39,12 @@ pub enum FaultKind {
     PauseSeed,
     KillAllSeeds,
     WipeSeed,
-    CopySeed,
-    MistakeDirectory,
+    CopyDirectory,
+    UseForeignDirectory,
     AddSeed,
     RemoveSeed,
     ReplaceSeed,
-    Depose,
+    DeposeLeader,
     Say,
     Carry,
 }
@@ -62,10 +62,10 @@ impl FaultKind {
         FaultKind::CutSeeds,
         FaultKind::CutPeerFromSeed,
         FaultKind::Partition,
-        FaultKind::Deafen,
-        FaultKind::Mute,
-        FaultKind::Lose,
-        FaultKind::LoseAt,
+        FaultKind::DropInbound,
+        FaultKind::DropOutbound,
+        FaultKind::PacketLoss,
+        FaultKind::PacketLossAt,
         FaultKind::Heal,
         FaultKind::KillSeed,
         FaultKind::DarkenSeed,
@@ -73,12 +73,12 @@ impl FaultKind {
         FaultKind::PauseSeed,
         FaultKind::KillAllSeeds,
         FaultKind::WipeSeed,
-        FaultKind::CopySeed,
-        FaultKind::MistakeDirectory,
+        FaultKind::CopyDirectory,
+        FaultKind::UseForeignDirectory,
         FaultKind::AddSeed,
         FaultKind::RemoveSeed,
         FaultKind::ReplaceSeed,
-        FaultKind::Depose,
+        FaultKind::DeposeLeader,
         FaultKind::Say,
         FaultKind::Carry,
     ];
@@ -91,7 +91,8 @@ const SEEDS_WITHIN: Duration = Duration::from_millis(300);
 const HAS_LEASES: f64 = 0.3;
 
 /// The kinds that are sampled after all other options, so that the plans that tests name by RNG seed do not change.
-const DRAWN_LATER: [FaultKind; 3] = [FaultKind::CopySeed, FaultKind::MistakeDirectory, FaultKind::Carry];
+const SAMPLED_LAST: [FaultKind; 3] =
+    [FaultKind::CopyDirectory, FaultKind::UseForeignDirectory, FaultKind::Carry];
 
 /// The options of a run.
 #[derive(Clone, Debug, PartialEq)]
@@ -121,19 +122,19 @@ pub struct Swarm {
     /// The number of entries by which a seed may lag before it receives a snapshot.
     pub snapshot_lag: usize,
     /// One in this many proposals fails, as it would at a new leader. 0 means that none fails.
-    pub refuses_one_in: u32,
+    pub proposal_fails_one_in: u32,
     /// The enabled kinds of faults, with their weights.
     pub kinds: Vec<(FaultKind, u32)>,
     /// The number of faults to generate, not counting follow-up faults.
     pub faults: usize,
     /// Whether each knob gets a random value.
-    pub draws_knobs: bool,
+    pub has_random_knobs: bool,
     /// Whether seeds behave as if each had thousands of sessions.
     pub is_crowded: bool,
     /// The parameters of CPU contention. With `None`, steps take no time.
-    pub prices: Option<Prices>,
+    pub cpu_model: Option<CpuModel>,
     /// Whether the cluster is secure. If so, one seed and one peer are Byzantine.
-    pub is_closed: bool,
+    pub is_secure: bool,
     /// The lease duration. Zero disables leases.
     pub lease: Duration,
 }
@@ -143,9 +144,9 @@ pub const CROWDED: &[(&str, f64)] = &[("PINGS_PER_SECOND", 0.0045), ("CHANGES_KE
 
 impl Swarm {
     /// Generates random options, with 3 to 5 seeds and 5 to 30 peers.
-    pub fn any(rng: &mut impl Rng) -> Self {
-        let drawn_first = FaultKind::ALL.into_iter().filter(|kind| !DRAWN_LATER.contains(kind));
-        let kinds = drawn_first.filter(|_| rng.random_bool(0.4)).collect::<Vec<_>>();
+    pub fn generate(rng: &mut impl Rng) -> Self {
+        let sampled_first = FaultKind::ALL.into_iter().filter(|kind| !SAMPLED_LAST.contains(kind));
+        let kinds = sampled_first.filter(|_| rng.random_bool(0.4)).collect::<Vec<_>>();
         let kinds = if kinds.is_empty() { vec![FaultKind::KillPeer, FaultKind::Heal] } else { kinds };
         let millis = |rng: &mut _, range| Duration::from_millis(RngExt::random_range(rng, range));
         let mut swarm = Swarm {
@@ -154,7 +155,7 @@ impl Swarm {
             chaos: millis(rng, 10_000..45_000),
             start_within: millis(rng, 0..5_000),
             seeds_within: SEEDS_WITHIN,
-            latency: Latency::any(rng),
+            latency: Latency::generate(rng),
             network: NetworkKind::Default,
             disk: match rng.random_range(0..3) {
                 0 => Latency::Uniform(Duration::from_micros(80), Duration::from_micros(400)),
@@ -167,34 +168,34 @@ impl Swarm {
                 .unwrap_or(&OverlayKind::Pareto),
             max_neighbours: *[4, 16].choose(rng).unwrap_or(&16),
             snapshot_lag: *[5, 50, 5_000].choose(rng).unwrap_or(&5_000),
-            refuses_one_in: *[0, 3, 50].choose(rng).unwrap_or(&0),
+            proposal_fails_one_in: *[0, 3, 50].choose(rng).unwrap_or(&0),
             kinds: kinds.into_iter().map(|kind| (kind, rng.random_range(1..=8))).collect(),
             faults: rng.random_range(5..60),
-            draws_knobs: false,
+            has_random_knobs: false,
             is_crowded: false,
-            prices: None,
-            is_closed: false,
+            cpu_model: None,
+            is_secure: false,
             lease: Duration::ZERO,
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
-        let [copy, mistake, carry] = DRAWN_LATER;
-        swarm.draw_later(rng, copy);
-        swarm.draw_later(rng, mistake);
+        let [copy, mistake, carry] = SAMPLED_LAST;
+        swarm.sample_kind(rng, copy);
+        swarm.sample_kind(rng, mistake);
         if rng.random_bool(0.15) {
             swarm.seeds_within = millis(rng, 300..8_000);
         }
-        swarm.draw_later(rng, carry);
+        swarm.sample_kind(rng, carry);
         swarm
     }
 
     /// Decides whether the run has leases, and their duration.
-    pub(super) fn draw_lease(&mut self, rng: &mut impl Rng) {
+    pub(super) fn sample_lease(&mut self, rng: &mut impl Rng) {
         if rng.random_bool(HAS_LEASES) {
             self.lease = Duration::from_millis(rng.random_range(200..6_000));
         }
     }
 
-    fn draw_later(&mut self, rng: &mut impl Rng, kind: FaultKind) {
+    fn sample_kind(&mut self, rng: &mut impl Rng, kind: FaultKind) {
         if rng.random_bool(0.4) {
             self.kinds.push((kind, rng.random_range(1..=8)));
         }
@@ -215,13 +216,13 @@ impl Swarm {
             overlay: OverlayKind::Pareto,
             max_neighbours: 16,
             snapshot_lag: 5_000,
-            refuses_one_in: 0,
+            proposal_fails_one_in: 0,
             kinds: Vec::new(),
             faults: 0,
-            draws_knobs: false,
+            has_random_knobs: false,
             is_crowded: false,
-            prices: None,
-            is_closed: false,
+            cpu_model: None,
+            is_secure: false,
             lease: Duration::ZERO,
         }
     }
@@ -248,12 +249,12 @@ impl fmt::Display for Swarm {
             self.overlay,
             self.max_neighbours,
             self.snapshot_lag,
-            self.refuses_one_in,
-            if self.draws_knobs { "random" } else { "default" },
+            self.proposal_fails_one_in,
+            if self.has_random_knobs { "random" } else { "default" },
             self.is_crowded,
-            self.is_closed,
+            self.is_secure,
             self.lease,
-            self.prices,
+            self.cpu_model,
             self.faults,
             kinds.join(", "),
         )

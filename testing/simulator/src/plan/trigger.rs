@@ -9,7 +9,7 @@ use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 
 use super::swarm::Swarm;
-use crate::model::machine::Prices;
+use crate::model::machine::CpuModel;
 
 /// A temporary disturbance that affects many nodes at once.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,17 +35,17 @@ pub enum Trigger {
 
 impl Trigger {
     /// Generates a random trigger.
-    pub(super) fn any(rng: &mut ChaCha8Rng, swarm: &Swarm, prices: &Prices) -> Self {
-        let lasts = Duration::from_millis(rng.random_range(1_000..10_000));
+    pub(super) fn generate(rng: &mut ChaCha8Rng, swarm: &Swarm, cpu_model: &CpuModel) -> Self {
+        let duration = Duration::from_millis(rng.random_range(1_000..10_000));
         match rng.random_range(0..8) {
-            0 => Trigger::Steal(rng.random_range(20..400), lasts),
-            1 => Trigger::StopAll(lasts),
-            2 => Trigger::Flood(rng.random_range(1..=prices.messages(swarm.peers))),
+            0 => Trigger::Steal(rng.random_range(20..400), duration),
+            1 => Trigger::StopAll(duration),
+            2 => Trigger::Flood(rng.random_range(1..=cpu_model.flood_messages(swarm.peers))),
             3 => Trigger::MassDeath((0..swarm.peers).filter(|_| rng.random_bool(0.4)).collect()),
             4 => Trigger::MassJoin,
-            5 => Trigger::SlowDisks(rng.random_range(10..100), lasts),
+            5 => Trigger::SlowDisks(rng.random_range(10..100), duration),
             6 => Trigger::Questions((0..swarm.peers).filter(|_| rng.random_bool(0.3)).collect()),
-            _ => Trigger::UplinkGone(lasts),
+            _ => Trigger::UplinkGone(duration),
         }
     }
 
@@ -64,7 +64,7 @@ impl Trigger {
     }
 
     /// Returns the duration of the trigger.
-    pub fn lasts(&self) -> Duration {
+    pub fn duration(&self) -> Duration {
         match self {
             Trigger::Steal(_, time)
             | Trigger::StopAll(time)

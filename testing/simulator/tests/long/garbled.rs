@@ -5,25 +5,25 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::run::run;
 
 /// The number of runs per test.
-const WORLDS: u64 = 60;
+const RUNS: u64 = 60;
 
-fn whatever_is_said_by(host: Host) {
-    let ends = (0..WORLDS).filter_map(|number| {
-        let plan = Plan { garbled: Some(host), ..Plan::draw(number) };
+fn assert_no_panic_when_garbled(host: Host) {
+    let panics = (0..RUNS).filter_map(|number| {
+        let plan = Plan { garbled: Some(host), ..Plan::generate(number) };
         // Disable all invariants, because a corrupt seed can mislead nodes into violating them.
         let violation = run(&plan, Some("none of them")).err()?;
-        (violation.invariant == "panic").then(|| format!("run {number}: {}", violation.what))
+        (violation.invariant == "panic").then(|| format!("run {number}: {}", violation.message))
     });
-    let ends: Vec<String> = ends.collect();
-    assert!(ends.is_empty(), "{}", ends.join("\n"));
+    let panics: Vec<String> = panics.collect();
+    assert!(panics.is_empty(), "{}", panics.join("\n"));
 }
 
 #[test]
-fn nothing_that_a_peer_says_ends_a_node() {
-    whatever_is_said_by(Host::Peer(0));
+fn garbled_peer_messages_cause_no_panic() {
+    assert_no_panic_when_garbled(Host::Peer(0));
 }
 
 #[test]
-fn nothing_that_a_seed_says_ends_a_node() {
-    whatever_is_said_by(Host::Seed(0));
+fn garbled_seed_messages_cause_no_panic() {
+    assert_no_panic_when_garbled(Host::Seed(0));
 }

@@ -14,10 +14,10 @@ use coterie_simulator::invariants;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
+use coterie_simulator::sim::Simulation;
 use coterie_simulator::sink::Sink;
-use coterie_simulator::world::World;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -54,23 +54,23 @@ impl Invariant for Recorder {
 /// Returns the highest rate per second in any window.
 fn peak_rate(times: &[Instant]) -> f64 {
     let in_window =
-        |(place, from): (usize, &Instant)| times[place..].partition_point(|at| *at < *from + WINDOW);
+        |(index, from): (usize, &Instant)| times[index..].partition_point(|at| *at < *from + WINDOW);
     times.iter().enumerate().map(in_window).max().unwrap_or(0) as f64 / WINDOW.as_secs_f64()
 }
 
 /// Restarts all seeds while all peers are paused. The peers resume together, when the seeds are ready again.
-fn reconnect_at_once(planted_bug: Option<PlantedBug>) -> Requests {
+fn reconnect_at_once(injected_bug: Option<InjectedBug>) -> Requests {
     let mut faults: Vec<_> =
         (0..PEERS).map(|peer| (3_000, Fault::Pause(Host::Peer(peer), 1_500 * MS))).collect();
     faults.push((3_000, Fault::KillAllSeeds));
     faults.extend((0..3).map(|seed| (3_010, Fault::Start(Host::Seed(seed)))));
     let swarm =
         Swarm { chaos: 7_000 * MS, start_within: 1_600 * MS, max_neighbours: 4, ..Swarm::calm(3, PEERS) };
-    let plan = Plan { planted_bug, ..Plan::of(0, swarm, faults) };
+    let plan = Plan { injected_bug, ..Plan::new(0, swarm, faults) };
     let requests = Rc::new(RefCell::new(Requests::default()));
     let mut invariants = invariants::only(Some("restores"));
     invariants.push(Box::new(Recorder(Rc::clone(&requests))));
-    let marks = World::new(plan, Checker::new(invariants), Sink::nobody()).run().unwrap().marks;
+    let marks = Simulation::new(plan, Checker::new(invariants), Sink::discard()).run().unwrap().marks;
     assert_eq!((marks.get("history_checks"), marks.get("rejoins")), (PEERS as u64, 0));
     requests.take()
 }
@@ -88,7 +88,7 @@ fn history_checks_are_spread_and_bounded() {
     let (reads, lists) = rates(reconnect_at_once(None));
     println!("with delays: {reads} reads and {lists} lists per second");
     assert!(reads <= reads_max && lists <= lists_max, "{reads} reads and {lists} lists per second");
-    let (reads, lists) = rates(reconnect_at_once(Some(PlantedBug::ChecksAreNotSpread)));
+    let (reads, lists) = rates(reconnect_at_once(Some(InjectedBug::ChecksAreNotSpread)));
     println!("without delays: {reads} reads and {lists} lists per second");
     assert!(reads > reads_max && lists > lists_max, "{reads} reads and {lists} lists per second");
 }

@@ -7,7 +7,7 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::model::latency::Latency;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::run;
 
@@ -27,72 +27,76 @@ fn far_apart(lease: Duration) -> Swarm {
 }
 
 /// Returns the RNG seeds of the runs in which a member was removed during its lease.
-fn removed(worlds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, bug: Option<PlantedBug>) -> Vec<u64> {
+fn removed(
+    rng_seeds: std::ops::Range<u64>,
+    plan: impl Fn(u64) -> Plan,
+    bug: Option<InjectedBug>,
+) -> Vec<u64> {
     let is_removed = |number: &u64| {
-        let ran = run(&Plan { planted_bug: bug, ..plan(*number) }, Some("leases"));
-        ran.is_err_and(|violation| violation.what.contains("was removed"))
+        let ran = run(&Plan { injected_bug: bug, ..plan(*number) }, Some("leases"));
+        ran.is_err_and(|violation| violation.message.contains("was removed"))
     };
-    worlds.filter(is_removed).collect()
+    rng_seeds.filter(is_removed).collect()
 }
 
-fn assert_matters(worlds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, clause: PlantedBug) {
-    let without = removed(worlds.clone(), &plan, Some(clause));
-    println!("{clause}: in runs {without:?} of {worlds:?}");
-    let with = removed(worlds.clone(), &plan, None);
+fn assert_matters(rng_seeds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, bug: InjectedBug) {
+    let without = removed(rng_seeds.clone(), &plan, Some(bug));
+    println!("{bug}: in runs {without:?} of {rng_seeds:?}");
+    let with = removed(rng_seeds.clone(), &plan, None);
     assert!(with.is_empty(), "a member that had a lease was removed in {with:?}");
-    assert!(!without.is_empty(), "{clause} is found in none of {worlds:?}");
+    assert!(!without.is_empty(), "{bug} is found in none of {rng_seeds:?}");
 }
 
 /// Returns a plan in which one host loses power.
-fn dark(number: u64, lease: Duration) -> Plan {
-    Plan::of(number, swarm(lease), vec![(AT, Fault::Darken(Host::Peer(0)))])
+fn power_loss(number: u64, lease: Duration) -> Plan {
+    Plan::new(number, swarm(lease), vec![(AT, Fault::Darken(Host::Peer(0)))])
 }
 
 #[test]
-fn who_has_promised_does_not_call_silence_death() {
-    assert_matters(0..10, |number| dark(number, 6_000 * MS), PlantedBug::PromisesAreBroken);
+fn grant_blocks_death_vote() {
+    assert_matters(0..10, |number| power_loss(number, 6_000 * MS), InjectedBug::PromisesAreBroken);
 }
 
 /// A peer pauses until it is about to be removed.
 #[test]
-fn who_has_voted_does_not_promise() {
+fn death_vote_blocks_grant() {
     let paused = |number| {
         let time = (1_000 + 25 * u32::try_from(number).unwrap()) * MS;
-        Plan::of(number, far_apart(500 * MS), vec![(AT, Fault::Pause(Host::Peer(0), time))])
+        Plan::new(number, far_apart(500 * MS), vec![(AT, Fault::Pause(Host::Peer(0), time))])
     };
-    assert_matters(0..60, paused, PlantedBug::VotersPromise);
+    assert_matters(0..60, paused, InjectedBug::VotersPromise);
 }
 
 /// A lease counts from the sending of the ping, because the answer can be delayed.
 #[test]
-fn a_lease_counts_from_the_question() {
+fn lease_counts_from_the_request() {
     let slow = |number| {
         let peer = Host::Peer(0);
         let faults = vec![(AT, Fault::Slow(peer, 350 * MS)), (AT + 4_000, Fault::Darken(peer))];
-        Plan::of(number, swarm(4_000 * MS), faults)
+        Plan::new(number, swarm(4_000 * MS), faults)
     };
-    assert_matters(0..100, slow, PlantedBug::LeasesCountFromTheAnswer);
+    assert_matters(0..100, slow, InjectedBug::LeasesCountFromTheAnswer);
 }
 
 /// A host loses power, and the seeds that granted it a long lease restart.
 #[test]
-fn who_may_have_forgotten_a_promise_waits() {
+fn restarted_seed_waits_for_forgotten_grants() {
     let restarted = |number| {
-        let mut faults = dark(number, 6_000 * MS).faults;
+        let mut faults = power_loss(number, 6_000 * MS).faults;
         for seed in (0..3).map(Host::Seed) {
             faults.extend([(AT + 100, Fault::Kill(seed)), (AT + 200, Fault::Start(seed))]);
         }
         faults.sort_by_key(|(at, _)| *at);
-        Plan::of(number, swarm(6_000 * MS), faults)
+        Plan::new(number, swarm(6_000 * MS), faults)
     };
-    assert_matters(0..5, restarted, PlantedBug::StartersForget);
+    assert_matters(0..5, restarted, InjectedBug::StartersForget);
 }
 
 /// Two of three seeds are cut off with a peer just as two new seeds become voters. One of the two has the new voters in
 /// its log but does not know that they are committed. The other three seeds are a majority of five.
 #[test]
-fn who_knows_of_new_voters_does_not_let_a_member_count_by_the_former() {
-    let parted = |number: u64| {
+fn pending_voter_change_blocks_grants() {
+    let partitioned = |number: u64| {
         let leader = usize::try_from(number % 3).unwrap();
         let is_left = |seed: &usize| *seed != leader;
         let left = (0..3).filter(is_left).map(Host::Seed).chain([Host::Peer(0)]).collect();
@@ -102,7 +106,7 @@ fn who_knows_of_new_voters_does_not_let_a_member_count_by_the_former() {
             (AT, Fault::AddSeed(4)),
             (AT + 1_100 + 5 * (number % 20), Fault::Partition(left, others)),
         ];
-        Plan::of(number, far_apart(1_000 * MS), faults)
+        Plan::new(number, far_apart(1_000 * MS), faults)
     };
-    assert_matters(0..100, parted, PlantedBug::FormerVotersPromise);
+    assert_matters(0..100, partitioned, InjectedBug::FormerVotersPromise);
 }

@@ -3,7 +3,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod doubts;
 mod garbled;
 mod history_load;
 mod leases;
@@ -11,4 +10,5 @@ mod networks;
 mod races;
 mod regressions;
 mod restores;
+mod suspicions;
 mod sweeps;

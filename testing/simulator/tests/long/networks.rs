@@ -18,18 +18,18 @@ const AT: u64 = 10_000;
 /// Runs 30 peers for ten minutes with `lost` percent packet loss, and returns the marks.
 fn ten_minutes(network: NetworkKind, latency: Latency, lost: u32) -> Marks {
     let swarm = Swarm { chaos: Duration::from_secs(610), latency, network, ..Swarm::calm(3, 30) };
-    run(&Plan::of(0, swarm, vec![(AT, Fault::Lose(lost))]), None).unwrap().marks
+    run(&Plan::new(0, swarm, vec![(AT, Fault::PacketLoss(lost))]), None).unwrap().marks
 }
 
 /// The round-trip time is 130 to 170 ms.
 #[test]
-fn on_another_continent_nobody_is_removed_though_one_packet_in_a_hundred_is_lost() {
+fn lossy_wan_causes_no_suspicion() {
     let marks = ten_minutes(NetworkKind::Wan, Latency::Uniform(65 * MS, 85 * MS), 1);
     assert_eq!((marks.get("rejoins"), marks.suspicions()), (0, 0));
 }
 
 #[test]
-fn in_one_building_nobody_is_suspected_though_packets_take_up_to_twenty_milliseconds() {
+fn lan_jitter_causes_no_suspicion() {
     let marks = ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, 20 * MS), 0);
     assert_eq!((marks.get("rejoins"), marks.suspicions()), (0, 0));
 }
@@ -37,7 +37,7 @@ fn in_one_building_nobody_is_suspected_though_packets_take_up_to_twenty_millisec
 /// TCP retransmits after 200 ms, which exceeds the LAN timeout. So each peer raises up to one suspicion per 15 s, and
 /// finds the suspect alive.
 #[test]
-fn in_one_building_nobody_is_removed_though_one_packet_in_fifty_is_lost() {
+fn lossy_lan_causes_no_removal() {
     let marks = ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, MS), 2);
     assert_eq!(marks.get("rejoins"), 0);
     assert!((1..=30 * 600 / 15).contains(&marks.suspicions()), "{} suspicions", marks.suspicions());

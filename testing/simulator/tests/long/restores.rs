@@ -4,7 +4,7 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::run::run;
 
 fn assert_passes(number: u64) {
-    let marks = run(&Plan::draw(number), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    let marks = run(&Plan::generate(number), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
     assert!(marks.get("epoch_resets") > 0, "plan {number} no longer has a restore that loses changes");
 }
 

@@ -8,7 +8,7 @@ use coterie_simulator::check::report::Violation;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::planted_bug::PlantedBug;
+use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::run;
 use coterie_simulator::shrink::shrink;
@@ -20,7 +20,7 @@ const FOUND_WITHIN: u64 = 300;
 fn run_all(from: u64, count: u64) -> Marks {
     let mut marks = Marks::default();
     for number in from..from + count {
-        match run(&Plan::draw(number), None) {
+        match run(&Plan::generate(number), None) {
             Ok(report) => marks.merge(&report.marks),
             Err(violation) => panic!("{violation}; to reproduce: cargo sim --runs 1 --from {number}"),
         }
@@ -31,22 +31,22 @@ fn run_all(from: u64, count: u64) -> Marks {
 // The 400 runs are split into four tests so that they run in parallel.
 
 #[test]
-fn runs_0_to_99_keep_every_promise() {
+fn runs_0_to_99_pass() {
     run_all(0, 100);
 }
 
 #[test]
-fn runs_100_to_199_keep_every_promise() {
+fn runs_100_to_199_pass() {
     run_all(100, 100);
 }
 
 #[test]
-fn runs_200_to_299_keep_every_promise() {
+fn runs_200_to_299_pass() {
     run_all(200, 100);
 }
 
 #[test]
-fn runs_300_to_399_keep_every_promise_and_all_of_them_visit_what_is_rare() {
+fn runs_from_300_pass_and_reach_all_marks() {
     let mut marks = run_all(300, 100);
     if !marks.missing(&MARKS).is_empty() {
         marks.merge(&run_all(400, 300));
@@ -55,7 +55,7 @@ fn runs_300_to_399_keep_every_promise_and_all_of_them_visit_what_is_rare() {
 }
 
 #[test]
-fn three_hundred_peers_keep_every_promise() {
+fn run_with_300_peers_passes() {
     let result = run(&Plan::large(1, 300), None);
     assert!(result.is_ok(), "{}", result.unwrap_err());
 }
@@ -63,11 +63,12 @@ fn three_hundred_peers_keep_every_promise() {
 /// A timeout that is shorter than the interval it waits for shows at once in a run without faults, but only in one of
 /// thousands with faults. For example, leaders once suspected every member with a lease between any two of its pings.
 #[test]
-fn where_nothing_is_wrong_nobody_is_doubted_whatever_the_knobs_are() {
+fn random_knobs_alone_cause_no_suspicion() {
     for number in 0..300 {
         let lease = Duration::from_secs(number % 2);
-        let swarm = Swarm { chaos: Duration::from_secs(10), draws_knobs: true, lease, ..Swarm::calm(3, 4) };
-        let marks = run(&Plan::of(number, swarm, Vec::new()), None).unwrap().marks;
+        let swarm =
+            Swarm { chaos: Duration::from_secs(10), has_random_knobs: true, lease, ..Swarm::calm(3, 4) };
+        let marks = run(&Plan::new(number, swarm, Vec::new()), None).unwrap().marks;
         assert_eq!((marks.suspicions(), marks.get("ballots_lost")), (0, 0), "in run {number}");
     }
 }
@@ -77,16 +78,16 @@ fn where_nothing_is_wrong_nobody_is_doubted_whatever_the_knobs_are() {
 ///
 /// In every fourth run peers only join, leave, broadcast and change tags, because some invariants apply only without
 /// faults.
-fn first_violation(planted_bug: PlantedBug, invariant: &str) -> Option<(Plan, Violation)> {
+fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation)> {
     let is_peaceful = |fault: &Fault| {
         matches!(fault, Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Say(_) | Fault::Carry(_))
     };
     (0..FOUND_WITHIN).find_map(|number| {
-        let mut plan = Plan::draw(number);
+        let mut plan = Plan::generate(number);
         if number % 4 == 3 {
             plan.faults.retain(|(_, fault)| is_peaceful(fault));
         }
-        plan.planted_bug = Some(planted_bug);
+        plan.injected_bug = Some(bug);
         let violation = run(&plan, Some(invariant)).err().filter(|found| found.invariant == invariant)?;
         Some((plan, violation))
     })
@@ -94,19 +95,19 @@ fn first_violation(planted_bug: PlantedBug, invariant: &str) -> Option<(Plan, Vi
 
 /// An invariant that cannot fail proves nothing.
 #[test]
-fn every_planted_bug_is_found_by_the_invariant_that_looks_for_it() {
+fn every_injected_bug_is_detected() {
     let mut missed = Vec::new();
-    for (planted_bug, invariant) in PlantedBug::ALL {
-        if first_violation(planted_bug, invariant).is_none() {
-            missed.push((planted_bug, invariant));
+    for (bug, invariant) in InjectedBug::ALL {
+        if first_violation(bug, invariant).is_none() {
+            missed.push((bug, invariant));
         }
     }
     assert_eq!(missed, [], "these injected bugs were not detected");
 }
 
 #[test]
-fn a_run_that_fails_is_shrunk_to_less_that_fails_in_the_same_way() {
-    let (plan, violation) = first_violation(PlantedBug::PushLeavesOneOut, "agreement").unwrap();
+fn shrunk_run_violates_same_invariant() {
+    let (plan, violation) = first_violation(InjectedBug::PushLeavesOneOut, "agreement").unwrap();
     let (restriction, smaller) = shrink(&plan, &violation);
     let shrunk = plan.restricted(&restriction);
     assert_eq!(smaller.invariant, "agreement");

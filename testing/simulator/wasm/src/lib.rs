@@ -9,34 +9,34 @@ use std::cell::RefCell;
 
 use coterie_simulator::check::checker::Checker;
 use coterie_simulator::check::report::Violation;
-use coterie_simulator::film::FilmScript;
 use coterie_simulator::invariants;
 use coterie_simulator::plan::Plan;
+use coterie_simulator::sim::Simulation;
 use coterie_simulator::sink::Sink;
-use coterie_simulator::world::World;
+use coterie_simulator::trace::TraceScript;
 
 /// The state of the open simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     /// The run has not finished.
-    GoesOn = 0,
+    Running = 0,
     /// The run finished without a violation.
-    Kept = 1,
+    Passed = 1,
     /// The run violated an invariant, or no simulation is open.
-    Ended = 2,
+    Failed = 2,
 }
 
 thread_local! {
-    static OPEN: RefCell<Option<World>> = const { RefCell::new(None) };
+    static OPEN: RefCell<Option<Simulation>> = const { RefCell::new(None) };
     /// The buffer through which the host passes scripts and reads traces.
     static TEXT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Opens the simulation for an RNG seed, and discards any open one.
 #[unsafe(no_mangle)]
-pub extern "C" fn open(number: u64) {
-    let world = World::new(Plan::draw(number), Checker::new(invariants::all()), Sink::nobody());
-    OPEN.with_borrow_mut(|open| *open = Some(world));
+pub extern "C" fn open(rng_seed: u64) {
+    let sim = Simulation::new(Plan::generate(rng_seed), Checker::new(invariants::all()), Sink::discard());
+    OPEN.with_borrow_mut(|open| *open = Some(sim));
 }
 
 /// Advances the open simulation by at most 250 ms. Returns 0 if it continues, 1 if it finished without a violation, and
@@ -44,12 +44,12 @@ pub extern "C" fn open(number: u64) {
 #[unsafe(no_mangle)]
 pub extern "C" fn run_slice() -> u32 {
     OPEN.with_borrow_mut(|open| {
-        let progress = match open.as_mut().map(World::run_slice) {
-            Some(Ok(())) if open.as_ref().is_some_and(World::is_over) => Progress::Kept,
-            Some(Ok(())) => Progress::GoesOn,
-            Some(Err(Violation { .. })) | None => Progress::Ended,
+        let progress = match open.as_mut().map(Simulation::run_slice) {
+            Some(Ok(())) if open.as_ref().is_some_and(Simulation::is_finished) => Progress::Passed,
+            Some(Ok(())) => Progress::Running,
+            Some(Err(Violation { .. })) | None => Progress::Failed,
         };
-        if progress == Progress::Ended {
+        if progress == Progress::Failed {
             *open = None;
         }
         progress as u32
@@ -59,7 +59,7 @@ pub extern "C" fn run_slice() -> u32 {
 /// Closes the open simulation and returns its digest, or 0 if none is open.
 #[unsafe(no_mangle)]
 pub extern "C" fn digest() -> u64 {
-    OPEN.with_borrow_mut(|open| open.take().map_or(0, |world| world.report().digest))
+    OPEN.with_borrow_mut(|open| open.take().map_or(0, |sim| sim.report().digest))
 }
 
 /// Resizes the text buffer to `len` bytes, and returns the address at which the host writes.
@@ -81,13 +81,13 @@ pub extern "C" fn text() -> *const u8 {
 /// a violation produces a line that starts with `!`.
 #[unsafe(no_mangle)]
 pub extern "C" fn film() -> usize {
-    let asked = TEXT.take();
-    let script = String::from_utf8_lossy(&asked).parse::<FilmScript>();
-    let tell = |line: &str| TEXT.with_borrow_mut(|text| text.extend([line.as_bytes(), b"\n"].concat()));
-    match script.map(|script| script.film(tell)) {
+    let input = TEXT.take();
+    let script = String::from_utf8_lossy(&input).parse::<TraceScript>();
+    let write_line = |line: &str| TEXT.with_borrow_mut(|text| text.extend([line.as_bytes(), b"\n"].concat()));
+    match script.map(|script| script.trace(write_line)) {
         Ok(Ok(())) => {}
-        Ok(Err(violation)) => tell(&format!("! {violation}")),
-        Err(problem) => tell(&format!("! {problem}")),
+        Ok(Err(violation)) => write_line(&format!("! {violation}")),
+        Err(problem) => write_line(&format!("! {problem}")),
     }
     TEXT.with_borrow(Vec::len)
 }

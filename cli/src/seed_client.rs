@@ -1,0 +1,324 @@
+//! Seed selection for the operator commands, and the commands `send`, `status`, `seed-add`, `seed-remove` and
+//! `seed-replace`. Each opens an observer session on a seed's cluster port.
+
+use std::cell::Cell;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::limits::REGISTRATION_TIME_MAX;
+use coterie_common::message::{Credentials, Roster, SeedChange, SeedStatus, SessionMessage};
+use coterie_common::net::diagnostics;
+use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
+use coterie_common::net::options::find_seed_list;
+use coterie_common::net::token_file::read_token;
+use coterie_common::net::{Authenticator, Failure};
+use coterie_common::seed_list::SeedList;
+use coterie_common::{Address, RejectReason, Rejection};
+use coterie_seed::core::counters::explain;
+use tokio::time::timeout;
+
+use crate::seed_key::find_seed_key;
+
+/// How long a change to the seed set may take before the command prints what it is waiting for.
+const WAIT_NOTICE_AFTER: Duration = Duration::from_secs(2);
+
+/// Options that select the seed to contact and the credentials to present.
+#[derive(Args, Clone, Debug)]
+pub struct AnySeed {
+    /// Contact only this seed [default: try each seed in the seed list until one answers]
+    #[arg(long, value_name = "IP:PORT", env = "COTERIE_SEED", help_heading = "Connection")]
+    seed: Option<String>,
+    /// Seed list file [default: config.csv, config.txt or config.json in the current directory]
+    #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG", help_heading = "Connection")]
+    config: Option<PathBuf>,
+    /// File with a join token, which allows reads in a secure cluster
+    #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
+    token_file: Option<PathBuf>,
+    /// Private key file of the contacted seed, which allows reads and changes in a secure cluster
+    ///
+    /// The default is seed_{ip}_{port}.key in the current directory or beside the seed list. The key of a different
+    /// seed allows reads only.
+    #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE", help_heading = "Security")]
+    key_file: Option<String>,
+}
+
+impl AnySeed {
+    /// Returns the addresses of the seeds to try, in order.
+    pub(crate) fn addresses(&self) -> Result<Vec<String>, Failure> {
+        if let Some(seed) = &self.seed {
+            return Ok(vec![seed.clone()]);
+        }
+        Ok(self.read_seed_list()?.seeds.iter().map(ToString::to_string).collect())
+    }
+
+    fn read_seed_list(&self) -> Result<SeedList, Failure> {
+        let file = find_seed_list(self.config.as_deref())?;
+        let named = |e: io::Error| Failure::usage(format!("{}: {e}", file.display()));
+        let text = std::fs::read_to_string(&file).map_err(named)?;
+        SeedList::parse(&file, &text).map_err(|e| Failure::usage(e.to_string()))
+    }
+
+    /// Builds the authenticator from the seed list's keys and the join token. With `--seed` and no seed list, the
+    /// cluster is assumed to be insecure.
+    pub(crate) fn auth(&self) -> Result<Authenticator, Failure> {
+        let auth = match find_seed_list(self.config.as_deref()) {
+            Err(_) if self.seed.is_some() => Authenticator::default(),
+            Ok(_) | Err(_) => Authenticator::for_seeds(&self.read_seed_list()?.seeds)?,
+        };
+        if let Some(file) = &self.token_file {
+            auth.set_credentials(Credentials { member: None, token: Some(read_token(file)?) });
+        }
+        Ok(auth)
+    }
+
+    /// Builds the authenticator for a session with the seed `name`. It presents a seed's key if this host has one.
+    pub(crate) fn auth_for(&self, name: &str) -> Result<Authenticator, Failure> {
+        let auth = self.auth()?;
+        if auth.is_secure() {
+            let list = find_seed_list(self.config.as_deref())?;
+            let key = find_seed_key(self.key_file.as_deref(), &list, &self.read_seed_list()?, name)?;
+            match (key, &self.key_file) {
+                (Some(key), _) => auth.set_key(&key),
+                (None, Some(file)) if self.token_file.is_none() => {
+                    return Err(Failure::usage(format!("--key-file {file}: no such file")));
+                }
+                (None, _) => {}
+            }
+        }
+        Ok(auth)
+    }
+
+    /// Runs `request` against each seed in turn and returns the first success.
+    ///
+    /// If all fail, returns the error of the last seed that was reached, because it is more informative than a
+    /// connection error.
+    pub(crate) async fn query<T>(
+        &self,
+        request: impl AsyncFn(Observer) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut last_error = None;
+        let mut connect_error = None;
+        for name in self.addresses()? {
+            match Observer::open(&self.auth_for(&name)?, &name).await {
+                Ok(session) => match request(session).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(failure) => last_error = Some(failure),
+                },
+                Err(failure) => connect_error = Some(failure),
+            }
+        }
+        Err(last_error.or(connect_error).unwrap_or_else(no_seed))
+    }
+
+    /// Fetches the member list, and the status of the seed that served it.
+    pub(crate) async fn members(&self, linearizable: bool) -> Result<(Roster, SeedStatus), Failure> {
+        let request = async |mut session: Observer| {
+            // A pong may arrive before the answer.
+            let is_answer = |message| match message {
+                SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
+                _ => None,
+            };
+            let roster = session.request(SessionMessage::Observe { linearizable }, is_answer).await?;
+            Ok((roster, session.status().await?))
+        };
+        self.query(request).await
+    }
+
+    /// Resolves an address, or a node name such as `p3` if `coterie up` created the seed list.
+    ///
+    /// `other` lists the caller's other accepted forms, for the error message.
+    pub(crate) fn resolve_node(&self, word: &str, other: &str) -> Result<Address, Failure> {
+        if let Ok(address) = word.parse() {
+            return Ok(address);
+        }
+        let list = if self.has_list() { find_seed_list(self.config.as_deref()).ok() } else { None };
+        let directory = list.as_deref().and_then(Path::parent);
+        let named =
+            directory.map_or(Ok(None), |directory| coterie_local_cluster::address_of(directory, word))?;
+        named.ok_or_else(|| {
+            Failure::usage(format!(
+                "{word:?} is not an address such as 10.0.0.7:6001{other} or the name of a `coterie up` node; to use a \
+                 name such as p3, check it in the table of `coterie up` and pass that cluster's seed list with --config"
+            ))
+        })
+    }
+
+    /// Whether the seeds come from a seed list and not from `--seed`.
+    pub(crate) fn has_list(&self) -> bool {
+        self.seed.is_none()
+    }
+}
+
+pub(crate) fn no_seed() -> Failure {
+    Failure::usage("no seed to contact; pass --seed or --config")
+}
+
+/// Writes a line to stdout. Returns `false` if the pipe is closed, which is not an error.
+pub(crate) fn print(line: &str) -> Result<bool, Failure> {
+    match writeln!(io::stdout(), "{line}") {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns a warning if the seed is out of sync with the cluster.
+pub(crate) fn staleness_warning(status: &SeedStatus) -> Option<String> {
+    let seed = &status.seed;
+    let age = status.stale_for?.as_secs();
+    Some(format!("this data may be stale: for {age} s, {seed} has been out of sync with the cluster"))
+}
+
+/// Runs `coterie send`: asks a seed to pass `text` to a peer for broadcast.
+pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
+    let mut last_error = None;
+    let mut connect_error = None;
+    for name in seed.addresses()? {
+        let mut session = match Observer::open(&seed.auth_for(&name)?, &name).await {
+            Ok(session) => session,
+            Err(failure) => {
+                connect_error = Some(failure);
+                continue;
+            }
+        };
+        let via = session.me().to_string();
+        session.send(SessionMessage::Broadcast { content: text.clone().into(), via });
+        // If the answer is lost, the seed may still have forwarded the message. A retry could broadcast it twice.
+        match session.answer().await? {
+            SessionMessage::BroadcastResult(Ok(peer)) => {
+                return print(&format!("passed to {peer} for broadcast")).map(|_| ());
+            }
+            SessionMessage::BroadcastResult(Err(reason)) => last_error = Some(session.failure(&reason)),
+            _ => {
+                return Err(
+                    session.failure("unexpected reply; the message may or may not have been broadcast")
+                );
+            }
+        }
+    }
+    Err(last_error.or(connect_error).unwrap_or_else(no_seed))
+}
+
+/// Changes the seed set of a running cluster, and prints the operator's next step.
+pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
+    request_change(seed, &change).await?;
+    print(&match change {
+        SeedChange::Add { address, .. } => {
+            format!("added seed {address}; it becomes a voter once it is running")
+        }
+        SeedChange::Remove(address) => format!("removed seed {address}; it shuts down if it is running"),
+        SeedChange::Replace { address, .. } => {
+            format!("replaced seed {address}; start it with an empty data directory to make it a voter again")
+        }
+    })
+    .map(|_| ())
+}
+
+/// Sends `change` to the first reachable seed. Skips the seed that the change affects, unless `--seed` names it.
+///
+/// If a seed does not accept changes from this host, it has done nothing, so the next seed is tried.
+async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure> {
+    let target = change.address();
+    let is_named = seed.seed.is_some();
+    let mut last_error = None;
+    let mut connect_error = None;
+    for name in seed.addresses()?.iter().filter(|name| is_named || *name != target) {
+        let mut session = match Observer::open(&seed.auth_for(name)?, name).await {
+            Ok(session) => session,
+            Err(failure) => {
+                connect_error = Some(failure);
+                continue;
+            }
+        };
+        session.send(SessionMessage::ChangeSeeds(change.clone()));
+        // The request was sent, so it may take effect even if the answer is lost.
+        let unknown = |failure: Failure| {
+            Failure::running(format!(
+                "{failure}; the change may still take effect, so check `coterie status`"
+            ))
+        };
+        match wait_for_change(&mut session).await.map_err(unknown)? {
+            Err(rejection) if rejection.reason == RejectReason::NotAllowed => {
+                last_error = Some(session.failure(&rejection.to_string()));
+            }
+            answer => return answer.map_err(|rejection| session.failure(&rejection.to_string())),
+        }
+    }
+    let no_other_seed =
+        || Failure::usage(format!("the seed list names only {target}; pass another seed with --seed"));
+    Err(last_error.or(connect_error).unwrap_or_else(no_other_seed))
+}
+
+/// Waits for the answer for as long as a seed may take to find a leader. Prints a notice after `WAIT_NOTICE_AFTER`.
+async fn wait_for_change(session: &mut Observer) -> Result<Result<(), Rejection>, Failure> {
+    let name = session.name().to_owned();
+    let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX, |message| match message {
+        SessionMessage::SeedsChanged(answer) => Some(answer),
+        _ => None,
+    });
+    let mut answered = pin!(answered);
+    if let Ok(answer) = timeout(WAIT_NOTICE_AFTER, &mut answered).await {
+        return answer;
+    }
+    let max_secs = REGISTRATION_TIME_MAX.get().as_secs();
+    diagnostics::print_line(&format!(
+        "{name} has not answered yet; it waits up to {max_secs} s for a leader with a quorum"
+    ));
+    answered.await
+}
+
+/// Runs `coterie status`. If `explains` is set, prints a description below each counter.
+pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
+    // A seed that has not joined a cluster has little to report. Show it only if no other seed answers.
+    let unjoined_status = Cell::new(None);
+    let fetch_status = async |mut session: Observer| {
+        let status = session.status().await?;
+        if !status.seeds.is_empty() {
+            return Ok(status);
+        }
+        unjoined_status.set(Some(status));
+        Err(session.failure("has not joined a cluster yet"))
+    };
+    let answer = seed.query(fetch_status).await;
+    let status = answer.or_else(|failure| unjoined_status.take().ok_or(failure))?;
+    let leader = status.leader.unwrap_or_else(|| "none".to_owned());
+    print(&format!(
+        "seed {}: leader {leader}, term {}, applied {}",
+        status.seed, status.term, status.applied
+    ))?;
+    let vote = |votes: bool| if votes { "" } else { " (non-voter)" };
+    let seeds: Vec<String> =
+        status.seeds.iter().map(|(seed, votes)| format!("{seed}{}", vote(*votes))).collect();
+    print(&format!("seeds {}", seeds.join(", ")))?;
+    let cluster = status.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
+    print(&format!("cluster {cluster}, log ends with {}", status.last))?;
+    let voters = status.seeds.iter().filter(|(_, votes)| *votes).count();
+    print(&format!("{} of {voters} voters available", status.available))?;
+    print(&format!("epoch {}, {} members, {} sessions", status.epoch, status.members, status.sessions))?;
+    if status.metrics.health_score > 1 {
+        print(&format!(
+            "health score {} (1 is healthy, 8 is the worst): this seed is slow or gets few replies, so it extends its \
+             timeouts",
+            status.metrics.health_score
+        ))?;
+    }
+    if let Some(age) = status.stale_for {
+        print(&format!("out of sync with the cluster for {} s; this data may be stale", age.as_secs()))?;
+    }
+    for (warning, duration) in status.warnings {
+        print(&format!("health warning for {} s: {warning}", duration.as_secs()))?;
+    }
+    if !status.metrics.counters.is_empty() {
+        print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
+    }
+    for (name, count) in status.metrics.counters {
+        print(&format!("{} {count}", coterie_integrations::standard_metric_name(&name)))?;
+        if let (true, Some(text)) = (explains, explain(&name)) {
+            print(&format!("  {text}"))?;
+        }
+    }
+    Ok(())
+}

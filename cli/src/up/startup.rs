@@ -1,0 +1,74 @@
+//! Tracks the startup of the cluster: prints its progress and detects nodes that exit early.
+
+use std::time::Duration;
+
+use coterie_common::net::Failure;
+use coterie_common::{Instant, Role, majority};
+
+use super::Up;
+
+/// How long the cluster may take to form before the command fails.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Up {
+    /// Prints the startup progress if it has changed. Fails on a timeout, or if a required node has exited.
+    pub(super) fn poll_startup(&mut self, now: Instant) -> Result<(), Failure> {
+        if self.formed.is_some() {
+            return Ok(());
+        }
+        let is_expected = |index: &usize| !self.disrupted.contains(index);
+        let seeds = self.cluster.indexes_of(Role::Seed);
+        let peers: Vec<usize> = self.cluster.indexes_of(Role::Peer).into_iter().filter(is_expected).collect();
+        let running: Vec<usize> = seeds.iter().copied().filter(|seed| self.cluster.is_alive(*seed)).collect();
+        let with_leader = self.board.count_with_leader(&running);
+        let joined = self.board.count_joined(&peers);
+        let line = format!(
+            "forming: {with_leader} of {} seeds know a leader, {joined} of {} peers are members",
+            seeds.len(),
+            peers.len()
+        );
+        if with_leader >= majority(seeds.len()) && joined == peers.len() {
+            self.formed = Some(now);
+            let leader = self.board.leader().unwrap_or_default();
+            let took = now.since(Instant::START).as_secs_f64();
+            self.print_line(format!("formed in {took:.2} s: {} members, leader {leader}", peers.len()))?;
+            let serving = running.iter().find_map(|seed| self.cluster.nodes[*seed].record.http.clone());
+            let Some(address) = serving else { return Ok(()) };
+            self.print_line(format!("web page: http://{address}/"))?;
+            let Some(token) = self.cluster.http_token()? else { return Ok(()) };
+            return self
+                .print_line(format!("to use the page's controls, open http://{address}/#token={token}"));
+        }
+        // Bootstrap needs every seed, but after that a majority is enough. A resumed cluster has usually bootstrapped.
+        let quorum = majority(seeds.len());
+        let is_bootstrapped = with_leader >= quorum || self.resumed && running.len() >= quorum;
+        let needed = if is_bootstrapped { peers } else { [seeds, peers].concat() };
+        let mut needed = needed.into_iter().filter(|index| !self.disrupted.contains(index));
+        if let Some(index) = needed.find(|&index| !self.cluster.is_alive(index)) {
+            return Err(self.early_exit_error(index));
+        }
+        if now >= Instant::START + STARTUP_TIMEOUT && self.disrupted.is_empty() {
+            let all = [self.cluster.indexes_of(Role::Seed), self.cluster.indexes_of(Role::Peer)].concat();
+            let dead = all.into_iter().find(|&index| !self.cluster.is_alive(index));
+            let dead = dead.map(|index| format!("; {}", self.early_exit_error(index))).unwrap_or_default();
+            return Err(Failure::running(format!(
+                "timed out after {STARTUP_TIMEOUT:?} while {line}{dead}; see the logs in {}",
+                self.cluster.directory.path().display()
+            )));
+        }
+        if line != self.last_progress_line {
+            self.last_progress_line.clone_from(&line);
+            self.print_line(line)?;
+        }
+        Ok(())
+    }
+
+    /// Builds the error for a node that exited during startup, from the last line of its stderr.
+    fn early_exit_error(&self, index: usize) -> Failure {
+        let record = &self.cluster.nodes[index].record;
+        let stderr = std::fs::read_to_string(coterie_local_cluster::directory::stderr_path(record))
+            .unwrap_or_default();
+        let last = stderr.lines().last().unwrap_or("no output on stderr");
+        Failure::running(format!("{} {} exited: {last}", record.role, record.address))
+    }
+}

@@ -1,0 +1,126 @@
+//! `coterie bench` with small inputs: each benchmark completes and prints its released JSON keys.
+//!
+//! No test here asserts a speed. The runs that load the machine or take long are in `cli/tests/benchmarks`.
+
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::output::stderr;
+use crate::common::{command, run};
+use crate::run_benchmark::{json_results, number, text_results};
+
+#[test]
+fn detect_reports_multiples_of_the_floor() {
+    let results =
+        json_results(&["detect", "--peers", "3", "--rounds", "3", "--readers", "2", "--compare", "0"]);
+    let floor = number(&results, "floor", "median_ms");
+    assert!(floor > 0.0, "{results:?}");
+    for (multiple, time) in [("median", "median_ms"), ("p99", "p99_ms")] {
+        let expected = number(&results, "both", time) / floor;
+        assert!((number(&results, "in floors", multiple) / expected - 1.0).abs() < 1e-3, "{results:?}");
+    }
+}
+
+#[test]
+fn failover_times_every_round() {
+    let results = json_results(&["failover", "--rounds", "2", "--compare", "0"]);
+    assert_eq!(number(&results, "registered", "count"), 2.0);
+}
+
+#[test]
+fn missing_serf_and_etcd_are_reported() {
+    for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {
+        let output = Command::new(crate::common::program())
+            .arg("bench")
+            .args(args)
+            .args(["--rounds", "1"])
+            .env("PATH", "")
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{text}{}", stderr(&output));
+        assert!(text.contains(&format!("{program} is not on the PATH; skipping the comparison")), "{text}");
+    }
+}
+
+#[test]
+fn registrations_are_counted() {
+    let results = json_results(&["register", "--in-flight", "2", "--for", "500ms"]);
+    for path in ["commit path", "complete"] {
+        assert!(number(&results, path, "per_second") > 0.0, "{results:?}");
+    }
+}
+
+#[test]
+fn memory_times_each_size_and_page_kind() {
+    let text = text_results(&["memory", "--sizes", "1,8", "--rounds", "2"]);
+    let sizes: Vec<&str> =
+        text.lines().filter_map(|line| line.split_once(" MiB, ")).map(|(size, _)| size.trim()).collect();
+    assert_eq!(sizes, ["1", "8", "1", "8", "1", "8"], "{text}");
+    let results = json_results(&["memory", "--sizes", "1", "--rounds", "2"]);
+    assert_eq!(results.len(), 3, "expected small pages, huge pages and a sidecar: {results:?}");
+    assert!(results.iter().all(|line| line["count"] == 2.0 && line["median_ms"].as_f64() > Some(0.0)));
+}
+
+/// Values above zero show that the benchmark looks at the right processes.
+#[test]
+fn idle_reports_memory_and_traffic() {
+    let results = json_results(&["idle", "--peers", "2", "--for", "1s", "--lease", "200ms"]);
+    assert!(
+        number(&results, "seed", "memory_mib_max") > 0.0 && number(&results, "peer", "memory_mib_max") > 0.0
+    );
+    // The tables of the library that `seed/base2histogram` replaces would take 26 MiB.
+    let own = number(&results, "seed", "own_memory_mib_max");
+    assert!(own > 0.0 && own < 20.0, "a seed has {own} MiB of private memory");
+    assert!(number(&results, "sent", "bytes_per_second") > 0.0);
+}
+
+#[test]
+fn form_reports_each_phase() {
+    let results = json_results(&["form", "--peers", "10", "--newcomers", "1", "--stopped", "2"]);
+    let names: Vec<&Value> = results.iter().map(|line| &line["name"]).collect();
+    assert_eq!(names, ["formed", "newcomers", "stopped"]);
+}
+
+#[test]
+fn paused_crowd_becomes_calm() {
+    let text = text_results(&["crowd", "--peers", "3", "--idle", "1", "--burst", "1", "--stop"]);
+    assert!(text.lines().last().is_some_and(|line| line.starts_with("settled ")), "{text}");
+}
+
+#[test]
+fn sessions_reports_the_load_of_each_seed() {
+    let results = json_results(&["sessions", "--sessions", "20", "--joins", "1", "--for", "500ms"]);
+    let has_three_seeds =
+        |line: &Value| line["seeds_core_percent"].as_array().is_some_and(|it| it.len() == 3);
+    assert!(results.iter().any(has_three_seeds), "{results:?}");
+}
+
+/// The counted operations also run without valgrind.
+#[test]
+fn instruction_count_requires_valgrind() {
+    for operation in ["ping", "gossip", "join", "encode", "decode"] {
+        assert_eq!(text_results(&["instructions", "--chore", operation, "--times", "3"]), "");
+    }
+    let output = command().args(["bench", "instructions", "--json"]).env("PATH", "").output().unwrap();
+    assert!(!output.status.success() && stderr(&output).contains("valgrind"), "{output:?}");
+    let document: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!((&document["complete"], &document["results"]), (&false.into(), &Vec::<Value>::new().into()));
+}
+
+#[test]
+fn impossible_options_are_rejected_before_anything_starts() {
+    for (args, reason) in [
+        ("bench detect --lease=1h", "must be between 200ms and 60s"),
+        ("bench failover --seeds=2", "three seeds"),
+        ("bench form --peers 3 --stopped 4", "coterie: --stopped 4 must not exceed --peers 3\n"),
+        ("bench return --members 0", "coterie: --members must be greater than zero\n"),
+        ("bench sessions --sessions 0", "coterie: --sessions must be greater than zero\n"),
+        ("bench sessions --joins 0", "coterie: --joins must be greater than zero\n"),
+        ("peer --on-death= 6001", "--on-death"),
+    ] {
+        let output = run(&args.split(' ').collect::<Vec<_>>());
+        assert!(output.status.code() == Some(2) && stderr(&output).contains(reason), "{args}: {output:?}");
+    }
+}

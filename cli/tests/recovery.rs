@@ -1,0 +1,143 @@
+//! Recovery from the permanent loss of a quorum with `--force-new-cluster`, as in `docs/operate/recovery.md`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_for_success, wait_until};
+use coterie_local_cluster::directory::{seed_list_path, stderr_path};
+
+fn data_dir(cluster: &TestCluster, seed: usize) -> PathBuf {
+    cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
+}
+
+/// Returns the cluster ID as `status` prints it.
+fn name(cluster: &TestCluster, seed: usize) -> String {
+    let status_text = status(cluster.socket(seed));
+    let after = status_text.split("cluster ").nth(1).unwrap_or_else(|| panic!("{status_text}"));
+    after.chars().take_while(char::is_ascii_hexdigit).collect()
+}
+
+/// Returns whether a seed's status contains `expected`. Returns false if the seed does not answer yet.
+fn status_contains(seed: std::net::SocketAddr, expected: &str) -> bool {
+    String::from_utf8_lossy(&run(&["status", "--seed", &seed.to_string()]).stdout).contains(expected)
+}
+
+/// Returns the epoch of a seed's view and the incarnation of each member.
+fn members(cluster: &TestCluster, seed: usize) -> (u64, BTreeMap<String, String>) {
+    let output = run(&["members", "--seed", &cluster.socket(seed).to_string()]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    let epoch = text.split("epoch ").nth(1).and_then(|rest| rest.split([',', ' ', '\n']).next());
+    let member = |line: &str| {
+        let mut words = line.split_whitespace();
+        Some((words.next()?.to_owned(), words.next()?.to_owned()))
+    };
+    let all = text.lines().filter(|line| line.starts_with("127.")).filter_map(member).collect();
+    (epoch.and_then(|epoch| epoch.parse().ok()).unwrap_or_else(|| panic!("{text}")), all)
+}
+
+/// Starts a seed with `--force-new-cluster`, asserts that it exits with 1, and returns the last line of its stderr.
+fn force_and_expect_exit(cluster: &mut TestCluster, seed: usize, name: &str) -> String {
+    cluster.cluster.layout.seed_args = ["--force-new-cluster", name].map(str::to_owned).to_vec();
+    cluster.start(seed);
+    let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
+    assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
+    cluster.cluster.layout.seed_args.clear();
+    let printed = std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[seed].record)).unwrap();
+    printed.lines().last().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn forced_recovery_keeps_members() {
+    let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
+    let former = name(&cluster, 0);
+    let (epoch, before) = members(&cluster, 0);
+    assert_eq!(before.len(), 3, "{before:?}");
+    for seed in [1, 2] {
+        cluster.kill(seed);
+    }
+    // One disk is lost for good. The other reappears later.
+    std::fs::remove_dir_all(data_dir(&cluster, 1)).unwrap();
+    let found_again = cluster.path().join("found-again");
+    std::fs::rename(data_dir(&cluster, 2), &found_again).unwrap();
+    assert_eq!(cluster.stop(0), Some(0));
+    let mark = cluster.mark();
+    cluster.cluster.layout.seed_args = ["--force-new-cluster", &former].map(str::to_owned).to_vec();
+    cluster.start(0);
+    // Members keep their run IDs and incarnations, and no epoch is reused.
+    let peers = cluster.peers();
+    cluster.wait_for("peers to follow", mark, &peers, |_, e| e.event == "CLUSTER_CHANGED");
+    // The peers learn of the new cluster before the seed becomes leader.
+    let seed = cluster.socket(0).to_string();
+    wait_for_success(&["seed", "--check", &seed]);
+    let (after_epoch, after) = members(&cluster, 0);
+    assert_eq!(after, before);
+    assert!(after_epoch >= epoch + 1_000_000, "{after_epoch} after {epoch}");
+    let successor = name(&cluster, 0);
+    assert_ne!(successor, former);
+    // The recovered cluster commits a death and stays ready.
+    cluster.kill(peers[0]);
+    cluster.wait_for_death(mark, cluster.address(peers[0]), &[0, peers[1], peers[2]]);
+    wait_for_success(&["seed", "--check", &seed]);
+    // The operator adds an empty seed at one of the old addresses.
+    let list = seed_list_path(cluster.path()).display().to_string();
+    let second = cluster.address(1).to_string();
+    let added = run(&["seed-add", &second, "--config", &list]);
+    assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
+    cluster.cluster.layout.seed_args.clear();
+    cluster.start(1);
+    let socket = cluster.socket(0);
+    wait_until("the seed to become a voter", || status_contains(socket, "2 of 2 voters"));
+    // The directory that reappeared belongs to the former cluster, so it is rejected and changes nothing.
+    std::fs::rename(&found_again, data_dir(&cluster, 2)).unwrap();
+    cluster.start(2);
+    wait_until("the rejection", || {
+        let printed = std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[2].record)).unwrap();
+        let third = cluster.address(2);
+        printed.contains(&format!(
+            "cluster {successor} has replaced cluster {former} and does not include {third}; empty"
+        ))
+    });
+    assert_eq!(name(&cluster, 0), successor);
+    let (_, last) = members(&cluster, 0);
+    assert_eq!(last.len(), 2, "{last:?}");
+    assert_eq!(name(&cluster, 2), former);
+    assert!(!run(&["seed", "--check", &cluster.socket(2).to_string()]).status.success());
+}
+
+/// `--force-new-cluster` takes effect once. It fails for another cluster ID, for a cluster that still has a quorum, and
+/// for an empty directory.
+#[test]
+fn force_new_cluster_is_guarded_and_idempotent() {
+    let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
+    let former = name(&cluster, 0);
+    assert_eq!(cluster.stop(0), Some(0));
+    let other = if former == "0000" { "0001" } else { "0000" };
+    let printed = force_and_expect_exit(&mut cluster, 0, other);
+    assert!(printed.contains(&format!("belongs to cluster {former}")), "{printed}");
+    let printed = force_and_expect_exit(&mut cluster, 0, &former);
+    assert!(printed.contains("still has a quorum, so no recovery is needed"), "{printed}");
+    let aside = cluster.path().join("aside");
+    std::fs::rename(data_dir(&cluster, 0), &aside).unwrap();
+    let printed = force_and_expect_exit(&mut cluster, 0, &former);
+    assert!(printed.contains("has no cluster data to recover"), "{printed}");
+    std::fs::remove_dir_all(data_dir(&cluster, 0)).unwrap();
+    std::fs::rename(&aside, data_dir(&cluster, 0)).unwrap();
+    // The rejected attempts have changed nothing.
+    cluster.start(0);
+    let socket = cluster.socket(0);
+    wait_until("the seed to rejoin", || status_contains(socket, "3 of 3 voters"));
+    for seed in 0..3 {
+        cluster.kill(seed);
+    }
+    // If the option stays in a unit file, a restart does not create another cluster.
+    cluster.cluster.layout.seed_args = ["--force-new-cluster", &former].map(str::to_owned).to_vec();
+    cluster.start(0);
+    wait_until("the seed to lead alone", || status_contains(socket, "1 of 1 voters"));
+    let successor = name(&cluster, 0);
+    cluster.kill(0);
+    cluster.start(0);
+    wait_until("the seed to lead again", || status_contains(socket, "1 of 1 voters"));
+    assert_eq!(name(&cluster, 0), successor);
+    let printed = std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[0].record)).unwrap();
+    assert!(printed.contains(&format!("already recovered as cluster {successor}")), "{printed}");
+}

@@ -1,0 +1,178 @@
+//! The event log, which writes events in order to stdout and to files. Each destination has its own sink.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::platform::stdout_without_buffer;
+use super::sink::{LineSink, open_append};
+use crate::address::file_name_part;
+use crate::clock::wall;
+use crate::{Address, EventLine, Instant, Role};
+
+/// How lines look.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+pub enum Format {
+    /// One line per event, with `key=value` fields.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Which events are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+pub enum Events {
+    /// Every event.
+    All,
+    /// Every event except GOSSIP and GOSSIP_SENT.
+    Membership,
+    /// No events.
+    None,
+}
+
+/// The configuration of the event log.
+#[derive(Clone, Debug)]
+pub struct EventLogOptions {
+    /// The file name patterns, which may contain `{role}`, `{ip}` and `{port}`.
+    pub files: Vec<String>,
+    /// The format of the lines.
+    pub format: Format,
+    /// The events to write.
+    pub events: Events,
+    /// Whether to write to stdout too.
+    pub stdout: bool,
+}
+
+/// The event log of one node.
+#[derive(Debug)]
+pub struct EventLog {
+    role: Role,
+    own: String,
+    format: Format,
+    events: Events,
+    sinks: Vec<Arc<LineSink>>,
+}
+
+impl EventLog {
+    /// Opens the event log of the node at `own`. An error names the file that cannot be opened.
+    pub fn open(role: Role, own: Address, options: &EventLogOptions) -> io::Result<Self> {
+        let mut sinks = Vec::new();
+        if options.events != Events::None {
+            if options.stdout {
+                let stdout = stdout_without_buffer()?;
+                sinks.push(start("stdout".to_owned(), (stdout, None), (role, own, options.format))?);
+            }
+            for pattern in &options.files {
+                let path = file_name(pattern, role, own);
+                let named = |e: io::Error| {
+                    io::Error::new(e.kind(), format!("cannot open log file {}: {e}", path.display()))
+                };
+                let file = open_append(&path).map_err(named)?;
+                sinks.push(start(
+                    path.display().to_string(),
+                    (file, Some(path)),
+                    (role, own, options.format),
+                )?);
+            }
+        }
+        Ok(EventLog { role, own: own.to_string(), format: options.format, events: options.events, sinks })
+    }
+
+    /// Writes `line` with the current time.
+    pub fn log(&self, line: &EventLine) {
+        let is_gossip = matches!(line.event(), "GOSSIP" | "GOSSIP_SENT");
+        if self.sinks.is_empty() || (self.events == Events::Membership && is_gossip) {
+            return;
+        }
+        let text = match self.format {
+            Format::Text => line.to_text(wall(), self.role, &self.own),
+            Format::Json => line.to_json(wall(), self.role, &self.own),
+        };
+        self.sinks.iter().for_each(|sink| sink.push(text.as_bytes()));
+    }
+
+    /// Returns the subject of each sink's health warning, with a reason if the sink is blocked.
+    pub(super) fn blockages(&self, now: Instant) -> impl Iterator<Item = (String, Option<String>)> + '_ {
+        self.sinks.iter().map(move |sink| sink.blockage(now))
+    }
+
+    /// Flushes the remaining lines, with a timeout for each sink.
+    pub fn close(&self) {
+        self.sinks.iter().for_each(|sink| sink.close());
+    }
+}
+
+impl Drop for EventLog {
+    /// Ends the sinks' threads and closes their files without waiting, because the program may outlive its node.
+    fn drop(&mut self) {
+        self.sinks.iter().for_each(|sink| sink.end());
+    }
+}
+
+/// The placeholders that a file name pattern may contain.
+pub(super) const PLACEHOLDERS: [&str; 3] = ["{role}", "{ip}", "{port}"];
+
+/// Returns the file name that `pattern` gives for a node.
+pub fn file_name(pattern: &str, role: Role, own: Address) -> PathBuf {
+    let ip = file_name_part(&own.ip().to_string());
+    let port = own.port().to_string();
+    let named = PLACEHOLDERS.iter().zip([role.lower(), &ip, &port]);
+    PathBuf::from(
+        named.fold(pattern.to_owned(), |name, (placeholder, value)| name.replace(placeholder, value)),
+    )
+}
+
+/// Starts a sink that reports dropped lines in a `LOST` event.
+fn start(
+    name: String,
+    target: (File, Option<PathBuf>),
+    (role, own, format): (Role, Address, Format),
+) -> io::Result<Arc<LineSink>> {
+    let lost_line = move |lines: u64| {
+        let line = EventLine::new("LOST").with("lines", lines);
+        match format {
+            Format::Text => line.to_text(wall(), role, &own.to_string()),
+            Format::Json => line.to_json(wall(), role, &own.to_string()),
+        }
+    };
+    LineSink::start(name, target, true, lost_line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_names_follow_the_pattern() {
+        let name = |pattern: &str, own: &str| {
+            file_name(pattern, Role::Seed, own.parse().unwrap()).display().to_string()
+        };
+        assert_eq!(name("outputfile_{role}_{port}.txt", "127.0.0.1:5011"), "outputfile_seed_5011.txt");
+        assert_eq!(name("{role}_{ip}_{port}.log", "[::1]:1"), "seed_--1_1.log");
+    }
+
+    #[test]
+    fn drop_flushes_and_ends_thread() {
+        let file = std::env::temp_dir().join(format!("coterie_journal_{}", std::process::id()));
+        let options = EventLogOptions {
+            files: vec![file.display().to_string()],
+            format: Format::Text,
+            events: Events::All,
+            stdout: false,
+        };
+        let event_log = EventLog::open(Role::Peer, "127.0.0.1:1".parse().unwrap(), &options).unwrap();
+        let sink = Arc::downgrade(&event_log.sinks[0]);
+        event_log.log(&EventLine::new("STOPPED"));
+        drop(event_log);
+        let has_ended = (0..10_000).any(|_| {
+            std::thread::park_timeout(std::time::Duration::from_millis(1));
+            sink.strong_count() == 0
+        });
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::remove_file(&file).unwrap();
+        assert!(has_ended && text.contains("STOPPED"), "{text:?}");
+    }
+}

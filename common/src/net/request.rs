@@ -1,0 +1,33 @@
+//! A single request to a node, on its own connection.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::probe;
+use super::{Authenticator, Failure, Identity};
+use crate::seed_list::{parse_port, split_host_port};
+use crate::{Address, Message};
+
+/// The timeout for connecting to a node and receiving its answer. It fits within a one-second health check.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Sends `request` to `expected` at `node`, a `host:port`. Returns the first value that `wanted` extracts from a reply.
+pub async fn request_node<T>(
+    auth: &Authenticator,
+    (node, expected): (&str, Identity<'_>),
+    request: &Message,
+    wanted: impl Fn(Message) -> Option<T>,
+) -> Result<T, Failure> {
+    let (_, port) = split_host_port(node).map_err(Failure::usage)?;
+    parse_port(port).map_err(Failure::usage)?;
+    let answer = async {
+        let mut stream = auth.dial_named(node, expected, REQUEST_TIMEOUT).await?;
+        let me = Address::from(stream.local_addr().map_err(|e| e.to_string())?);
+        stream.send_message(request, expected.wire(), me).await.map_err(|e| e.to_string())?;
+        let answer = probe::read_message(&mut stream, wanted).await.map_err(|e| e.to_string())?;
+        answer.ok_or_else(|| "closed the connection".to_owned())
+    };
+    let answer = timeout(REQUEST_TIMEOUT, answer).await.unwrap_or_else(|_| Err("no answer".to_owned()));
+    answer.map_err(|problem| Failure::running(format!("{node}: {problem}")))
+}

@@ -1,0 +1,148 @@
+//! Failure-detection timeouts, all scaled from one base value.
+//!
+//! `--failure-timeout` scales every timeout that waits for a silent node. It also scales the Raft heartbeat interval,
+//! because each heartbeat must be answered before the next. Ping intervals, retries and work limits do not scale. One
+//! setting therefore adapts a cluster to a slow network, or speeds up a test.
+
+use std::time::Duration;
+
+use crate::knob::Knob;
+
+/// The default of `--failure-timeout`.
+///
+/// It is an estimate: eight round trips on a 100 ms link between continents. Seeds that are this far apart need a
+/// longer timeout.
+pub const DEFAULT: Duration = Duration::from_millis(800);
+
+/// The default as a knob. Simulations do not lower it, because their slowest links need all of it.
+const DEFAULT_KNOB: Knob<Duration> = Knob::new("patience", DEFAULT).at_least(DEFAULT);
+
+/// The allowed values of `--failure-timeout`. Below this range, scheduling delays look like deaths. Above it, detecting
+/// a paused peer takes minutes.
+pub const RANGE: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(60);
+
+/// The connect timeout of a probe after a connection to the suspect broke, which suggests that its host is gone. It
+/// covers four round trips of 50 ms, or one of 200 ms.
+const CONNECT_TIMEOUT_AFTER_BREAK: Duration = Duration::from_millis(200);
+
+/// The maximum probe timeout before scaling, whatever the packet loss.
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1500);
+
+/// The probe timeout of a healthy prober without recent packet loss: six round trips of 100 ms.
+///
+/// At 20% packet loss, one probe in 1,000 gets no answer in this time, as with 800 ms. With 600 ms, simulations removed
+/// overloaded peers more often.
+const HEALTHY_PROBE_TIMEOUT: Duration = Duration::from_millis(650);
+
+/// The healthy probe timeout divided by this value is the minimum time without a `Pong` before a link counts as silent.
+/// That time never exceeds the one used under packet loss. With 4, simulated peers that received nothing for a second
+/// opened more connections.
+const LINK_SILENCE_DIVISOR: u32 = 2;
+
+/// The factor that extends a lenient probe, such as one by a degraded node or of one of many joiners.
+const LENIENT_FACTOR: f64 = 1.5;
+
+/// The failure-detection timeouts that follow from `--failure-timeout`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timeouts {
+    base: Duration,
+    /// The probe timeout of a healthy prober, before scaling.
+    when_healthy: Duration,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Timeouts::new(DEFAULT_KNOB.get())
+    }
+}
+
+impl Timeouts {
+    /// Creates the timeouts for the failure timeout `base`.
+    pub fn new(base: Duration) -> Self {
+        Timeouts { base, when_healthy: HEALTHY_PROBE_TIMEOUT }
+    }
+
+    /// Sets the probe timeout of a healthy prober without packet loss, before scaling.
+    pub fn when_healthy(self, time: Duration) -> Self {
+        Timeouts { when_healthy: time, ..self }
+    }
+
+    /// Returns the timeouts for a degraded node, which does not shorten its probes.
+    pub fn when_degraded(self) -> Self {
+        self.when_healthy(DEFAULT)
+    }
+
+    /// Scales `time` by the ratio of the failure timeout to its default.
+    pub fn scale(self, time: Duration) -> Duration {
+        time.mul_f64(self.base.as_secs_f64() / DEFAULT.as_secs_f64())
+    }
+
+    /// Returns how long after its probe timeout a juror may answer before the requester asks another.
+    pub fn juror_grace(self) -> Duration {
+        self.scale(Duration::from_millis(200))
+    }
+
+    /// Returns the full probe timeout. It grows with this node's ping `loss` (0 to 1), and if the probe is `lenient`.
+    pub fn probe_timeout(self, loss: f64, lenient: bool) -> Duration {
+        self.stretched(DEFAULT, loss, lenient)
+    }
+
+    /// Returns a probe's connect timeout, which is shorter if a connection to the suspect `broke`.
+    pub fn connect_timeout(self, broke: bool, loss: f64, lenient: bool) -> Duration {
+        self.stretched(if broke { CONNECT_TIMEOUT_AFTER_BREAK } else { DEFAULT }, loss, lenient)
+    }
+
+    /// Returns a probe's answer timeout and connect timeout. Both are capped if there is no loss and no leniency.
+    pub fn probe_timeouts(self, broke: bool, loss: f64, lenient: bool) -> (Duration, Duration) {
+        let whole = self.probe_timeout(loss, lenient);
+        let opening = self.connect_timeout(broke, loss, lenient);
+        let when_healthy = self.scale(self.when_healthy);
+        if loss > 0.0 || lenient {
+            (whole, opening)
+        } else {
+            (whole.min(when_healthy), opening.min(when_healthy))
+        }
+    }
+
+    /// Returns the minimum time without a `Pong` before a link counts as silent, for a healthy node without loss.
+    pub fn link_timeout(self) -> Duration {
+        self.scale(self.when_healthy) / LINK_SILENCE_DIVISOR
+    }
+
+    fn stretched(self, base: Duration, loss: f64, lenient: bool) -> Duration {
+        let leniency = if lenient { LENIENT_FACTOR } else { 1.0 };
+        self.scale(base.mul_f64((1.0 + loss) * leniency).min(PROBE_TIMEOUT_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn healthy_prober_uses_shorter_timeout() {
+        let ms = |(whole, opening): (Duration, Duration)| (whole.as_millis(), opening.as_millis());
+        let timeouts = Timeouts::default();
+        assert_eq!(ms(timeouts.probe_timeouts(false, 0.0, false)), (650, 650));
+        assert_eq!(ms(timeouts.probe_timeouts(true, 0.0, false)), (650, 200));
+        assert_eq!(ms(timeouts.probe_timeouts(false, 0.1, false)), (880, 880));
+        assert_eq!(ms(timeouts.probe_timeouts(false, 0.0, true)), (1200, 1200));
+        assert_eq!(ms(timeouts.when_degraded().probe_timeouts(false, 0.0, false)), (800, 800));
+        let lan = timeouts.when_healthy(Duration::from_millis(180));
+        assert_eq!(ms(lan.probe_timeouts(true, 0.0, false)), (180, 180));
+        assert_eq!(ms(lan.probe_timeouts(true, 0.1, false)), (880, 220));
+    }
+
+    #[test]
+    fn loss_extends_timeout_up_to_cap() {
+        let timeouts = Timeouts::default();
+        assert_eq!(timeouts.connect_timeout(true, 0.0, false), Duration::from_millis(200));
+        assert_eq!(timeouts.connect_timeout(false, 0.0, false), timeouts.probe_timeout(0.0, false));
+        assert_eq!(timeouts.probe_timeout(0.5, false), Duration::from_millis(1200));
+        assert_eq!(timeouts.probe_timeout(0.5, true), Duration::from_millis(1500));
+        assert_eq!(
+            Timeouts::new(Duration::from_millis(80)).connect_timeout(true, 0.0, false),
+            Duration::from_millis(20)
+        );
+    }
+}

@@ -1,0 +1,106 @@
+//! Start-up options that members and seeds share: their address, the seed list and the event log.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use coterie_common::Address;
+#[cfg(feature = "seed")]
+use coterie_common::PublicKey;
+use coterie_common::net::Authenticator;
+use coterie_common::net::event_log::{EventLogOptions, Events, Format};
+use coterie_common::net::resolve;
+use coterie_common::net::tcp::{self, Bound};
+use coterie_common::seed_list::{SeedEntry, SeedList, parse_host, parse_port, split_host_port};
+
+use crate::error::Error;
+
+/// The options as the caller gave them, not yet validated.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeConfig {
+    pub(crate) address: String,
+    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) seeds: Vec<String>,
+    pub(crate) seed_list: Option<PathBuf>,
+    pub(crate) log_files: Vec<String>,
+}
+
+/// The validated options, with the address resolved and the listener bound.
+pub(crate) struct ResolvedNode {
+    /// This node's host as the caller named it, with the actual port if port 0 was requested.
+    #[cfg(feature = "seed")]
+    pub(crate) own: SeedEntry,
+    pub(crate) address: Address,
+    pub(crate) listener: Bound,
+    pub(crate) seeds: Vec<SeedEntry>,
+    /// The path of the seed list file. Empty if the seeds were given directly.
+    pub(crate) config: String,
+    pub(crate) event_log: EventLogOptions,
+    /// Authenticates the remote end of connections.
+    pub(crate) auth: Authenticator,
+}
+
+impl NodeConfig {
+    pub(crate) fn new(address: String) -> Self {
+        NodeConfig { address, listen: None, seeds: Vec::new(), seed_list: None, log_files: Vec::new() }
+    }
+
+    /// Loads the seed list, resolves the address and binds the listener.
+    pub(crate) async fn resolve(self) -> Result<ResolvedNode, Error> {
+        let (seeds, config) = self.load_seeds()?;
+        let auth = Authenticator::for_seeds(&seeds).map_err(|error| Error::Usage(error.to_string()))?;
+        let (host, port) = split_host_port(&self.address).map_err(Error::Usage)?;
+        let invalid =
+            |problem: String| Error::Usage(format!("invalid address {:?}: {problem}", self.address));
+        // `parse_port` rejects 0, but here it requests a free port.
+        let port = if port == "0" { 0 } else { parse_port(port).map_err(invalid)? };
+        let host = parse_host(host).map_err(invalid)?;
+        let requested = resolve::resolve(&host, port).await.map_err(Error::Usage)?;
+        let listen = self.listen.unwrap_or_else(|| requested.socket());
+        let listener =
+            tcp::bind(listen).map_err(|e| Error::System(format!("cannot listen on {listen}: {e}")))?;
+        let bound = listener.local_addr().map_err(|e| Error::System(e.to_string()))?;
+        let port = if port == 0 { bound.port() } else { port };
+        let event_log = EventLogOptions {
+            events: if self.log_files.is_empty() { Events::None } else { Events::All },
+            files: self.log_files,
+            format: Format::Text,
+            stdout: false,
+        };
+        Ok(ResolvedNode {
+            #[cfg(feature = "seed")]
+            own: SeedEntry { key: key_in(&seeds, &host, port), host, port },
+            address: Address::new(requested.ip(), port),
+            listener,
+            seeds,
+            config,
+            event_log,
+            auth,
+        })
+    }
+
+    /// Returns the seeds and the path of their file. Precedence: `seeds`, `seed_list`, then `COTERIE_CONFIG`.
+    fn load_seeds(&self) -> Result<(Vec<SeedEntry>, String), Error> {
+        let usage = |problem: String| Error::Usage(problem);
+        if !self.seeds.is_empty() {
+            let listed =
+                SeedList::parse("seeds", &self.seeds.join("\n")).map_err(|e| usage(e.to_string()))?;
+            return Ok((listed.seeds, String::new()));
+        }
+        let named = self.seed_list.clone().or_else(|| std::env::var_os("COTERIE_CONFIG").map(PathBuf::from));
+        let Some(file) = named else {
+            let problem = "no seeds are configured; call `seeds` or `seed_list`, or set COTERIE_CONFIG";
+            return Err(usage(problem.to_owned()));
+        };
+        let name = file.display().to_string();
+        let text = std::fs::read_to_string(&file)
+            .map_err(|e| usage(format!("cannot read the seed list {name}: {e}")))?;
+        let listed = SeedList::parse(file, &text).map_err(|e| usage(e.to_string()))?;
+        Ok((listed.seeds, name))
+    }
+}
+
+/// Returns the public key that the seed list has for `host` and `port`.
+#[cfg(feature = "seed")]
+fn key_in(seeds: &[SeedEntry], host: &str, port: u16) -> Option<PublicKey> {
+    seeds.iter().find(|seed| (seed.host.as_str(), seed.port) == (host, port))?.key
+}

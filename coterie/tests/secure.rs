@@ -1,0 +1,38 @@
+//! A library member in a secure cluster, on real sockets.
+
+use std::time::Duration;
+
+use coterie::Error;
+use coterie_common::Token;
+use coterie_common::clock::wall;
+use coterie_common::net::key_file::{generate_key, read_key};
+use coterie_common::net::ports::free;
+
+const DEADLINE: Duration = Duration::from_secs(30);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_joins_secure_cluster_with_token() {
+    let directory = tempfile::tempdir().unwrap();
+    let [key_file, list] = ["seed.key", "config.csv"].map(|name| directory.path().join(name));
+    let address = free([127, 0, 0, 1].into(), 1).unwrap()[0];
+    let key = generate_key(&key_file).unwrap();
+    std::fs::write(&list, format!("{},{},{key}\n", address.ip(), address.port())).unwrap();
+    let seed = coterie::seed(address.to_string()).seed_list(&list).data_dir(directory.path().join("data"));
+    let _seed = seed.key_file(&key_file).await.unwrap();
+    let join = || coterie::join("127.0.0.1:0").seed_list(&list).timeout(DEADLINE);
+    let rejected = join().await.unwrap_err();
+    assert!(
+        matches!(&rejected, Error::NotAdmitted(reason) if reason.contains("requires a token")),
+        "{rejected}"
+    );
+    assert!(matches!(join().token("12").await.unwrap_err(), Error::Usage(_)));
+    let token = Token::signed(&read_key(&key_file).unwrap().secret, 1, wall().after(DEADLINE), 2).to_string();
+    let one = join().token(&token).await.unwrap();
+    let other = join().token(token).await.unwrap();
+    assert!(one.confirm(other.id().unwrap()).await.unwrap());
+    let mut changes = one.changes();
+    other.leave().await;
+    while one.view().len() > 1 {
+        tokio::time::timeout(DEADLINE, changes.next()).await.unwrap().unwrap();
+    }
+}

@@ -1,0 +1,67 @@
+//! Reconciles this peer's desired tags with those in the view.
+//!
+//! The peer requests an update whenever the two differ. Requests therefore need no acknowledgement, and a lost request
+//! is repeated.
+
+use std::time::Duration;
+
+use coterie_common::knob::Knob;
+use coterie_common::message::TagUpdate;
+use coterie_common::{Instant, Member, Tags};
+
+/// The time after which an update that is not in the view is resent to another seed (a guess).
+const UPDATE_RETRY: Knob<Duration> = Knob::new("UPDATE_AGAIN", Duration::from_secs(1));
+
+/// The retry delay after the seeds rejected an update for lack of capacity (a guess).
+const REJECTED_RETRY: Knob<Duration> = Knob::new("REFUSED_AGAIN", Duration::from_secs(60));
+
+/// The tags that this peer wants to publish, and the retry state of its request.
+#[derive(Clone, Debug)]
+pub(super) struct DesiredTags {
+    tags: Tags,
+    retry_at: Instant,
+    tries: usize,
+}
+
+impl DesiredTags {
+    pub(super) fn new(tags: Tags) -> Self {
+        DesiredTags { tags, retry_at: Instant::START, tries: 0 }
+    }
+
+    pub(super) fn get(&self) -> &Tags {
+        &self.tags
+    }
+
+    /// Replaces the desired tags and makes an update due immediately.
+    pub(super) fn set(&mut self, now: Instant, tags: Tags) {
+        self.tags = tags;
+        self.retry_at = now;
+    }
+
+    /// Delays the next attempt if `tags` are still desired, and returns whether they are. The cluster may have capacity
+    /// for them later.
+    #[must_use]
+    pub(super) fn handle_rejected(&mut self, now: Instant, tags: &Tags) -> bool {
+        let is_desired = self.tags == *tags;
+        if is_desired {
+            self.retry_at = now + REJECTED_RETRY.get();
+        }
+        is_desired
+    }
+
+    /// Returns the attempt number and the update, if one is due. `own` is this member's entry in the view.
+    pub(super) fn poll_update(&mut self, now: Instant, own: &Member) -> Option<(usize, TagUpdate)> {
+        if now < self.deadline(own) {
+            return None;
+        }
+        let attempt = self.tries;
+        self.retry_at = now + UPDATE_RETRY.get();
+        self.tries = attempt + 1;
+        Some((attempt, TagUpdate { member: own.id, after: own.updated, tags: self.tags.clone() }))
+    }
+
+    /// Returns when the next update is due, or `Instant::NEVER` if the view has the desired tags.
+    pub(super) fn deadline(&self, own: &Member) -> Instant {
+        if own.tags == self.tags { Instant::NEVER } else { self.retry_at }
+    }
+}

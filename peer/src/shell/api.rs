@@ -1,0 +1,73 @@
+//! The peer's implementation of the interface that the HTTP server and the hooks use.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coterie_integrations::{KnownMembers, Metric, NodeFuture};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
+
+use super::metrics::metrics;
+use super::node::{Handle, PeerEvent};
+
+/// A `NodeApi` backed by a running peer.
+#[derive(Debug)]
+pub(super) struct PeerApi(pub(super) Handle);
+
+impl coterie_integrations::NodeApi for PeerApi {
+    fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
+        let handle = self.0.clone();
+        let mut events = self.0.subscribe();
+        Box::pin(async move {
+            // Read the whole view at the start, and again after a reset or after missing events.
+            while let Some(status) = handle.status().await {
+                // A peer without a view has not joined yet, or is rejoining.
+                if !status.view.is_empty() {
+                    known.send_modify(|known| known.reset(status.view));
+                }
+                loop {
+                    match events.recv().await {
+                        Ok(PeerEvent::Changed { epoch, changes, .. }) => {
+                            known.send_modify(|known| known.apply(epoch, &changes));
+                        }
+                        Ok(PeerEvent::Skipped) => known.send_modify(KnownMembers::mark_gap),
+                        Ok(PeerEvent::Message(_) | PeerEvent::TagsRejected { .. }) => {}
+                        Ok(PeerEvent::Reset) | Err(RecvError::Lagged(_)) => break,
+                        Err(RecvError::Closed) => return,
+                    }
+                }
+            }
+        })
+    }
+
+    fn metrics(&self) -> NodeFuture<Vec<Metric>> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.status().await.as_ref().map(metrics).unwrap_or_default() })
+    }
+
+    fn seeds(&self) -> NodeFuture<Vec<String>> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.seeds().await.unwrap_or_default() })
+    }
+
+    fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>> {
+        let handle = self.0.clone();
+        Box::pin(async move {
+            if handle.status().await.is_none_or(|status| status.incarnation.is_none()) {
+                return Err("this peer is not a member now; retry when /ready returns 200".to_owned());
+            }
+            handle.broadcast(content).await;
+            Ok(())
+        })
+    }
+
+    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.set_warning(subject, reason).await })
+    }
+
+    fn leave(&self) -> NodeFuture<()> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.stop().await })
+    }
+}

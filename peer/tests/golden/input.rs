@@ -1,0 +1,192 @@
+//! Parses script commands into the messages that neighbours and seeds send to the peer.
+
+use super::*;
+
+impl Player {
+    /// Parses a frame on a link. By default a member's run ID equals its incarnation.
+    pub(super) fn parse_link_frame(&mut self, words: Words<'_>) -> Message {
+        let run_id = |text: &str| RunId(words.number("life").unwrap_or(member(text).life.0));
+        match words.at(0) {
+            "ping" => Message::Ping { nonce: number(words.at(1)) },
+            "pong" => {
+                let id = id(words.at(1));
+                Message::Pong {
+                    nonce: words.number("nonce").unwrap_or(1),
+                    address: id.address,
+                    run_id: Some(run_id(words.at(1))),
+                    incarnation: Some(id.incarnation),
+                    ready: true,
+                }
+            }
+            "close" => Message::Close(close_reason(words.at(1))),
+            "hello" if !words.at(1).contains('#') => Message::Link(LinkMessage::Hello {
+                address: address(words.at(1)),
+                run_id: words.key("as").map_or(RunId::NONE, run_id),
+                incarnation: Incarnation::NONE,
+                is_repair: false,
+                cluster: None,
+            }),
+            "hello" => {
+                let id = id(words.at(1));
+                let hello = LinkMessage::Hello {
+                    address: id.address,
+                    run_id: run_id(words.key("as").unwrap_or(words.at(1))),
+                    incarnation: id.incarnation,
+                    is_repair: words.has("mending"),
+                    cluster: cluster(words.key("of").unwrap_or("abab")),
+                };
+                Message::Link(hello)
+            }
+            "gossip" | "forged" => {
+                let rumor = self.parse_rumor(words.at(1), &words.from(2).text());
+                let id =
+                    if words.at(0) == "gossip" { rumor.id } else { RumorId::of_content(b"something else") };
+                Message::Link(LinkMessage::Gossip(Rumor { id, ..rumor }))
+            }
+            "recent" | "want" => {
+                let ids = words.from(1).0.iter().map(|name| self.rumor_named(name)).collect();
+                Message::Link(if words.at(0) == "want" {
+                    LinkMessage::Want(ids)
+                } else {
+                    LinkMessage::Recent(ids)
+                })
+            }
+            "suspects" | "votes" | "undecided" => Message::Link(parse_jury_message(words)),
+            "how-far" => Message::Link(LinkMessage::RoundTripRequest(address(words.at(1)))),
+            "when-confirmed" => Message::ConfirmedRequest(id(words.at(1))),
+            "misplaced" => Message::Session(SessionMessage::StatusRequest),
+            other => panic!("unknown frame {other:?}"),
+        }
+    }
+
+    /// Parses a rumor. `6003#4.1 text` has a sequence number, and `6005 text` comes from a JSON peer. The content
+    /// `hex:ff` is one raw byte.
+    pub(super) fn parse_rumor(&mut self, name: &str, text: &str) -> Rumor {
+        let content = match text.strip_prefix("hex:") {
+            Some(hex) => Bytes::from(vec![u8::from_str_radix(hex, 16).unwrap_or_else(|e| panic!("{e}"))]),
+            None => Bytes::copy_from_slice(text.as_bytes()),
+        };
+        let (origin, sequence) = match name.split_once('.') {
+            Some((origin, sequence)) => (id(origin), number(sequence)),
+            None => (id(&format!("{name}#0")), 0),
+        };
+        let rumor_id = match sequence {
+            0 => RumorId::of_content(&content),
+            n => RumorId::of(origin.address, origin.incarnation, n, &content),
+        };
+        self.rumors.insert(rumor_id, name.to_owned());
+        Rumor {
+            id: rumor_id,
+            origin: origin.address,
+            incarnation: origin.incarnation,
+            sequence,
+            via: None,
+            content,
+            proof: None,
+        }
+    }
+
+    pub(super) fn rumor_named(&mut self, name: &str) -> RumorId {
+        if let Some((id, _)) = self.rumors.iter().find(|(_, known)| *known == name) {
+            return *id;
+        }
+        self.parse_rumor(name, "words that were not heard here").id
+    }
+
+    /// Parses a message from a seed.
+    pub(super) fn parse_session_message(&self, words: Words<'_>) -> Message {
+        let own = |mut m: Arc<Member>| {
+            if m.id.address == self.me {
+                Arc::make_mut(&mut m).life = self.core.run_id();
+            }
+            (m, 0)
+        };
+        let roster = |epoch: u64| Roster {
+            epoch: Epoch(epoch),
+            members: words.list("members").into_iter().map(|m| own(member(m))).collect(),
+        };
+        Message::Session(match words.at(0) {
+            "ping" => return Message::Ping { nonce: number(words.at(1)) },
+            "close" => return Message::Close(close_reason(words.at(1))),
+            "bears" => SessionMessage::SilenceMax(duration(words.at(1))),
+            "leads" => SessionMessage::Leads(words.at(1) == "true"),
+            // `lease 500ms at 3s #5 by=0 of=0,1,2`
+            "lease" => SessionMessage::Lease(Lease {
+                nonce: duration(words.at(3)).as_nanos() as u64,
+                time: duration(words.at(1)),
+                granted: words
+                    .0
+                    .iter()
+                    .find_map(|word| word.strip_prefix('#'))
+                    .map(|n| Incarnation(number(n))),
+                by: SeedId(words.number("by").unwrap_or_else(|| panic!("the lease needs by=SEED"))),
+                voters: vec![words.list("of").into_iter().map(|seed| SeedId(number(seed))).collect()],
+            }),
+            "ping-every" => SessionMessage::PingEvery(duration(words.at(1))),
+            "admitted" => {
+                let incarnation = Incarnation(number(words.at(1)));
+                let epoch = words.number("epoch").unwrap_or(incarnation.0);
+                SessionMessage::Registered(Registration::Admitted {
+                    incarnation,
+                    roster: roster(epoch).into(),
+                })
+            }
+            "refused" => SessionMessage::Registered(Registration::Rejected(parse_rejection(words.from(1)))),
+            "changes" => {
+                let (previous, epoch) =
+                    words.at(1).split_once("..").unwrap_or_else(|| panic!("expected FROM..TO"));
+                let changes = words.from(2).0.iter().map(|c| change(c)).collect();
+                SessionMessage::Changes {
+                    previous: Epoch(number(previous)),
+                    epoch: Epoch(number(epoch)),
+                    changes,
+                }
+            }
+            "whole" => {
+                let ended = words.from(2).0.iter().filter(|w| w.contains('@')).map(|e| ended(e)).collect();
+                SessionMessage::Whole { roster: roster(number(words.at(1))).into(), ended }
+            }
+            // `confirmed 6001#5 9 member`, or `gone`
+            "confirmed" => SessionMessage::Confirmed {
+                member: id(words.at(1)),
+                epoch: Epoch(number(words.at(2))),
+                is_member: words.at(3) == "member",
+            },
+            "list" => SessionMessage::List(roster(number(words.at(1))).into()),
+            "rejected" => {
+                SessionMessage::Rejected { dead: id(words.at(1)), rejection: parse_rejection(words.from(2)) }
+            }
+            "refused-tags" => SessionMessage::TagsRejected {
+                tags: tags(words.at(1)),
+                rejection: parse_rejection(words.from(2)),
+            },
+            "dial" => SessionMessage::Dial(address(words.at(1))),
+            "seeds" => SessionMessage::Seeds {
+                since: number(words.at(1)),
+                seeds: list(words.at(2)).into_iter().map(|port| format!("{HOST}{port}")).collect(),
+                keys: BTreeMap::new(),
+            },
+            "say" => SessionMessage::Broadcast {
+                via: words.at(1).to_owned(),
+                content: words.from(2).text().into(),
+            },
+            other => panic!("unknown seed message {other:?}"),
+        })
+    }
+}
+
+fn parse_jury_message(words: Words<'_>) -> LinkMessage {
+    let named = words.at(1);
+    let suspect = if named.contains('#') { id(named) } else { id(&format!("{named}#0")) };
+    let responder = address("6999");
+    match words.at(0) {
+        "suspects" => LinkMessage::SuspectRequest {
+            suspect,
+            cause: cause(words.at(2)),
+            requester: address(words.at(3)),
+            cluster: words.key("of").and_then(cluster),
+        },
+        "votes" => LinkMessage::SuspectResponse { suspect, alive: words.at(2) == "alive", responder },
+        _ => LinkMessage::SuspectUndecided { suspect, responder },
+    }
+}

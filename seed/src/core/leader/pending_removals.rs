@@ -1,0 +1,63 @@
+//! Members whose removal was proposed in this term but is not applied yet.
+//!
+//! An entry with an unknown outcome stays here for the rest of the term, because it may still be in the log.
+
+use std::collections::BTreeSet;
+
+use coterie_common::MemberId;
+use coterie_common::message::{BallotId, Revocation, Revoked, SeedId};
+
+use crate::core::entry::Body;
+
+/// The proposed entries that remove a member.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PendingRemovals {
+    /// Deaths and replacing joins, with the ballot that each came from.
+    ballots: BTreeSet<(MemberId, BallotId)>,
+    /// Revocations, with the seed that signed each.
+    revocations: BTreeSet<(MemberId, SeedId)>,
+}
+
+impl PendingRemovals {
+    /// Records that the entry of `ballot`, which removes `member`, is proposed.
+    pub(super) fn insert(&mut self, member: MemberId, ballot: BallotId) {
+        assert!(self.ballots.insert((member, ballot)), "ballot {ballot} removes {member} twice");
+    }
+
+    /// Records that `revocation` is proposed.
+    pub(super) fn insert_revocation(&mut self, revocation: &Revocation) {
+        if let Revoked::Member(member) = revocation.revoked {
+            self.revocations.insert((member, revocation.seed));
+        }
+    }
+
+    /// Forgets an entry that was applied, or will never be.
+    pub(super) fn resolve(&mut self, body: &Body) {
+        match body {
+            Body::Deaths(records) => {
+                for record in records {
+                    self.ballots.remove(&(record.dead, record.ballot));
+                }
+            }
+            Body::Join { ballot, candidate, replaces, .. } => {
+                self.ballots
+                    .remove(&(MemberId { address: candidate.address, incarnation: *replaces }, *ballot));
+            }
+            Body::Revoke(Revocation { seed, revoked: Revoked::Member(member), .. }) => {
+                self.revocations.remove(&(*member, *seed));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether a proposed death or join removes `member`.
+    pub(super) fn contains(&self, member: MemberId) -> bool {
+        let first = (member, BallotId { term: 0, number: 0 });
+        self.ballots.range(first..).next().is_some_and(|(removed, _)| *removed == member)
+    }
+
+    /// Returns whether the revocation of `member` by `seed` is proposed.
+    pub(super) fn has_revocation(&self, seed: SeedId, member: MemberId) -> bool {
+        self.revocations.contains(&(member, seed))
+    }
+}

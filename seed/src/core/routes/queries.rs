@@ -1,0 +1,249 @@
+//! Routes for queries and commands from clients that need not be members, such as the CLI, the library and the web
+//! page.
+//!
+//! A seed serves no view until it has seen a leader in this run, because its disk may be stale and a client's view must
+//! never go backwards.
+
+use std::collections::BTreeSet;
+
+use coterie_common::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
+use coterie_common::message::{
+    CloseReason, Evidence, ForwardedRequest, Revocation, Revoked, SeedChange, SeedFinding, SeedMetrics,
+    SeedStatus, SessionMessage, Vote,
+};
+use coterie_common::{Address, Epoch, MemberId, RejectReason, Rejection};
+
+use crate::core::Seed;
+use crate::core::effect::SessionId;
+use crate::core::entry::DeathRecord;
+use crate::core::forwarding::Caller;
+use crate::core::leader::check_seed_change;
+
+/// The number of members per message. It keeps a message within the size limit even if every member has the maximum
+/// number of links.
+const CHUNK_SIZE: usize = 1_000;
+
+/// A request for the changes of more epochs than this is rate-limited like a request for the whole view.
+const FEW_CHANGES: u64 = 100;
+
+/// The reason why a seed does not serve queries after a restart.
+const NO_LEADER_SEEN: &str = "this seed has not seen a leader since it started";
+
+impl Seed {
+    /// Returns the reason why this seed cannot serve a view yet, if any.
+    fn unavailable_reason(&self) -> Option<&'static str> {
+        match self.registry.cluster() {
+            None => Some("the cluster has not bootstrapped yet"),
+            Some(_) if !self.leadership.has_known_leader() => Some(NO_LEADER_SEEN),
+            Some(_) => None,
+        }
+    }
+
+    /// Sends an observer the view. A rejection closes the session, so that the observer retries.
+    pub(super) fn handle_observe(&mut self, id: SessionId, linearizable: bool) {
+        if let Some(reason) = self.unavailable_reason() {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
+        }
+        if !linearizable {
+            let registry = &self.registry;
+            let presence = &self.presence;
+            return self.sessions.send_whole(&mut self.cx, registry, presence, id);
+        }
+        self.begin_read(id, None);
+    }
+
+    pub(super) fn handle_confirm(&mut self, id: SessionId, member: MemberId) {
+        match self.unavailable_reason() {
+            Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
+            None => self.begin_read(id, Some(member)),
+        }
+    }
+
+    fn begin_read(&mut self, id: SessionId, about: Option<MemberId>) {
+        if !self.try_acquire_request(id) {
+            let detail =
+                format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} linearizable reads per second");
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(detail));
+        }
+        self.sessions.begin_read(&mut self.cx, id, about);
+    }
+
+    pub(super) fn handle_list_request(&mut self, id: SessionId, requester: Option<Address>) {
+        match self.unavailable_reason() {
+            Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
+            None => {
+                let registry = &self.registry;
+                let presence = &self.presence;
+                self.sessions.send_list(&mut self.cx, registry, presence, (id, requester));
+            }
+        }
+    }
+
+    /// Passes a message to a peer with a session here, which broadcasts it.
+    pub(super) fn handle_broadcast(&mut self, id: SessionId, content: bytes::Bytes, via: String) {
+        // Check the size here, because the message might not fit in a gossip frame.
+        if content.len() > CONTENT_BYTES_MAX || via.len() > VIA_BYTES_MAX {
+            let detail = format!("the message is too large: at most {CONTENT_BYTES_MAX} bytes");
+            return self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
+        }
+        if !self.try_acquire_request(id) {
+            let detail = format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} messages per second");
+            return self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
+        }
+        let result = match self.sessions.any_peer(&mut self.cx, &self.registry) {
+            // The reply names the peer that got the message. It does not confirm delivery.
+            Some((peer, address)) => {
+                self.sessions.send(&mut self.cx, peer, SessionMessage::Broadcast { content, via });
+                Ok(address)
+            }
+            None if self.leadership.has_known_leader() => {
+                Err("no peer is connected to this seed to broadcast the message".to_owned())
+            }
+            None => Err(NO_LEADER_SEEN.to_owned()),
+        };
+        self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(result));
+    }
+
+    pub(super) fn handle_change_seeds(&mut self, id: SessionId, change: SeedChange) {
+        match check_seed_change(&self.registry, change) {
+            Ok(change) => {
+                let target = self.registry.seed_at(change.address());
+                self.forward(ForwardedRequest::Seeds { change, seed_id: target }, Caller::Session(id));
+            }
+            Err(rejection) => {
+                self.sessions.send(&mut self.cx, id, SessionMessage::SeedsChanged(Err(rejection)));
+            }
+        }
+    }
+
+    /// Handles an operator's revocation. This seed signs it in its own name and forwards it to the leader.
+    pub(super) fn handle_revoke(&mut self, id: SessionId, revoked: Revoked) {
+        let exists = match revoked {
+            Revoked::Member(member) => self.registry.member(member).is_some(),
+            Revoked::Token(_) => true,
+        };
+        let rejection = match (self.registry.cluster(), &self.cx.config.keys.own) {
+            _ if !exists => RejectReason::NotMember.into(),
+            (Some(cluster), Some(key)) if self.registry.is_secure() => {
+                let revocation = Revocation::new(cluster, &key.secret, self.leadership.me(), revoked);
+                if let Revoked::Member(member) = revoked
+                    && self.withhold_revocation(id, member)
+                {
+                    return;
+                }
+                return self.forward(ForwardedRequest::Revoke(revocation), Caller::Session(id));
+            }
+            (Some(_) | None, _) => Rejection::new(
+                RejectReason::BadRequest,
+                "revocation requires a secure cluster, because a removed member can rejoin an insecure one \
+                 immediately",
+            ),
+        };
+        self.sessions.send(&mut self.cx, id, SessionMessage::Revocation(Err(rejection)));
+    }
+
+    /// Sends the changes since `epoch`. A request over the rate limit is dropped without closing the session, because a
+    /// removed member needs the session to register again.
+    pub(super) fn handle_changes_since(&mut self, id: SessionId, epoch: Epoch) {
+        let has_missed_much = self.registry.epoch().0.saturating_sub(epoch.0) > FEW_CHANGES;
+        let members = self.registry.members().len();
+        let is_too_often = has_missed_much && !self.sessions.allow_full_list(self.cx.now, id, members);
+        if is_too_often || !self.leadership.has_known_leader() {
+            return self.cx.count("requests_dropped");
+        }
+        let registry = &self.registry;
+        let presence = &self.presence;
+        self.sessions.send_changes_since(&mut self.cx, registry, presence, (id, epoch));
+    }
+
+    pub(super) fn handle_evidence_request(&mut self, id: SessionId, dead: MemberId) {
+        let evidence = self.evidence(dead).map(Box::new);
+        self.sessions.send(&mut self.cx, id, SessionMessage::Evidence(evidence));
+    }
+
+    /// Sends the overlay's links in chunks, followed by an empty chunk.
+    pub(super) fn handle_overlay_request(&mut self, id: SessionId) {
+        let links: Vec<_> = self.presence.links().collect();
+        for part in links.chunks(CHUNK_SIZE).chain([[].as_slice()]) {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Overlay(part.to_vec()));
+        }
+    }
+
+    /// Sends the members' progress in chunks, followed by an empty chunk.
+    pub(super) fn handle_progress_request(&mut self, id: SessionId) {
+        let progress: Vec<_> = self.sessions.progress().collect();
+        for part in progress.chunks(CHUNK_SIZE).chain([[].as_slice()]) {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Progress(part.to_vec()));
+        }
+    }
+
+    /// Sends the history of recent epochs in chunks, followed by an empty chunk. All retained tags fit in one message.
+    pub(super) fn handle_past_request(&mut self, id: SessionId) {
+        if let Some(reason) = self.unavailable_reason() {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
+        }
+        let past: Vec<_> = self.registry.past().collect();
+        for part in past.chunks(CHUNK_SIZE).chain([[].as_slice()]) {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Past(part.to_vec()));
+        }
+    }
+
+    pub(super) fn handle_status_request(&mut self, id: SessionId) {
+        let status = SessionMessage::Status(Box::new(self.status()));
+        self.sessions.send(&mut self.cx, id, status);
+    }
+
+    /// Returns the evidence of a death, if the registry still has it.
+    fn evidence(&self, dead: MemberId) -> Option<Evidence> {
+        let death = self.registry.deaths().rev().find(|death| death.record.dead == dead)?;
+        let DeathRecord { cause, reporter, jurors, ballot, votes, found_at: found, stages, .. } =
+            death.record.clone();
+        let found = |vote: &Vote| SeedFinding {
+            seed: self.leadership.name(&self.registry, vote.seed),
+            finding: vote.finding,
+            host: vote.host,
+            at: found.get(&vote.seed).copied().unwrap_or(stages.carried),
+        };
+        let seeds = votes.iter().map(found).collect();
+        Some(Evidence { dead, epoch: death.epoch, cause, reporter, jurors, ballot, seeds, stages })
+    }
+
+    fn status(&self) -> SeedStatus {
+        let now = self.cx.now;
+        let registry = &self.registry;
+        let leadership = &self.leadership;
+        let is_ready = leadership.is_ready(now, registry);
+        let suspected: BTreeSet<Address> =
+            self.leader.suspected().map(|dead| dead.address).chain(self.voter.suspected()).collect();
+        let counters = self.cx.counters.iter().map(|(name, count)| ((*name).to_owned(), *count));
+        let measured = self.cx.measured.iter().map(|(name, times)| ((*name).to_owned(), times.clone()));
+        SeedStatus {
+            seed: leadership.name(registry, leadership.me()),
+            cluster: leadership.cluster(),
+            seeds: registry
+                .seeds()
+                .iter()
+                .map(|(id, seed)| (seed.address.clone(), registry.is_voter(*id)))
+                .collect(),
+            available: leadership.available(now, registry, &registry.voters().into_iter().collect()) as u64,
+            // Report no leader while it is unreachable.
+            leader: leadership.leader().filter(|_| is_ready).map(|l| leadership.name(registry, l)),
+            term: leadership.term(),
+            applied: registry.applied(),
+            last: self.log_end,
+            epoch: registry.epoch(),
+            members: registry.members().len() as u64,
+            sessions: self.sessions.len() as u64,
+            suspected: suspected.into_iter().collect(),
+            metrics: SeedMetrics {
+                counters: counters.collect(),
+                histograms: measured.collect(),
+                health_score: self.voter.health(now),
+                probes: self.voter.running_probes() as u64,
+                clock: self.cx.wall_time(now),
+            },
+            stale_for: leadership.unready_for(now, registry),
+            warnings: self.cx.warnings.active(now).collect(),
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! The leases that this seed has granted. Until a grant ends, the seed does not vote for the member's removal.
+//!
+//! A member is active while it holds grants from a majority of the voters, and a removal takes the votes of a majority.
+//! The two majorities share a seed, so two rules suffice:
+//!
+//! *A seed that has granted does not vote.* A seed that has just started may have forgotten a grant, and after a change
+//! of voters a member may count the grants of the former ones. In both cases the seed waits for one lease.
+//!
+//! *A seed that has voted does not grant*, until the vote can have no effect any more. Only the leader knows when,
+//! because its entry may be on the way to the log. So the seed asks the leader before the first grant to each member,
+//! and again after each vote against it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::knob::Knob;
+use coterie_common::message::BallotId;
+use coterie_common::{Instant, MemberId};
+
+/// The percentage of a lease for which a seed that may have forgotten its grants votes for no removal. Safety requires
+/// 100. It is a knob so that a simulation can show the failure without it.
+const FORGOTTEN_FOR: Knob<u32> = Knob::new("FORGOTTEN_FOR", 100).at_least(100);
+
+/// This seed's lease grants, and its open queries to the leader.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Leases {
+    /// The latest grant to each member.
+    grants: BTreeMap<MemberId, Grant>,
+    /// The number of the open query to the leader about each member.
+    queries: BTreeMap<MemberId, u64>,
+    last_query: u64,
+    /// The latest term in which this seed voted for a removal.
+    voted_in: u64,
+    /// When this seed started, or when the voters last changed.
+    counts_since: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Grant {
+    /// When the grant ends. It stays valid even if it may not be renewed.
+    until: Instant,
+    /// Whether the leader has confirmed, since this seed's last vote against the member, that no such vote can take
+    /// effect.
+    may_renew: bool,
+    /// When the grant was last renewed.
+    renewed: Instant,
+    /// Whether the grant was already reported as lapsing.
+    is_lapsing: bool,
+}
+
+impl Leases {
+    /// Grants `member` a lease, or returns the number of the query that the leader must answer first. Numbers start
+    /// after `first`, which is random for each run, so that an answer to an earlier run does not match.
+    pub(super) fn grant(
+        &mut self,
+        now: Instant,
+        lease: Duration,
+        member: MemberId,
+        first: u64,
+    ) -> Result<(), u64> {
+        assert!(!lease.is_zero(), "zero lease granted to {member}");
+        if let Some(grant) = self.grants.get_mut(&member).filter(|grant| grant.may_renew) {
+            let until = grant.until.max(now + lease);
+            *grant = Grant { until, may_renew: true, renewed: now, is_lapsing: false };
+            return Ok(());
+        }
+        // Reuse the number of an open query, because its answer may take longer than the ping interval.
+        let next = self.last_query.max(first) + 1;
+        let number = *self.queries.entry(member).or_insert(next);
+        self.last_query = self.last_query.max(number);
+        Err(number)
+    }
+
+    /// Records the answer of the leader of `term` that no vote of this seed can still remove `member`. Ignores the
+    /// answer if the query predates the last such vote, or if that vote went to a later leader.
+    pub(super) fn allow_grant(&mut self, now: Instant, (member, number): (MemberId, u64), term: u64) {
+        if term >= self.voted_in && self.queries.get(&member) == Some(&number) {
+            self.queries.remove(&member);
+            let until = self.grants.get(&member).map_or(Instant::START, |grant| grant.until);
+            let grant = Grant { until, may_renew: true, renewed: now, is_lapsing: true };
+            self.grants.insert(member, grant);
+        }
+    }
+
+    /// Returns the members that have not renewed their grant for `time`, each once per grant.
+    pub(super) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
+        assert!(!time.is_zero(), "a zero lapse time makes every grant lapse");
+        let is_due = |grant: &Grant| !grant.is_lapsing && now.since(grant.renewed) >= time;
+        let due = self.grants.iter_mut().filter(|(_, grant)| is_due(grant));
+        due.map(|(member, grant)| {
+            grant.is_lapsing = true;
+            *member
+        })
+        .collect()
+    }
+
+    /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
+    pub(super) fn is_lapsing(&self, member: MemberId) -> bool {
+        self.grants.get(&member).is_some_and(|grant| grant.is_lapsing)
+    }
+
+    /// Credits each member with a stall of this seed, during which its pings waited in the socket.
+    pub(super) fn handle_stall(&mut self, now: Instant, time: Duration) {
+        for grant in self.grants.values_mut() {
+            assert!(grant.renewed <= now, "grant renewed at {:?}, after {now:?}", grant.renewed);
+            grant.renewed = (grant.renewed + time).min(now);
+        }
+    }
+
+    /// Returns whether this seed must not vote for the removal of `member` yet. `longest` is the longest lease that
+    /// this seed or a former voter may have granted.
+    pub(super) fn has_granted(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
+        let forgotten_for = longest * FORGOTTEN_FOR.get() / 100;
+        let is_granted = self.grants.get(&member).is_some_and(|grant| now < grant.until);
+        now < self.counts_since + forgotten_for || is_granted
+    }
+
+    /// Records that this seed votes for the removal of `member`, or would but for its grant. The grant is not renewed
+    /// until the leader confirms that no removal is pending. Otherwise a member that can ping but cannot be reached
+    /// would never be removed.
+    pub(super) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
+        if let Some(grant) = self.grants.get_mut(&member) {
+            grant.may_renew = false;
+        }
+        self.queries.remove(&member);
+        self.voted_in = self.voted_in.max(ballot.term);
+    }
+
+    /// Restarts the wait of one lease, because members may still count the grants of the former voters.
+    pub(super) fn handle_voters_changed(&mut self, now: Instant) {
+        self.counts_since = now;
+    }
+
+    /// Drops the state of a removed member.
+    pub(super) fn forget(&mut self, member: MemberId) {
+        self.grants.remove(&member);
+        self.queries.remove(&member);
+    }
+
+    /// Panics if an invariant is violated.
+    pub(super) fn verify(&self) {
+        let has_query =
+            |member: &&MemberId| self.queries.contains_key(member) && self.grants[member].may_renew;
+        let both = self.grants.keys().find(has_query);
+        assert!(both.is_none(), "{both:?} has a renewable grant and an open query");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coterie_common::{Address, Incarnation};
+
+    const LEASE: Duration = Duration::from_millis(500);
+
+    fn member() -> MemberId {
+        MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(7) }
+    }
+
+    fn at(millis: u64) -> Instant {
+        Instant::START + Duration::from_millis(millis)
+    }
+
+    fn ballot(term: u64) -> BallotId {
+        BallotId { term, number: 1 }
+    }
+
+    /// Returns `Ok` for a grant, or the number of the query to the leader.
+    fn ping(leases: &mut Leases, millis: u64) -> Result<(), u64> {
+        leases.grant(at(millis), LEASE, member(), 100)
+    }
+
+    fn allow_grant(leases: &mut Leases, number: u64, term: u64) {
+        leases.allow_grant(at(1_000), (member(), number), term);
+        leases.verify();
+    }
+
+    #[test]
+    fn first_grant_and_votes_require_leader_query() {
+        let mut leases = Leases::default();
+        assert_eq!(ping(&mut leases, 1_000), Err(101));
+        assert_eq!(ping(&mut leases, 1_000), Err(101), "the same query");
+        allow_grant(&mut leases, 101, 3);
+        assert_eq!(ping(&mut leases, 1_100), Ok(()));
+        assert!(
+            leases.has_granted(at(1_599), member(), LEASE) && !leases.has_granted(at(1_600), member(), LEASE)
+        );
+        leases.record_removal_vote(member(), ballot(3));
+        assert!(leases.has_granted(at(1_599), member(), LEASE), "the grant stays valid");
+        assert_eq!(ping(&mut leases, 1_200), Err(102));
+        allow_grant(&mut leases, 101, 3);
+        assert_eq!(ping(&mut leases, 1_700), Err(102), "that query predates the vote");
+        allow_grant(&mut leases, 102, 3);
+        assert_eq!(ping(&mut leases, 1_700), Ok(()));
+    }
+
+    #[test]
+    fn lapsing_member_is_reported_once() {
+        let mut leases = Leases::default();
+        let number = ping(&mut leases, 1_000).unwrap_err();
+        allow_grant(&mut leases, number, 3);
+        assert_eq!(ping(&mut leases, 1_000), Ok(()));
+        assert_eq!(leases.poll_lapsing(at(1_374), 3 * LEASE / 4), []);
+        leases.handle_stall(at(1_400), 100 * LEASE / 500);
+        assert_eq!(leases.poll_lapsing(at(1_474), 3 * LEASE / 4), []);
+        assert_eq!(leases.poll_lapsing(at(1_475), 3 * LEASE / 4), [member()]);
+        assert_eq!(leases.poll_lapsing(at(1_476), 3 * LEASE / 4), [], "already reported");
+        assert!(leases.is_lapsing(member()));
+        assert_eq!(ping(&mut leases, 1_500), Ok(()));
+        assert!(!leases.is_lapsing(member()));
+    }
+
+    #[test]
+    fn former_leader_cannot_allow_grant() {
+        let mut leases = Leases::default();
+        leases.record_removal_vote(member(), ballot(4));
+        let number = ping(&mut leases, 0).unwrap_err();
+        allow_grant(&mut leases, number, 3);
+        assert_eq!(ping(&mut leases, 0), Err(number));
+    }
+
+    #[test]
+    fn restart_or_voter_change_withholds_votes() {
+        let mut leases = Leases::default();
+        assert!(
+            leases.has_granted(at(499), member(), LEASE) && !leases.has_granted(at(500), member(), LEASE)
+        );
+        leases.handle_voters_changed(at(2_000));
+        assert!(
+            leases.has_granted(at(2_499), member(), LEASE) && !leases.has_granted(at(2_500), member(), LEASE)
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! The seed's implementation of `NodeApi`. It answers HTTP queries through an observer session with itself.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coterie_common::message::SessionMessage;
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Authenticator, Failure};
+use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
+use tokio::sync::watch;
+
+use super::metrics::metrics;
+use super::node::Handle;
+
+/// The `via` label of a broadcast that was submitted through this API.
+const VIA: &str = "http";
+
+/// The interface through which the HTTP server and the hooks query a seed.
+#[derive(Debug)]
+pub(super) struct SeedApi {
+    pub(super) handle: Handle,
+    /// The address at which this host reaches the seed's protocol port.
+    pub(super) local: SocketAddr,
+    pub(super) auth: Authenticator,
+}
+
+impl coterie_integrations::NodeApi for SeedApi {
+    fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
+        Box::pin(follow_seed(self.auth.clone(), self.local.to_string(), known))
+    }
+
+    fn metrics(&self) -> NodeFuture<Vec<Metric>> {
+        let auth = self.auth.clone();
+        let local = self.local.to_string();
+        let status = async move { Observer::open(&auth, &local).await?.status().await };
+        Box::pin(async move { status.await.map_or_else(|_: Failure| Vec::new(), |status| metrics(&status)) })
+    }
+
+    fn seeds(&self) -> NodeFuture<Vec<String>> {
+        let local = self.local.to_string();
+        Box::pin(async move { vec![local] })
+    }
+
+    fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>> {
+        let auth = self.auth.clone();
+        let local = self.local.to_string();
+        Box::pin(async move {
+            let is_answer = |message| match message {
+                SessionMessage::BroadcastResult(result) => Some(result),
+                _ => None,
+            };
+            let reply = async {
+                let request = SessionMessage::Broadcast { content, via: VIA.to_owned() };
+                Observer::open(&auth, &local).await?.request(request, is_answer).await
+            };
+            reply.await.map_err(|failure: Failure| failure.to_string())?.map(drop)
+        })
+    }
+
+    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
+        let handle = self.handle.clone();
+        Box::pin(async move { handle.set_warning(subject, reason).await })
+    }
+
+    fn leave(&self) -> NodeFuture<()> {
+        let handle = self.handle.clone();
+        Box::pin(async move { handle.stop().await })
+    }
+}

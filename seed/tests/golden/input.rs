@@ -1,0 +1,316 @@
+//! Parses script commands into input from sessions, other seeds and Raft.
+
+use super::*;
+use coterie_seed::core::bootstrap::Bootstrap;
+
+impl Player {
+    /// Runs `seed 0 of 3 printed=4`, which starts a seed with an empty log.
+    pub(super) fn start_empty(&mut self, words: Words<'_>) -> Vec<String> {
+        self.core = core(words.number("printed").unwrap_or(0), number(words.at(3)), Duration::ZERO);
+        Vec::new()
+    }
+
+    /// Runs `stopped until 22s`, which advances the clock without stepping the core.
+    pub(super) fn stall(&mut self, words: Words<'_>) -> Vec<String> {
+        self.now = Instant::START + duration(words.at(2));
+        self.last_keepalive = self.now;
+        Vec::new()
+    }
+
+    pub(super) fn parse_session_command(&mut self, id: SessionId, words: Words<'_>) -> Input {
+        let is_json = words.at(0) == "json";
+        let (wire, words) = if is_json { (Wire::Json, words.from(1)) } else { (Wire::Native, words.from(0)) };
+        let rest = words.from(1);
+        let message = match words.at(0) {
+            "drained" => return Input::SessionDrained(id),
+            "closed" => {
+                self.live_sessions.remove(&id);
+                return Input::SessionClosed(id);
+            }
+            "ping" => {
+                return Input::Session {
+                    session: id,
+                    wire,
+                    message: Message::Ping { nonce: number(rest.at(0)) },
+                };
+            }
+            "cluster" => SessionMessage::Cluster(cluster(rest.at(0))),
+            "register" => {
+                let wire_words: Vec<&str> =
+                    if is_json { [rest.0, &["json"]].concat() } else { rest.0.to_vec() };
+                SessionMessage::Register(candidate(Words(&wire_words)))
+            }
+            "open" => {
+                let member = member(rest.at(0));
+                SessionMessage::Open {
+                    member: member.id,
+                    run_id: member.life,
+                    epoch: Epoch(rest.number("epoch").unwrap_or(0)),
+                }
+            }
+            "observe" => SessionMessage::Observe { linearizable: rest.has("linearizable") },
+            "list" => SessionMessage::ListRequest { requester: None },
+            "changes-since" => SessionMessage::ChangesSince(Epoch(number(rest.at(0)))),
+            "hint" => SessionMessage::Hint { suspect: words::id(rest.at(0)), cause: cause(rest.at(1)) },
+            "report" => SessionMessage::Report(report(rest)),
+            "leave" | "update" => SessionMessage::Own(own_request(words)),
+            "neighbours" => {
+                let to = list(rest.0.first().copied().unwrap_or_default()).into_iter().map(address).collect();
+                SessionMessage::Neighbours(Links { number: self.next_number(), to })
+            }
+            "say" => {
+                SessionMessage::Broadcast { via: rest.at(0).to_owned(), content: rest.from(1).text().into() }
+            }
+            "status" => SessionMessage::StatusRequest,
+            "past" => SessionMessage::PastRequest,
+            "progress" => SessionMessage::ProgressRequest,
+            "unwell" => SessionMessage::HealthScore(rest.at(0).parse().unwrap()),
+            "seed-add" | "seed-remove" | "seed-replace" => SessionMessage::ChangeSeeds(seed_change(words)),
+            other => panic!("unknown session command {other:?}"),
+        };
+        if wire == Wire::Native {
+            self.live_sessions.insert(id);
+        }
+        Input::Session { session: id, wire, message: Message::Session(message) }
+    }
+
+    /// Returns one keepalive from every native session and seed that is not silent.
+    pub(super) fn keepalives(&self) -> Vec<Input> {
+        let address = address("6999");
+        let pong = Message::Pong { nonce: 0, address, run_id: None, incarnation: None, ready: true };
+        let session_keepalive = |session: &SessionId| Input::Session {
+            session: *session,
+            wire: Wire::Native,
+            message: pong.clone(),
+        };
+        let seed_keepalive = |seed: &SeedId| Input::Mesh {
+            from: *seed,
+            message: MeshMessage::Directory(DirectoryState::default()),
+        };
+        self.live_sessions
+            .iter()
+            .map(session_keepalive)
+            .chain(self.live_seeds.iter().map(seed_keepalive))
+            .collect()
+    }
+
+    pub(super) fn parse_seed_command(&mut self, from: SeedId, words: Words<'_>) -> Input {
+        let rest = words.from(1);
+        let message = match words.at(0) {
+            "up" => {
+                self.live_seeds.insert(from);
+                // Use the address in the registry, or else the default address for that ID.
+                let record_address = self
+                    .core
+                    .registry()
+                    .seeds()
+                    .get(&from)
+                    .map(|record_address| record_address.address.clone());
+                return Input::SeedUp {
+                    seed: from,
+                    directory_id: rest.number("directory").unwrap_or(100 + from.0),
+                    address: record_address.unwrap_or_else(|| format!("{HOST}{}", 5000 + from.0)),
+                    key_changes: Vec::new(),
+                };
+            }
+            "down" => {
+                self.live_seeds.remove(&from);
+                return Input::SeedDown(from);
+            }
+            "has" => MeshMessage::Directory(DirectoryState {
+                committed: LogPosition { term: 1, index: number(rest.at(0)) },
+                ..DirectoryState::default()
+            }),
+            "decided" => {
+                let cluster = cluster(rest.at(0)).unwrap_or_else(|| panic!("`decided` needs a cluster ID"));
+                return Input::CommittedBefore { cluster, index: number(rest.at(1)) };
+            }
+            "silent" => return Input::SeedSilent(from),
+            "refuses" => return Input::SeedRefuses { seed: from, last: log_end(rest.number("log")) },
+            "finds-leader-gone" => {
+                MeshMessage::LeaderGone { term: number(rest.at(0)), last: log_end(rest.number("log")) }
+            }
+            "vote-pending" => MeshMessage::VotePending { member: id(rest.at(0)), number: number(rest.at(1)) },
+            "no-vote-pending" => {
+                let term = rest.number("term").unwrap_or(1);
+                MeshMessage::NoVotePending { member: id(rest.at(0)), number: number(rest.at(1)), term }
+            }
+            "request" => MeshMessage::Request {
+                number: number(rest.at(0)),
+                forwarded: forwarded(rest.from(1), self.core.registry()),
+            },
+            "reply" => MeshMessage::Reply { number: number(rest.at(0)), answer: answer(rest.from(1)) },
+            "votes" => MeshMessage::Vote(self.parse_vote(from, rest)),
+            "proposes" => self.proposal(rest),
+            "soft" => MeshMessage::Soft(SoftState {
+                whole: rest.has("whole"),
+                held: rest.list("held").into_iter().map(id).collect(),
+                lost: rest.list("lost").into_iter().map(id).collect(),
+                links: rest.list("links").into_iter().map(|text| self.links(text)).collect(),
+                term: 0,
+                at: Timestamp::default(),
+                capacity: rest.number("probes").map(|probes| ProbeCapacity {
+                    probes: u32::try_from(probes).expect("the probe count fits a u32"),
+                    is_cut_off: rest.has("cut-off"),
+                }),
+            }),
+            "mend" => MeshMessage::Repair { member: id(rest.at(0)), target: address(rest.at(1)) },
+            other => panic!("unknown seed command {other:?}"),
+        };
+        Input::Mesh { from, message }
+    }
+
+    /// Parses the link report `6001:6002+6003` of the current member at 6001.
+    pub(super) fn links(&mut self, text: &str) -> (MemberId, Links) {
+        let (from, to) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not a link report"));
+        let member =
+            self.core.registry().at(address(from)).unwrap_or_else(|| panic!("{from} is not a member"));
+        let to = to.split('+').filter(|t| !t.is_empty()).map(address).collect();
+        (member.id, Links { number: self.next_number(), to })
+    }
+
+    /// Returns the sequence number for the next link report.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.link_report_number += 1;
+        self.link_report_number
+    }
+
+    /// Parses a vote: `1.1 refused age=300` or `1.1 no alive`. A no vote always has the finding `Alive`.
+    pub(super) fn parse_vote(&self, from: SeedId, words: Words<'_>) -> VoteReply {
+        let id = ballot(words.at(0));
+        let subject = self.ballots.get(&id).unwrap_or_else(|| panic!("ballot {id} was not seen"));
+        let (finding, rejection) = match words.at(1) {
+            "no" => (Finding::Alive, Some(parse_rejection(words.from(2)))),
+            yes => (finding(yes), None),
+        };
+        VoteReply {
+            vote: vote(from.0, id, subject, finding),
+            rejection,
+            age_ms: words.number("age").unwrap_or(0),
+        }
+    }
+
+    pub(super) fn proposal(&mut self, words: Words<'_>) -> MeshMessage {
+        let id = ballot(words.at(1));
+        let commit = words.number("commit").unwrap_or(0);
+        match words.at(0) {
+            "register" => MeshMessage::RegisterProposal(RegisterProposal {
+                ballot: id,
+                candidate: candidate(words.from(2)),
+                replaces: Incarnation(words.number("replaces").unwrap_or(0)),
+                commit,
+            }),
+            "death" => MeshMessage::DeathProposal(DeathProposal {
+                ballot: id,
+                dead: words::id(words.at(2)),
+                commit,
+                cause: words.key("cause").map_or(Cause::PingsMissed, cause),
+            }),
+            other => panic!("unknown proposal {other:?}"),
+        }
+    }
+
+    /// Parses a commit: `10 p1`, `11 join 6001 life=7 replaces=3`, `12 deaths 6001#11 silent`, `13 leave 6001#3`,
+    /// `14 seeds 3`, `15 voters s0+s1|s0+s1007`, `16 found` or `17 blank`.
+    pub(super) fn commit(&self, words: Words<'_>) -> Commit {
+        let rest = words.from(2);
+        let entry = match words.at(1) {
+            "blank" => return Commit { index: number(words.at(0)), payload: Payload::Blank },
+            "seeds" => {
+                let set = (0..number(rest.at(0))).map(SeedId).collect();
+                return Commit { index: number(words.at(0)), payload: Payload::Seeds(vec![set]) };
+            }
+            "voters" => {
+                let set = |text: &str| text.split('+').map(seed).collect();
+                let sets = rest.at(0).split('|').map(set).collect();
+                return Commit { index: number(words.at(0)), payload: Payload::Seeds(sets) };
+            }
+            "found" => {
+                let record = |n: u64| {
+                    (
+                        SeedId(n),
+                        SeedRecord {
+                            address: format!("{HOST}{}", 5000 + n),
+                            directory_id: Some(100 + n),
+                            key: None,
+                        },
+                    )
+                };
+                Entry::new(Body::Bootstrap {
+                    cluster: ClusterId([0xab; 16]),
+                    seeds: (0..3).map(record).collect(),
+                })
+            }
+            "join" => self.join(candidate(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
+            "leave" | "update" => Entry::new(Body::Own(own_request(words.from(1)))),
+            "deaths" => {
+                let finding = if rest.has("silent") { Finding::Silent } else { Finding::Refused };
+                let dead = list(rest.at(0)).into_iter();
+                Entry::new(Body::Deaths(dead.map(|dead| death(id(dead), finding)).collect()))
+            }
+            mine => self.proposed(mine).clone(),
+        };
+        Commit { index: number(words.at(0)), payload: Payload::Entry(entry) }
+    }
+
+    pub(super) fn commits(&self, words: Words<'_>) -> Vec<Commit> {
+        words.0.split(|word| *word == "&").map(|one| self.commit(Words(one))).collect()
+    }
+
+    pub(super) fn proposed(&self, name: &str) -> &Entry {
+        let index = name.strip_prefix('p').map_or(0, number) as usize;
+        self.proposed.get(index.wrapping_sub(1)).unwrap_or_else(|| panic!("{name:?} was not proposed"))
+    }
+}
+
+pub(super) fn seed_change(words: Words<'_>) -> SeedChange {
+    // The address is either `host:port` or a port on `HOST`.
+    let at = words.at(1);
+    let at = if at.contains(':') { at.to_owned() } else { address(at).to_string() };
+    match words.at(0) {
+        "seed-add" => SeedChange::Add { address: at, key: None },
+        "seed-remove" => SeedChange::Remove(at),
+        "seed-replace" => SeedChange::Replace { address: at, force: words.has("force") },
+        other => panic!("unknown seed change {other:?}"),
+    }
+}
+
+/// Parses `forms abab 0:100 1:101`: the cluster ID, and the directory IDs that bootstrap the cluster.
+pub(crate) fn parse_bootstrap(words: Words<'_>) -> Bootstrap {
+    let directory = |text: &&str| {
+        let (seed, directory) =
+            text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not SEED:DIRECTORY"));
+        (SeedId(number(seed)), number(directory))
+    };
+    let cluster = cluster(words.at(1)).unwrap_or_else(|| panic!("`forms` needs a cluster ID"));
+    Bootstrap { cluster, directories: words.from(2).0.iter().map(directory).collect() }
+}
+
+fn death(dead: MemberId, finding: Finding) -> DeathRecord {
+    let votes = [0, 1].map(|seed| vote(seed, FOREIGN_BALLOT, &Subject::Death(dead), finding)).into();
+    DeathRecord {
+        dead,
+        ballot: FOREIGN_BALLOT,
+        votes,
+        found_at: BTreeMap::new(),
+        cause: Cause::Absent,
+        reporter: None,
+        jurors: Vec::new(),
+        stages: Stages::default(),
+    }
+}
+
+/// Parses `leave 6001#3` or `update 6001#3 ..`, and signs the request with that member's key.
+pub(super) fn own_request(words: Words<'_>) -> OwnRequest {
+    let rest = words.from(1);
+    let request = match words.at(0) {
+        "leave" => OwnAction::Leave(id(rest.at(0))),
+        _ => OwnAction::Update(update(rest)),
+    };
+    OwnRequest::new(&key(rest.at(0)), request)
+}
+
+/// Returns the position of a log that ends at `index` in term 1, written as `log=9`.
+fn log_end(index: Option<u64>) -> LogPosition {
+    LogPosition { term: 1, index: index.unwrap_or(0) }
+}

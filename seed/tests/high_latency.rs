@@ -1,0 +1,148 @@
+//! Tests of three seeds with a one-way delay of 120 ms, as between continents.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use coterie_common::clock::Clock;
+use coterie_common::message::{Answer, Candidate};
+use coterie_common::net::event_log::{Events, Format};
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Authenticator, EventLogOptions, tcp};
+use coterie_common::seed_list::SeedEntry;
+use coterie_common::{Address, Instant, RunId, Timeouts};
+use coterie_seed::raft;
+use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, sleep_until};
+
+/// Long compared with the scheduling delays of a busy machine, which would otherwise cause elections.
+const ONE_WAY: Duration = Duration::from_millis(120);
+
+const DEADLINE: Duration = Duration::from_secs(30);
+
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// Copies bytes from `from` to `to` with a delay of [`ONE_WAY`].
+async fn copy_delayed(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin) {
+    let clock = &Clock::start();
+    let (queue, mut in_flight) = mpsc::unbounded_channel();
+    let reads = async move {
+        let mut bytes = [0; 16_384];
+        while let Ok(count @ 1..) = from.read(&mut bytes).await {
+            let arrives = clock.now() + ONE_WAY;
+            let _ = queue.send((arrives, bytes[..count].to_vec()));
+        }
+    };
+    let writes = async move {
+        while let Some((arrives, bytes)) = in_flight.recv().await {
+            sleep_until(clock.timer(arrives)).await;
+            if to.write_all(&bytes).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::join!(reads, writes);
+}
+
+/// Proxies each connection to `to`, with the delay in both directions.
+async fn run_proxy(listener: TcpListener, to: SocketAddr) {
+    while let Ok((here, _)) = listener.accept().await {
+        tokio::spawn(async move {
+            let Ok(there) = TcpStream::connect(to).await else { return };
+            let (from_here, to_here) = here.into_split();
+            let (from_there, to_there) = there.into_split();
+            tokio::join!(copy_delayed(from_here, to_there), copy_delayed(from_there, to_here));
+        });
+    }
+}
+
+/// Starts three seeds behind delaying proxies, with the given heartbeat interval. Returns their handles and addresses.
+async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handle, Address)> {
+    let mut proxies = Vec::new();
+    for _ in 0..3 {
+        proxies.push(TcpListener::bind((LOCALHOST, 0)).await.unwrap());
+    }
+    let addresses: Vec<Address> =
+        proxies.iter().map(|proxy| Address::from(proxy.local_addr().unwrap())).collect();
+    let entry =
+        |address: &Address| SeedEntry { host: address.ip().to_string(), port: address.port(), key: None };
+    let mut seeds = Vec::new();
+    for (proxy, address) in proxies.into_iter().zip(&addresses) {
+        let socket = tcp::bind((LOCALHOST, 0).into()).unwrap();
+        tokio::spawn(run_proxy(proxy, socket.local_addr().unwrap()));
+        let event_log =
+            EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false };
+        let options = Options {
+            own: entry(address),
+            address: *address,
+            list: addresses.iter().map(entry).collect(),
+            config: "test".to_owned(),
+            http: None,
+            data: directory.path().join(address.port().to_string()),
+            journal: event_log,
+            patience: Timeouts::default(),
+            lease: Duration::ZERO,
+            raft: raft::Options::new(heartbeat),
+            probe_mode: ProbeMode::Assumed,
+            changes_from: ChangesFrom::Host,
+            requires_tokens: false,
+            key: None,
+            auth: Authenticator::default(),
+            bootstrap_without: Vec::new(),
+            directories: Vec::new(),
+            force_new_cluster: None,
+        };
+        seeds.push((start(socket, options).unwrap().0, *address));
+    }
+    seeds
+}
+
+async fn register(seed: &Handle, run_id: u64) -> Option<Answer> {
+    let address = Address::new([127, 0, 0, 9].into(), 1);
+    let candidate = Candidate::new(address, RunId(run_id));
+    seed.register(candidate).await
+}
+
+/// Registers until the member is admitted. [`DEADLINE`] allows three attempts that each time out after 10 s.
+async fn register_until_admitted(seed: &Handle, run_id: u64) {
+    let clock = Clock::start();
+    while !matches!(register(seed, run_id).await, Some(Answer::Admitted { .. })) {
+        assert!(clock.now() < Instant::START + DEADLINE, "the member is not admitted");
+    }
+}
+
+/// Regression test: Raft stopped accepting entries for good after a third of a second without one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn distant_seeds_commit_after_idle_period() {
+    let directory = tempfile::tempdir().unwrap();
+    let seeds = seeds(&directory, 4 * ONE_WAY).await;
+    register_until_admitted(&seeds[0].0, 1).await;
+    sleep(Duration::from_secs(2)).await;
+    register_until_admitted(&seeds[1].0, 2).await;
+}
+
+/// Regression test: the leader could not commit, but reported itself ready.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_heartbeats_raise_timeout_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let seeds = seeds(&directory, 3 * ONE_WAY / 2).await;
+    let clock = Clock::start();
+    loop {
+        for (_, address) in &seeds {
+            let Ok(mut session) = Observer::open(&Authenticator::default(), &address.to_string()).await
+            else {
+                continue;
+            };
+            let Ok(status) = session.status().await else { continue };
+            if status.warnings.iter().any(|(warning, _)| warning.contains("with a longer --failure-timeout"))
+            {
+                assert_eq!(status.leader, None, "the seed must report that it is not ready");
+                return;
+            }
+        }
+        assert!(clock.now() < Instant::START + DEADLINE, "no seed reports the health warning");
+        sleep(Duration::from_millis(50)).await;
+    }
+}

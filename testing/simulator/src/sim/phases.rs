@@ -1,0 +1,147 @@
+//! The phases of a run: start, fault injection, healing and convergence.
+
+use std::time::Duration;
+
+use coterie_common::Instant;
+use coterie_common::knob::{KnobOverride, override_knobs};
+use rand::RngExt;
+
+use super::{SimEvent, Simulation};
+use crate::check::report::Violation;
+use crate::model::host::Host;
+use crate::plan::fault::Fault;
+use crate::plan::injected_bug::InjectedBug;
+use crate::plan::swarm::CROWDED;
+
+/// The time limit for convergence. It covers the longest backoff, 60 s, and the work after it.
+const CONVERGES_WITHIN: Duration = Duration::from_secs(150);
+
+/// The time limit for convergence with random knobs, which are at most four times their defaults.
+const CONVERGES_WITHIN_RANDOM_KNOBS: Duration = Duration::from_secs(600);
+
+/// The length of a time slice, and the interval between convergence checks.
+const SLICE: Duration = Duration::from_millis(250);
+
+/// The phase of a run.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RunPhase {
+    /// Faults are being injected.
+    Chaos,
+    /// All faults are healed, and the cluster must converge by `until`. This phase runs twice: before and after the
+    /// final broadcasts.
+    Converging { until: Instant, has_broadcast: bool },
+    /// The cluster has converged.
+    Finished,
+}
+
+impl Simulation {
+    pub(super) fn schedule_starts(&mut self) {
+        let most = self.plan.swarm.seeds_within.as_millis() as u64;
+        for index in 0..self.plan.swarm.seeds {
+            self.seeds[index].is_listed = true;
+            let at = Instant::START + Duration::from_millis(self.rng.random_range(0..most));
+            self.schedule(at, SimEvent::Fault(Fault::Start(Host::Seed(index))));
+        }
+        let most = self.plan.swarm.start_within.as_micros() as u64;
+        for index in 0..self.peers.len() {
+            let at = Instant::START + Duration::from_micros(self.rng.random_range(0..=most));
+            self.schedule(at, SimEvent::Fault(Fault::Start(Host::Peer(index))));
+        }
+    }
+
+    /// Heals the network, resumes paused processes and restarts seeds. Dead peers stay dead.
+    pub(super) fn heal_everything(&mut self) {
+        self.heal_network();
+        (0..self.seeds.len()).for_each(|index| self.use_own_directory(index));
+        (0..self.seeds.len()).for_each(|index| self.start_seed(index));
+        (0..self.seeds.len()).for_each(|index| self.resume(Host::Seed(index)));
+        (0..self.peers.len()).for_each(|index| self.resume(Host::Peer(index)));
+        (0..self.peers.len()).for_each(|index| self.update_reached(index));
+        self.update_calm();
+    }
+
+    /// Applies this run's knob values until the returned guard is dropped.
+    pub(super) fn turn_knobs(&self) -> KnobOverride {
+        let usual = if self.plan.swarm.is_crowded { CROWDED } else { &[] };
+        let forced = self.plan.injected_bug.map_or(usual, InjectedBug::forced_knobs);
+        override_knobs(self.plan.swarm.has_random_knobs.then_some(self.plan.rng_seed), forced)
+    }
+
+    /// Advances the simulation by at most 250 ms.
+    pub fn run_slice(&mut self) -> Result<(), Violation> {
+        let _turned = self.turn_knobs();
+        match self.phase {
+            RunPhase::Chaos => {
+                let end = Instant::START + self.plan.swarm.chaos;
+                self.run_until((self.now + SLICE).min(end))?;
+                if self.now >= end {
+                    self.heal_everything();
+                    self.phase = RunPhase::Converging {
+                        until: self.now + self.converges_within(),
+                        has_broadcast: false,
+                    };
+                }
+            }
+            RunPhase::Converging { until, has_broadcast } => {
+                if self.poll_converged(until)? {
+                    self.phase = if has_broadcast {
+                        RunPhase::Finished
+                    } else {
+                        self.send_final_broadcasts();
+                        RunPhase::Converging {
+                            until: self.now + self.converges_within(),
+                            has_broadcast: true,
+                        }
+                    };
+                }
+            }
+            RunPhase::Finished => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the time limit for convergence. With leases, a removal first waits for the member's lease to end.
+    fn converges_within(&self) -> Duration {
+        let swarm = &self.plan.swarm;
+        swarm.lease + if swarm.has_random_knobs { CONVERGES_WITHIN_RANDOM_KNOBS } else { CONVERGES_WITHIN }
+    }
+
+    /// Returns whether the run has finished.
+    pub fn is_finished(&self) -> bool {
+        matches!(self.phase, RunPhase::Finished)
+    }
+
+    /// Makes some members send a broadcast that every peer must receive.
+    fn send_final_broadcasts(&mut self) {
+        let is_member =
+            |index: &usize| self.peers[*index].core.as_ref().is_some_and(|c| c.incarnation().is_some());
+        let members: Vec<usize> = (0..self.peers.len()).filter(is_member).collect();
+        for index in members.iter().step_by((members.len() / 3).max(1)).copied() {
+            let content = self.broadcast(index);
+            self.broadcasts.last.extend(content.map(|content| (self.peers[index].address, content)));
+        }
+    }
+
+    /// Runs until the cluster has converged according to every invariant.
+    pub(super) fn run_until_converged(&mut self) -> Result<(), Violation> {
+        let until = self.now + self.converges_within();
+        while !self.poll_converged(until)? {}
+        Ok(())
+    }
+
+    /// Runs one slice and returns whether the cluster has converged. Fails if it has not converged by `until`.
+    fn poll_converged(&mut self, until: Instant) -> Result<bool, Violation> {
+        self.run_until(self.now + SLICE)?;
+        match self.find_unconverged() {
+            None => Ok(true),
+            Some((invariant, message)) if self.now >= until => {
+                let message = format!(
+                    "not converged {:?} after all faults were healed: {message}",
+                    self.converges_within()
+                );
+                Err(Violation { invariant, at: self.now, message })
+            }
+            Some(_) => Ok(false),
+        }
+    }
+}

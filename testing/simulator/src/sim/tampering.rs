@@ -1,0 +1,244 @@
+//! Applies injected bugs to messages, entries and effects. See [`crate::plan::injected_bug`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::message::{
+    CloseReason, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId, SessionMessage, Subject,
+    Vote,
+};
+use coterie_common::{Change, Event, Finding, MemberId, Message, RejectReason};
+use coterie_peer::core::{Effect, Peer};
+use coterie_seed::core::Entry;
+use coterie_seed::core::entry::Body;
+
+use super::Simulation;
+use crate::model::host::Host;
+use crate::plan::injected_bug::InjectedBug;
+
+/// The assumed delay of a grant, for the bug that counts a lease from the grant's arrival.
+const SLOW_ANSWER: Duration = Duration::from_millis(300);
+
+impl Simulation {
+    /// Applies the injected bug to a message. Returns `None` if the bug drops it.
+    pub(super) fn tamper_with_message(&self, id: u64, from: Host, message: Message) -> Option<Message> {
+        let Some(bug) = self.plan.injected_bug else { return Some(message) };
+        match message {
+            Message::Link(message) => tamper_with_link(bug, from, message).map(Message::Link),
+            Message::Session(message) => {
+                self.tamper_with_session(bug, id, from, message).map(Message::Session)
+            }
+            Message::Mesh(MeshMessage::Vote(mut reply)) => {
+                if let Subject::Death(dead) = reply.vote.subject
+                    && self.votes_without_probe(bug, dead)
+                {
+                    reply.rejection = None;
+                    reply.vote.finding = Finding::Silent;
+                }
+                let is_kept = reply
+                    .rejection
+                    .as_ref()
+                    .is_some_and(|rejection| rejection.reason == RejectReason::LeaseGranted);
+                if is_kept && ignores_grant(bug, &reply.vote) {
+                    reply.rejection = None;
+                }
+                Some(Message::Mesh(MeshMessage::Vote(reply)))
+            }
+            Message::Close(CloseReason::Duplicate) if bug == InjectedBug::DuplicatesEndWithoutAWord => None,
+            Message::Pong { run_id, address, incarnation, ready, .. }
+                if bug == InjectedBug::PongsAnswerNothing && run_id.is_some() =>
+            {
+                Some(Message::Pong { nonce: 0, run_id, address, incarnation, ready })
+            }
+            Message::Close(_) if bug == InjectedBug::RemovedAreNotTold && matches!(from, Host::Seed(_)) => {
+                None
+            }
+            other => Some(other),
+        }
+    }
+
+    /// Returns whether the injected bug makes seeds vote for the death of `dead` regardless of their probes.
+    fn votes_without_probe(&self, bug: InjectedBug, dead: MemberId) -> bool {
+        match bug {
+            InjectedBug::VoteWithoutProbe | InjectedBug::SleepersAreBelieved => true,
+            InjectedBug::DoubtsNameAddresses => self.checker.truth().has_other_removed_member(dead),
+            _ => false,
+        }
+    }
+
+    fn tamper_with_session(
+        &self,
+        bug: InjectedBug,
+        id: u64,
+        from: Host,
+        mut message: SessionMessage,
+    ) -> Option<SessionMessage> {
+        match (bug, &mut message) {
+            (InjectedBug::NobodyMends, SessionMessage::Dial(_))
+            | (InjectedBug::RejectionsAreNotTold, SessionMessage::Rejected { .. })
+            | (
+                InjectedBug::TagsAreForgotten,
+                SessionMessage::Own(OwnRequest { action: OwnAction::Update(_), .. }),
+            ) => {
+                return None;
+            }
+            (InjectedBug::PushLeavesOneOut, SessionMessage::Changes { changes, .. }) if changes.len() > 1 => {
+                changes.pop();
+            }
+            (InjectedBug::SessionsMix, SessionMessage::Cluster(named)) => {
+                let seed = self.traffic.connections.get(id).map(|connection| connection.ends[1].host);
+                if let Some(Host::Seed(seed)) = seed {
+                    let of_seed = self.seeds[seed].replica.history().map(|history| history.cluster);
+                    let of_peers = self.checker.truth().registry().cluster();
+                    *named = if matches!(from, Host::Peer(_)) { of_seed } else { of_peers };
+                }
+            }
+            (InjectedBug::DoubtsNameAddresses, SessionMessage::Report(report)) => {
+                let there = self.checker.truth().registry().at(report.dead.address);
+                report.dead = there.map_or(report.dead, |member| member.id);
+            }
+            (InjectedBug::EndedComeBack, SessionMessage::Changes { epoch, changes, .. }) => {
+                let died = changes.iter().find_map(|change| match &change.event {
+                    Event::Died(id, _) => self.checker.resurrected_member(*id),
+                    Event::Joined(_) | Event::Replaced { .. } | Event::Left(_) | Event::Updated(_) => None,
+                });
+                changes.extend(
+                    died.map(|member| Change { epoch: *epoch, event: Event::Joined(Arc::new(member)) }),
+                );
+            }
+            (InjectedBug::RemovalsNameAddresses, SessionMessage::Changes { changes, .. }) => {
+                removals_name_addresses(changes);
+            }
+            (InjectedBug::HistoryIsNotChecked, SessionMessage::Confirmed { epoch, is_member, .. }) => {
+                epoch.0 = u64::MAX;
+                *is_member = true;
+            }
+            (
+                InjectedBug::HistoryIsNotChecked | InjectedBug::ListsAreNotCompared,
+                SessionMessage::List(roster),
+            ) => {
+                let view = self.peer_on(id)?.view();
+                let members = view.members().map(|member| (Arc::clone(member), 0)).collect();
+                *roster = Roster { epoch: view.epoch, members }.into();
+            }
+            (InjectedBug::ReadsAreStale, SessionMessage::Confirmed { epoch, .. }) => {
+                epoch.0 = epoch.0.saturating_sub(1);
+            }
+            (InjectedBug::ReadsDenyMembership, SessionMessage::Confirmed { epoch, is_member, .. }) => {
+                epoch.0 = u64::MAX;
+                *is_member = false;
+            }
+            (InjectedBug::VotersPromise, SessionMessage::Lease(lease)) => {
+                let member = self.member_on(id).map(|member| member.incarnation);
+                lease.granted = lease.granted.or(member);
+            }
+            (InjectedBug::LeasesCountFromTheAnswer, SessionMessage::Lease(lease)) => {
+                let peer = self.traffic.connections.get(id).map(|connection| connection.ends[0].host);
+                if let Some(Host::Peer(peer)) = peer {
+                    // The nonce is the time from which the peer counts the lease.
+                    lease.nonce = self.peers[peer].local(self.now + SLOW_ANSWER).as_nanos();
+                }
+            }
+            (InjectedBug::RemovedAreNotTold, SessionMessage::Changes { changes, .. }) => {
+                let peer =
+                    self.traffic.connections.get(id).map(|connection| connection.ends[0].host.address());
+                changes.retain(
+                    |change| !matches!(&change.event, Event::Died(id, _) if Some(id.address) == peer),
+                );
+            }
+            _ => {}
+        }
+        Some(message)
+    }
+
+    /// Returns the member ID that the peer of a session believes it has.
+    fn member_on(&self, id: u64) -> Option<MemberId> {
+        self.peer_on(id)?.member()
+    }
+
+    /// Returns the peer that opened a session.
+    fn peer_on(&self, id: u64) -> Option<&Peer> {
+        let Host::Peer(peer) = self.traffic.connections.get(id)?.ends[0].host else { return None };
+        self.peers[peer].core.as_ref()
+    }
+
+    /// Applies the injected bug to a proposed entry. Returns `None` if the bug drops it.
+    pub(super) fn tamper_with_entry(&self, mut entry: Entry) -> Option<Entry> {
+        match (self.plan.injected_bug, &mut entry.body) {
+            (Some(InjectedBug::StagesReversed), Body::Deaths(records)) => {
+                for record in records {
+                    std::mem::swap(&mut record.stages.opened, &mut record.stages.proposed);
+                }
+            }
+            (Some(InjectedBug::AbsenceIsIgnored), Body::Deaths(records)) => {
+                records.retain(|record| record.reporter.is_some());
+                if records.is_empty() {
+                    return None;
+                }
+            }
+            _ => {}
+        }
+        Some(entry)
+    }
+}
+
+/// Returns whether the injected bug lets a seed cast `vote` although it has granted the member a lease.
+fn ignores_grant(bug: InjectedBug, vote: &Vote) -> bool {
+    match (bug, &vote.subject) {
+        (InjectedBug::PromisesAreBroken, _) | (InjectedBug::JoinsIgnoreLeases, Subject::Admission { .. }) => {
+            true
+        }
+        (InjectedBug::RefusalsEndLeases, Subject::Death(_)) => vote.finding != Finding::Silent,
+        _ => false,
+    }
+}
+
+/// Removes from a peer's effects what the injected bug hides from the application.
+pub(super) fn tamper_with_reports(bug: Option<InjectedBug>, effects: &mut Vec<Effect>) {
+    effects.retain_mut(|effect| match (bug, effect) {
+        (Some(InjectedBug::ResetsAreNotReported), Effect::EpochsReset) => false,
+        (Some(InjectedBug::UpdatesAreNotReported), Effect::Changed { changes, .. }) => {
+            changes.retain(|change| !matches!(change.event, Event::Updated(_)));
+            true
+        }
+        _ => true,
+    });
+}
+
+/// Redirects each death in a push to a member that joins at the same address later in that push.
+fn removals_name_addresses(changes: &mut [Change]) {
+    let joined_after = |changes: &[Change], address| {
+        changes.iter().find_map(|change| match &change.event {
+            Event::Joined(new) if new.id.address == address => Some(new.id),
+            Event::Joined(_)
+            | Event::Replaced { .. }
+            | Event::Left(_)
+            | Event::Died(..)
+            | Event::Updated(_) => None,
+        })
+    };
+    for index in 0..changes.len() {
+        let (before, after) = changes.split_at_mut(index + 1);
+        let Event::Died(dead, _) = &mut before[index].event else { continue };
+        if let Some(new) = joined_after(after, dead.address) {
+            *dead = new;
+            changes[index..].rotate_left(1);
+        }
+    }
+}
+
+fn tamper_with_link(bug: InjectedBug, from: Host, mut message: LinkMessage) -> Option<LinkMessage> {
+    match (bug, &mut message) {
+        (InjectedBug::EveryHelloMends, LinkMessage::Hello { is_repair, .. }) => *is_repair = true,
+        (InjectedBug::SleepersAreBelieved, LinkMessage::SuspectResponse { alive, .. }) => *alive = false,
+        (InjectedBug::GossipRenumbered, LinkMessage::Gossip(rumor)) if rumor.origin != from.address() => {
+            rumor.sequence += 1_000;
+            rumor.id = RumorId::of(rumor.origin, rumor.incarnation, rumor.sequence, &rumor.content);
+        }
+        (InjectedBug::GossipNotPassedOn, LinkMessage::Gossip(rumor)) if rumor.origin != from.address() => {
+            return None;
+        }
+        _ => {}
+    }
+    Some(message)
+}

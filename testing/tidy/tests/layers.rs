@@ -1,0 +1,176 @@
+//! Enforces the dependency rules between modules and between crates.
+
+use std::collections::BTreeSet;
+
+use super::sources::{CORES, before_tests, code_of, read, relative_path, root, sources, sources_of};
+
+/// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
+/// information as an argument from its parent.
+const LAYERS: [(&str, &[&str]); 13] = [
+    ("peer/src/core/seeds", &["context"]),
+    ("peer/src/core/membership", &["context"]),
+    ("peer/src/core/overlay", &["context", "membership"]),
+    ("peer/src/core/failure", &["context", "membership", "overlay"]),
+    ("peer/src/core/gossip", &["context", "membership", "overlay"]),
+    ("seed/src/core/registry", &[]),
+    ("seed/src/core/leader", &["context", "registry", "ballot", "ballot_limit", "request", "coalesce"]),
+    ("seed/src/core/voter", &["context", "registry", "ballot", "ballot_limit"]),
+    ("seed/src/core/forwarding", &["context", "request"]),
+    ("seed/src/core/sessions", &["context", "registry", "presence", "coalesce"]),
+    ("seed/src/core/presence", &["context", "registry"]),
+    ("testing/simulator/src/model", &[]),
+    ("testing/simulator/src/invariants", &["check", "model"]),
+];
+
+/// Modules of plain, stateless types that every module of a core may use.
+const SHARED_MODULES: [&str; 3] = ["config", "effect", "entry"];
+
+/// Returns the first path segments that follow `prefix` (`crate::core::` or `crate::`) in `code`.
+fn imported_names(code: &str, prefix: &str) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for rest in code.split(prefix).skip(1) {
+        let list = rest.strip_prefix('{').map(|rest| rest.split('}').next().unwrap_or_default());
+        let heads: Vec<&str> = list.map_or_else(|| vec![rest], |list| list.split(',').collect());
+        for head in heads {
+            let name: String = head.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+            found.insert(name);
+        }
+    }
+    found
+}
+
+#[test]
+fn modules_use_only_allowed_layers() {
+    let mut violations = Vec::new();
+    for (module, may_use) in LAYERS {
+        let prefix = if module.starts_with("testing") { "crate::" } else { "crate::core::" };
+        let own = module.rsplit('/').next().unwrap();
+        for path in sources(&root().join(module)) {
+            let code = code_of(&path);
+            for name in imported_names(&code, prefix) {
+                let is_allowed = name == own
+                    || may_use.contains(&name.as_str())
+                    || SHARED_MODULES.contains(&name.as_str())
+                    || name.chars().next().is_some_and(char::is_uppercase);
+                if !is_allowed {
+                    violations
+                        .push(format!("{} uses {name}, which {module} may not use", relative_path(&path)));
+                }
+            }
+            if code.contains("super::super") {
+                violations.push(format!(
+                    "{}: use a `crate::` path instead of `super::super`",
+                    relative_path(&path)
+                ));
+            }
+        }
+    }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn gossip_is_independent_of_failure_detection() {
+    for path in sources_of(&["peer/src/core/gossip"]) {
+        for word in ["failure", "suspicion", "suspect"] {
+            assert!(
+                !code_of(&path).to_lowercase().contains(word),
+                "{} contains {word:?}",
+                relative_path(&path)
+            );
+        }
+    }
+}
+
+#[test]
+fn simulator_modules_respect_layers() {
+    let forbidden: [(&str, &[&str]); 4] = [
+        ("testing/simulator/src/check", &["invariants", "sim", "plan", "run"]),
+        ("testing/simulator/src/model", &["invariants", "sim", "plan", "check", "run"]),
+        ("testing/simulator/src/plan", &["invariants", "sim", "check", "run"]),
+        ("testing/simulator/src/invariants", &["sim", "plan", "run"]),
+    ];
+    for (module, others) in forbidden {
+        for path in sources_of(&[module]) {
+            for other in others {
+                let is_used = code_of(&path).contains(&format!("crate::{other}"));
+                assert!(!is_used, "{} uses {other}", relative_path(&path));
+            }
+        }
+    }
+}
+
+#[test]
+fn core_impls_stay_in_their_modules() {
+    for (parent, home) in [("Peer", "peer/src/core"), ("Seed", "seed/src/core")] {
+        for path in sources_of(&[home]) {
+            let is_implemented = read(&path).lines().any(|line| line == format!("impl {parent} {{"));
+            let name = relative_path(&path);
+            let rest = name.strip_prefix(home).unwrap_or_default();
+            let is_home = rest == "/mod.rs" || rest == "/routes.rs" || rest.starts_with("/routes/");
+            assert!(!is_implemented || is_home, "{name} implements {parent}");
+        }
+    }
+    for (module, sub_core) in SUB_CORES {
+        let mut files = sources_of(&CORES);
+        files.retain(|path| read(path).lines().any(|line| line == format!("impl {sub_core} {{")));
+        let is_at_home =
+            !files.is_empty() && files.iter().all(|path| relative_path(path).starts_with(module));
+        assert!(is_at_home, "{sub_core} belongs in {module} and is implemented in {files:?}");
+    }
+}
+
+/// The directory of each core module, and the type that owns its state.
+const SUB_CORES: [(&str, &str); 11] = [
+    ("peer/src/core/seeds", "SeedSessions"),
+    ("peer/src/core/membership", "Membership"),
+    ("peer/src/core/overlay", "Overlay"),
+    ("peer/src/core/failure", "FailureDetection"),
+    ("peer/src/core/gossip", "Gossip"),
+    ("seed/src/core/registry", "Registry"),
+    ("seed/src/core/leader", "Leader"),
+    ("seed/src/core/voter", "Voter"),
+    ("seed/src/core/forwarding", "Forwarding"),
+    ("seed/src/core/sessions", "Sessions"),
+    ("seed/src/core/presence", "Presence"),
+];
+
+#[test]
+fn sub_cores_have_no_public_fields() {
+    for (module, sub_core) in SUB_CORES {
+        let structs: Vec<_> = sources_of(&[module])
+            .iter()
+            .flat_map(|path| super::sources::blocks(&before_tests(path), "struct"))
+            .filter(|found| found.head == format!("{sub_core} {{"))
+            .collect();
+        assert_eq!(structs.len(), 1, "{module} has one {sub_core}");
+        for line in &structs[0].body {
+            assert!(!line.trim_start().starts_with("pub"), "{sub_core} exposes {line:?}");
+        }
+    }
+}
+
+#[test]
+fn effect_list_appears_in_no_signature() {
+    for path in sources_of(&CORES) {
+        let name = relative_path(&path);
+        let is_home = name.ends_with("core/mod.rs") || name.ends_with("core/context.rs");
+        assert!(is_home || !code_of(&path).contains("Vec<Effect>"), "{name} passes a list of effects");
+    }
+}
+
+/// A crate boundary, unlike a feature flag, guarantees that the shipped program contains no injected bug.
+#[test]
+fn shipped_crates_exclude_simulator_and_lab() {
+    for program in ["coterie", "cli"] {
+        let manifest = read(&root().join(program).join("Cargo.toml"));
+        for other in ["simulator", "lab"] {
+            assert!(!manifest.contains(other), "{program}/Cargo.toml names {other}");
+        }
+    }
+    for crate_below in ["common", "peer", "seed"] {
+        let manifest = read(&root().join(crate_below).join("Cargo.toml"));
+        for other in ["coterie-simulator", "coterie-lab", "coterie-cli", "coterie ="] {
+            assert!(!manifest.contains(other), "{crate_below}/Cargo.toml names {other}");
+        }
+    }
+}
