@@ -76,7 +76,9 @@ pub struct Waiver {
 /// certainty. A record of this exact directory is conclusive, so it comes first. The absence of a cluster is never
 /// certain, so it comes last.
 pub fn decide(
-    (me, address, directory_id): (SeedId, &str, u64),
+    me: SeedId,
+    address: &str,
+    directory_id: u64,
     seeds: &[SeedId],
     others: &BTreeMap<SeedId, SeedHello>,
     waiver: &Waiver,
@@ -102,7 +104,7 @@ pub fn decide(
         records().find(|(_, _, record)| record.directory_id.is_none_or(|known| known == directory_id))
     {
         // If two addresses claim the ID, wait. The committed entry will soon replace the uncommitted one.
-        let must_wait = id == me || is_contested((history.cluster, id), address, others);
+        let must_wait = id == me || is_contested(history.cluster, id, address, others);
         return if must_wait { Decision::Wait(Vec::new()) } else { Decision::AdoptId(id) };
     }
     // Judge each cluster that records another directory here by its own seeds' hellos. One conclusive cluster is
@@ -143,7 +145,7 @@ pub fn decide(
 
 /// Whether some history gives this seed ID to another address. Two entries at the same index then conflict, and at most
 /// one of them is committed.
-fn is_contested((of, id): (ClusterId, SeedId), address: &str, others: &BTreeMap<SeedId, SeedHello>) -> bool {
+fn is_contested(of: ClusterId, id: SeedId, address: &str, others: &BTreeMap<SeedId, SeedHello>) -> bool {
     let histories = others.values().filter_map(|hello| hello.history.as_ref());
     let records =
         histories.filter(|history| history.cluster == of).filter_map(|history| history.seeds.get(&id));
@@ -185,7 +187,7 @@ pub fn update_history_with(history: &mut Option<History>, index: u64, entry: &En
         }
         // This uses the registry's rules, so it rejects the same changes. Entries about members have no effect.
         (body, Some(History { seeds: records, removed, .. })) => {
-            let _ = SeedSet { current: records, removed: removed }.apply(index, body);
+            let _ = SeedSet { current: records, removed }.apply(index, body);
         }
         (_, None) => {}
     }
@@ -255,7 +257,7 @@ mod tests {
 
     fn decision_with(waiver: &Waiver, others: impl IntoIterator<Item = (SeedId, SeedHello)>) -> Decision {
         let all = [SeedId(0), SeedId(1), SeedId(2)];
-        decide((SeedId(0), &name(0), 70), &all, &others.into_iter().collect(), waiver)
+        decide(SeedId(0), &name(0), 70, &all, &others.into_iter().collect(), waiver)
     }
 
     #[test]
@@ -263,7 +265,7 @@ mod tests {
         assert_eq!(decision([]), Decision::Wait(vec![SeedId(1), SeedId(2)]));
         assert_eq!(decision([hello(1, None)]), Decision::Wait(vec![SeedId(2)]));
         assert_eq!(decision([hello(1, None), hello(2, None)]), bootstraps(&[(0, 70), (1, 1), (2, 2)]));
-        let alone = decide((SeedId(0), &name(0), 70), &[SeedId(0)], &BTreeMap::new(), &Waiver::default());
+        let alone = decide(SeedId(0), &name(0), 70, &[SeedId(0)], &BTreeMap::new(), &Waiver::default());
         assert_eq!(alone, bootstraps(&[(0, 70)]));
     }
 
@@ -299,7 +301,7 @@ mod tests {
             first.1.directory_id = 70;
             let all = [SeedId(0), SeedId(1), SeedId(2)];
             let others = [first, third].into_iter().collect();
-            decide((SeedId(1), &name(1), 1), &all, &others, &Waiver::default())
+            decide(SeedId(1), &name(1), 1, &all, &others, &Waiver::default())
         };
         assert_eq!(decision([hello(1, None), hello(2, None)]), seen_by_the_second);
         let mut emptied = hello(2, None);

@@ -31,7 +31,8 @@ impl Coalescer {
     pub(crate) fn try_send(
         &mut self,
         now: Instant,
-        (each, max): (Duration, Duration),
+        each: Duration,
+        max: Duration,
         recipients: usize,
     ) -> bool {
         if !self.poll_ready(now) {
@@ -80,7 +81,8 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
-    const WAIT: (Duration, Duration) = (MS, Duration::from_secs(1));
+    const EACH: Duration = MS;
+    const MAX: Duration = Duration::from_secs(1);
 
     #[test]
     fn pause_doubles_under_constant_updates() {
@@ -88,7 +90,7 @@ mod tests {
         let start = Instant::START + 1_000 * MS;
         let mut sent_at = Vec::new();
         for ms in 0..2_000 {
-            if coalescer.try_send(start + ms * MS, WAIT, 2_000) {
+            if coalescer.try_send(start + ms * MS, EACH, MAX, 2_000) {
                 sent_at.push(ms);
             }
         }
@@ -100,12 +102,12 @@ mod tests {
     fn quiet_or_small_clusters_send_immediately() {
         let mut coalescer = Coalescer::default();
         let start = Instant::START + 1_000 * MS;
-        assert!(coalescer.try_send(start, WAIT, 2_000));
-        assert!(!coalescer.try_send(start + MS, WAIT, 2_000));
-        assert!(coalescer.try_send(coalescer.deadline(), WAIT, 2_000));
-        assert!(coalescer.try_send(start + 2_000 * MS, WAIT, 2_000));
+        assert!(coalescer.try_send(start, EACH, MAX, 2_000));
+        assert!(!coalescer.try_send(start + MS, EACH, MAX, 2_000));
+        assert!(coalescer.try_send(coalescer.deadline(), EACH, MAX, 2_000));
+        assert!(coalescer.try_send(start + 2_000 * MS, EACH, MAX, 2_000));
         assert_eq!((coalescer.deadline(), coalescer.next()), (Instant::NEVER, start + 2_250 * MS));
         let mut few = Coalescer::default();
-        assert!((0..9).all(|ms| few.try_send(start + ms * MS, WAIT, 9)));
+        assert!((0..9).all(|ms| few.try_send(start + ms * MS, EACH, MAX, 9)));
     }
 }

@@ -236,7 +236,9 @@ impl Leadership {
         cx: &mut Context,
         registry: &Registry,
         seed: SeedId,
-        (directory_id, address, key_changes): (u64, String, Vec<KeyChange>),
+        directory_id: u64,
+        address: String,
+        key_changes: Vec<KeyChange>,
     ) {
         if seed == self.me {
             // With an empty log, this seed's ID is its rank in the seed list or comes from an uncommitted entry, so it

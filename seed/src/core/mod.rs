@@ -28,7 +28,6 @@
 //! seeded RNG, and the core tracks its own deadlines.
 
 pub mod ballot;
-mod ballot_limit;
 pub mod bootstrap;
 mod coalesce;
 pub mod config;
@@ -137,7 +136,7 @@ impl Seed {
         if let Some(late) = self.voter.handle_wake(&mut self.cx, expected_at) {
             self.sessions.silence().discount_stall(now, late);
             self.leadership.discount_stall(now, late);
-            self.leader.handle_stall(now, late);
+            self.leader.deaths.record_stall(now, late);
         }
         // Upkeep runs before the ballots are polled, because it may open some. The deadline is computed last.
         let is_ping = matches!(&input, Input::Session { message: Message::Ping { .. }, .. });
@@ -222,7 +221,7 @@ impl Seed {
 
     /// Returns the number of open death ballots, including those that wait for a retry. Zero on a follower.
     pub fn open_deaths(&self) -> usize {
-        self.leader.open_deaths()
+        self.leader.deaths.len()
     }
 
     /// Returns whether this seed is ready: it knows of a working quorum, can probe (and so vote), and can write to disk

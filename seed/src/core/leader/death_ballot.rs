@@ -9,7 +9,6 @@ use coterie_common::message::{BallotId, Cause, DeathReport, JurorVote, Stages, V
 use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
 
-use super::deaths::Report;
 use crate::core::ballot::Ballot;
 use crate::core::context::Context;
 use crate::core::entry::DeathRecord;
@@ -24,6 +23,15 @@ pub(super) const RETRY_BACKOFF: Knob<(Duration, Duration)> =
 /// extra delay is small.
 const SILENT_GATHER_TIME: Knob<Duration> = Knob::new("SILENT_GATHER_TIME", Duration::from_millis(50));
 
+/// A death report with its reporter and the request that waits for the result.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    pub(crate) request: RequestId,
+    pub(crate) reporter: MemberId,
+    pub(crate) report: DeathReport,
+}
+
+/// The ballot about one member's death.
 #[derive(Clone, Debug)]
 pub(super) struct DeathBallot {
     /// Changes with each retry, so that votes from an earlier round do not count.
@@ -89,7 +97,7 @@ impl DeathBallot {
         }
         // An undecided ballot is retried indefinitely, while peers repeat their reports under new request IDs. Drop the
         // expired requests; a seed that still waits resends every second.
-        self.requests.retain(|_, asked| now.since(*asked) < REGISTRATION_TIME_MAX.get());
+        self.requests.retain(|_, at| now.since(*at) < REGISTRATION_TIME_MAX.get());
         self.requests.insert(reported.request, now);
     }
 

@@ -20,7 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, PROBE_REUSE_TIME};
+use coterie_common::limits::{
+    BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, JURY_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME,
+};
 use coterie_common::message::{
     BallotId, Cause, DeathProposal, DeathReport, SeedId, Stages, Subject, VoteReply,
 };
@@ -28,11 +30,11 @@ use coterie_common::{
     Backoff, EventLine, Incarnation, Instant, MemberId, ProbeTarget, RejectReason, Rejection,
 };
 
-use super::death_ballot::{BallotState, DeathBallot, RETRY_BACKOFF};
-use super::lease_wait;
+use super::ballot_limit::{BallotLimit, BallotLimiter};
+use super::death_ballot::{BallotState, DeathBallot, RETRY_BACKOFF, Report};
 use super::pending_removals::PendingRemovals;
+use super::{lease_wait, reports};
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
-use crate::core::ballot_limit::{BallotLimit, BallotRateLimiter};
 use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
 use crate::core::entry::Body;
@@ -47,24 +49,27 @@ const DEATHS_WAIT: Knob<(Duration, Duration)> =
 
 /// The open death ballots, at most one per member.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Deaths {
+pub(crate) struct Deaths {
     /// Keyed by member ID rather than address, so that a ballot ends with its incarnation.
     open: BTreeMap<MemberId, DeathBallot>,
-    limiter: BallotRateLimiter,
+    pub(crate) limiter: BallotLimiter,
     /// When the queued ballots were last polled.
     polled_at: Instant,
     /// The schedule of death entries.
     entries: Coalescer,
     /// The members that the seeds recently found alive, and when. This absorbs the flood of reports after a partition.
     found_alive: BTreeMap<MemberId, Instant>,
+    /// The end and the duration of this seed's last stall, which makes the votes in its sockets older than they claim.
+    last_stall: Option<(Instant, Duration)>,
 }
 
-/// A death report with its reporter and the request that waits for the result.
-#[derive(Clone, Debug)]
-pub(crate) struct Report {
-    pub(crate) request: RequestId,
-    pub(crate) reporter: MemberId,
-    pub(crate) report: DeathReport,
+/// The reason to open a death ballot.
+#[derive(Debug)]
+pub(crate) struct Suspicion {
+    pub(crate) dead: MemberId,
+    pub(crate) cause: Cause,
+    /// The peer's report, or `None` if the leader itself suspects the member.
+    pub(crate) report: Option<Report>,
 }
 
 /// A death ballot that has been closed.
@@ -77,17 +82,47 @@ pub(crate) struct ClosedBallot {
 }
 
 impl Deaths {
-    /// Opens a ballot about `dead`, or adds the report to the open one. Returns the proposal if the seeds should vote
-    /// now. The caller has checked that `dead` is a member and that another ballot fits.
+    /// Returns the state after a leader change. Only the last stall is kept, because its backlog may still be unread.
+    pub(super) fn cleared(&self) -> Self {
+        Deaths { last_stall: self.last_stall, ..Deaths::default() }
+    }
+
+    /// Validates a death report, and returns the member that it is about.
+    pub(crate) fn check_report(
+        &mut self,
+        now: Instant,
+        registry: &Registry,
+        report: &DeathReport,
+        reporter: MemberId,
+        ended_recently: impl Fn(MemberId) -> bool,
+    ) -> Result<MemberId, Rejection> {
+        // A repeated report joins its open ballot, even if its jurors have been removed since.
+        let is_valid = registry.member(reporter).is_some()
+            && reporter.address != report.dead.address
+            && report.votes.len() <= JURY_MAX.get();
+        if is_valid && self.is_open(report.dead) {
+            return Ok(report.dead);
+        }
+        let dead = reports::check(registry, report, reporter, self.len(), ended_recently)?;
+        if self.check_found_alive(now, dead, report.cause) {
+            Err(RejectReason::Alive.into())
+        } else {
+            Ok(dead)
+        }
+    }
+
+    /// Opens a ballot about the suspect, or adds the report to the open one. Returns the proposal if the seeds should
+    /// vote now. The caller has checked that the suspect is a member and that another ballot fits.
     #[must_use]
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         cx: &mut Context,
         numbers: &mut BallotNumbers,
         registry: &Registry,
-        (dead, cause, report): (MemberId, Cause, Option<Report>),
+        suspicion: Suspicion,
         limit: BallotLimit,
     ) -> Option<DeathProposal> {
+        let Suspicion { dead, cause, report } = suspicion;
         if let Some(open) = self.open.get_mut(&dead) {
             if let Some(report) = report {
                 open.add_report(cx.now, report);
@@ -139,7 +174,7 @@ impl Deaths {
     /// because one connection may prove the death. Silent members follow, longest waiting first, as far as the limit
     /// allows. An undecided ballot rejoins the end of the queue, so it does not delay newer ones.
     #[must_use]
-    pub(super) fn poll_due(&mut self, cx: &Context, limit: BallotLimit) -> Vec<MemberId> {
+    pub(crate) fn poll_due(&mut self, cx: &Context, limit: BallotLimit) -> Vec<MemberId> {
         self.polled_at = cx.now;
         let mut due = Vec::new();
         let mut silent = Vec::new();
@@ -166,7 +201,7 @@ impl Deaths {
 
     /// Cancels the queued, unreported ballots about members that have reappeared. After all members were absent, these
     /// ballots would otherwise use up the ballot limit and delay real deaths.
-    pub(super) fn withdraw(&mut self, cx: &mut Context, is_absent: impl Fn(MemberId, Cause) -> bool) {
+    pub(crate) fn withdraw(&mut self, cx: &mut Context, is_absent: impl Fn(MemberId, Cause) -> bool) {
         let before = self.open.len();
         self.open.retain(|dead, open| {
             let is_reported = !open.requests.is_empty();
@@ -177,7 +212,7 @@ impl Deaths {
 
     /// Starts the first or next round of a queued ballot, and returns its proposal.
     #[must_use]
-    pub(super) fn start_round(
+    pub(crate) fn start_round(
         &mut self,
         cx: &mut Context,
         numbers: &mut BallotNumbers,
@@ -214,15 +249,22 @@ impl Deaths {
         DeathProposal { ballot: open.id, dead, commit: registry.applied(), cause: open.cause }
     }
 
-    /// Counts a vote that may have been queued here for `waited`. That time adds to the age of its evidence, because
-    /// the member may have recovered since.
-    pub(super) fn count_vote(
-        &mut self,
-        cx: &mut Context,
-        dead: MemberId,
-        reply: VoteReply,
-        waited: Duration,
-    ) {
+    /// Records a stall of length `time` that ended at `now`.
+    pub(crate) fn record_stall(&mut self, now: Instant, time: Duration) {
+        self.last_stall = Some((now, time + self.queue_delay(now)));
+    }
+
+    /// Returns how long a vote read at `now` may have been queued. The backlog of a stall is read within
+    /// `PROBE_LATE_MAX`.
+    fn queue_delay(&self, now: Instant) -> Duration {
+        let recent = self.last_stall.filter(|(until, _)| now.since(*until) <= PROBE_LATE_MAX.get());
+        recent.map_or(Duration::ZERO, |(_, time)| time)
+    }
+
+    /// Counts a vote. The time that it may have been queued here adds to the age of its evidence, because the member
+    /// may have recovered since. The ballot is polled at the end of the step.
+    pub(crate) fn count_vote(&mut self, cx: &mut Context, dead: MemberId, reply: VoteReply) {
+        let waited = self.queue_delay(cx.now);
         assert_eq!(reply.vote.subject, Subject::Death(dead), "vote about another member");
         let open = self.open.get_mut(&dead).filter(|open| open.id == reply.vote.ballot);
         // A vote for an earlier round or a closed ballot is merely late.
@@ -234,7 +276,7 @@ impl Deaths {
     /// Updates the ballots in which the seeds are voting. Marks those that passed, schedules retries for the undecided
     /// ones, and returns the rejected ones. The caller closes those.
     #[must_use]
-    pub(super) fn poll_verdicts(
+    pub(crate) fn poll_verdicts(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -283,7 +325,7 @@ impl Deaths {
 
     /// Schedules a retry if the failed entry came from the current round. An immediate retry would reuse the same
     /// findings and fail again.
-    pub(super) fn handle_entry_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
+    pub(crate) fn handle_entry_failed(&mut self, cx: &mut Context, dead: MemberId, ballot: BallotId) {
         let is_current = |open: &&mut DeathBallot| open.id == ballot && open.state == BallotState::Proposed;
         if let Some(open) = self.open.get_mut(&dead).filter(is_current) {
             open.schedule_retry(cx);
@@ -292,7 +334,7 @@ impl Deaths {
 
     /// Returns whether the seeds have just found `dead` alive and no connection broke, so that no new ballot is needed.
     /// Also drops expired results.
-    pub(super) fn check_found_alive(&mut self, now: Instant, dead: MemberId, cause: Cause) -> bool {
+    fn check_found_alive(&mut self, now: Instant, dead: MemberId, cause: Cause) -> bool {
         self.found_alive.retain(|_, at| now.since(*at) <= PROBE_REUSE_TIME.get());
         !cause.is_break() && self.found_alive.contains_key(&dead)
     }
@@ -302,12 +344,14 @@ impl Deaths {
     /// Simultaneous deaths should share an entry, which costs one durable write and one new view. A passed ballot
     /// therefore waits while another ballot is voting, or while a hint about a member without a ballot is being probed.
     /// A single death does not wait, because its own hint ended with its probe. `death_ballot` bounds the wait, and
-    /// `DEATHS_WAIT` bounds the additional wait in a large cluster.
-    pub(super) fn propose_passed(
+    /// `DEATHS_WAIT` bounds the additional wait in a large cluster. `hinted` holds the suspects that this seed is
+    /// still probing.
+    pub(crate) fn propose_passed(
         &mut self,
         cx: &mut Context,
         pending_removals: &mut PendingRemovals,
-        (members, hinted): (usize, &BTreeSet<ProbeTarget>),
+        members: usize,
+        hinted: &BTreeSet<ProbeTarget>,
     ) {
         let Some(until) = self.open.values().filter_map(DeathBallot::gathers_until).min() else {
             return;
@@ -335,7 +379,7 @@ impl Deaths {
         let (each, max) = DEATHS_WAIT.get();
         let has_passed = |open: &DeathBallot| open.gathers_until().is_some();
         if !self.open.values().any(has_passed)
-            || !self.entries.try_send(cx.now, (each, max.min(age_max / 4)), members)
+            || !self.entries.try_send(cx.now, each, max.min(age_max / 4), members)
         {
             return;
         }
@@ -354,28 +398,28 @@ impl Deaths {
     }
 
     /// Closes the ballot about `dead`. Returns `None` if there is none.
-    pub(super) fn close(&mut self, dead: MemberId) -> Option<ClosedBallot> {
+    pub(crate) fn close(&mut self, dead: MemberId) -> Option<ClosedBallot> {
         let DeathBallot { requests, reporter, .. } = self.open.remove(&dead)?;
         Some(ClosedBallot { requests: requests.into_keys().collect(), was_reported: reporter.is_some() })
     }
 
     /// Returns whether `ballot` is the current round of the ballot about `dead`.
-    pub(super) fn is_current_round(&self, dead: MemberId, ballot: BallotId) -> bool {
+    pub(crate) fn is_current_round(&self, dead: MemberId, ballot: BallotId) -> bool {
         self.open.get(&dead).is_some_and(|open| open.id == ballot)
     }
 
     /// Returns whether a ballot about `dead` is open.
-    pub(super) fn is_open(&self, dead: MemberId) -> bool {
+    pub(crate) fn is_open(&self, dead: MemberId) -> bool {
         self.open.contains_key(&dead)
     }
 
     /// Returns the members with an open ballot.
-    pub(super) fn suspects(&self) -> impl Iterator<Item = MemberId> {
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = MemberId> {
         self.open.keys().copied()
     }
 
     /// Returns the number of open ballots.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.open.len()
     }
 

@@ -13,12 +13,12 @@ use crate::core::request::RequestId;
 
 /// The proposed member requests, each with the forwarded requests that wait for its result.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OwnRequests(BTreeMap<OwnRequest, Vec<RequestId>>);
+pub(crate) struct OwnRequests(BTreeMap<OwnRequest, Vec<RequestId>>);
 
 impl OwnRequests {
     /// Proposes a member's request unless it is already proposed. Duplicates share one entry, because otherwise every
     /// failure would double the number of proposals.
-    pub(super) fn open(&mut self, cx: &mut Context, own_request: OwnRequest, request: RequestId) {
+    pub(crate) fn open(&mut self, cx: &mut Context, own_request: OwnRequest, request: RequestId) {
         let requests = self.0.entry(own_request.clone()).or_default();
         let is_first = requests.is_empty();
         // A resent request keeps its ID and is answered once.
@@ -32,7 +32,7 @@ impl OwnRequests {
 
     /// Closes a request that was applied or has failed, and returns the IDs that wait for it here. After a failure, the
     /// caller reopens it for each of them if the member still exists.
-    pub(super) fn close(&mut self, own_request: &OwnRequest) -> Vec<RequestId> {
+    pub(crate) fn close(&mut self, own_request: &OwnRequest) -> Vec<RequestId> {
         self.0.remove(own_request).unwrap_or_default()
     }
 

@@ -11,7 +11,7 @@ use crate::core::entry::Body;
 
 /// The proposed entries that remove a member.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PendingRemovals {
+pub(crate) struct PendingRemovals {
     /// Deaths and replacing joins, with the ballot that each came from.
     ballots: BTreeSet<(MemberId, BallotId)>,
     /// Revocations, with the seed that signed each.
@@ -32,7 +32,7 @@ impl PendingRemovals {
     }
 
     /// Forgets an entry that was applied, or will never be.
-    pub(super) fn resolve(&mut self, body: &Body) {
+    pub(crate) fn resolve(&mut self, body: &Body) {
         match body {
             Body::Deaths(records) => {
                 for record in records {
@@ -57,7 +57,7 @@ impl PendingRemovals {
     }
 
     /// Returns whether the revocation of `member` by `seed` is proposed.
-    pub(super) fn has_revocation(&self, seed: SeedId, member: MemberId) -> bool {
+    pub(crate) fn has_revocation(&self, seed: SeedId, member: MemberId) -> bool {
         self.revocations.contains(&(member, seed))
     }
 }

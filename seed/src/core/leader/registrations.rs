@@ -35,7 +35,7 @@ use crate::core::request::RequestId;
 
 /// The open join ballots and the joiners that wait for one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Registrations {
+pub(crate) struct Registrations {
     open: BTreeMap<BallotId, RegistrationBallot>,
     /// The number of ballots in `Stage::Voting`. The seeds are probing those joiners.
     voting: usize,
@@ -104,7 +104,7 @@ pub(crate) enum RegistrationOutcome {
 impl Registrations {
     /// Handles requests to admit `joiner`: answers them, queues the joiner or opens a ballot.
     #[must_use]
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         cx: &Context,
         numbers: &mut BallotNumbers,
@@ -149,7 +149,7 @@ impl Registrations {
 
     /// Starts the next queued registration if the seeds can probe another joiner. The joiner may be a member by now.
     #[must_use]
-    pub(super) fn open_next(
+    pub(crate) fn open_next(
         &mut self,
         cx: &Context,
         numbers: &mut BallotNumbers,
@@ -168,11 +168,11 @@ impl Registrations {
     /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
     /// members.
     fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Rejection> {
-        let asked: usize = self.open.values().map(|open| tag_bytes(&open.joiner.tags)).sum();
-        if asked == 0 || joiner.tags.is_empty() {
+        let pending: usize = self.open.values().map(|open| tag_bytes(&open.joiner.tags)).sum();
+        if pending == 0 || joiner.tags.is_empty() {
             Ok(())
         } else {
-            registry.check_all_tags(asked + tag_bytes(&joiner.tags))
+            registry.check_all_tags(pending + tag_bytes(&joiner.tags))
         }
     }
 
@@ -213,7 +213,7 @@ impl Registrations {
 
     /// Counts a vote if its ballot and subject match, then polls the ballot.
     #[must_use]
-    pub(super) fn count_vote(
+    pub(crate) fn count_vote(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -233,7 +233,7 @@ impl Registrations {
 
     /// Polls a ballot, and proposes its entry if it has passed.
     #[must_use]
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -285,7 +285,7 @@ impl Registrations {
 
     /// Closes a ballot whose subject changed or whose entry failed, and returns its joiner and requests for a retry.
     #[must_use]
-    pub(super) fn take_for_retry(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
+    pub(crate) fn take_for_retry(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
         match self.take(id) {
             Some(RegistrationBallot { joiner, requests, .. }) => {
                 cx.count("admissions_held_again");
@@ -296,7 +296,7 @@ impl Registrations {
     }
 
     /// Closes a ballot and returns the requests to answer.
-    pub(super) fn close(&mut self, id: BallotId) -> Vec<RequestId> {
+    pub(crate) fn close(&mut self, id: BallotId) -> Vec<RequestId> {
         self.take(id).map(|ballot| ballot.requests).unwrap_or_default()
     }
 
@@ -317,7 +317,7 @@ impl Registrations {
 
     /// Returns the next ballot that is due for a retry, has timed out or is closed. It may return a proposed ballot,
     /// for which polling does nothing.
-    pub(super) fn next_due(&mut self, now: Instant) -> Option<BallotId> {
+    pub(crate) fn next_due(&mut self, now: Instant) -> Option<BallotId> {
         if self.retries.first().is_some_and(|(at, _)| *at <= now) {
             return self.retries.pop_first().map(|(_, id)| id);
         }
@@ -344,13 +344,13 @@ impl Registrations {
             assert_eq!(joiner, Some(*key), "ballot {id} is indexed under another joiner");
         }
         self.open.values().for_each(|open| open.ballot.verify());
-        let asked = self.open.values().filter(|open| open.stage == Stage::Voting).count();
-        assert_eq!(asked, self.voting, "wrong count of voting ballots");
+        let voting = self.open.values().filter(|open| open.stage == Stage::Voting).count();
+        assert_eq!(voting, self.voting, "wrong count of voting ballots");
         self.queue.verify();
         let waiting = self.queue.len();
         assert!(
             waiting == 0 || !self.has_capacity(),
-            "{waiting} joiners are queued although only {asked} ballots are voting"
+            "{waiting} joiners are queued although only {voting} ballots are voting"
         );
         self.open
             .values()

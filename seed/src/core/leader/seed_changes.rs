@@ -25,6 +25,7 @@ use coterie_common::message::{Revocation, SeedChange, SeedId};
 use coterie_common::seed_list::canonical;
 use coterie_common::{Address, Instant, RejectReason, Rejection, majority};
 
+use super::pending_removals::PendingRemovals;
 use crate::core::context::Context;
 use crate::core::effect::Effect;
 use crate::core::entry::Body;
@@ -37,7 +38,7 @@ const CHANGE_RETRY_AFTER: Knob<Duration> = Knob::new("CHANGE_AGAIN", Duration::f
 
 /// The seed changes and revocations in progress.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SeedChanges {
+pub(crate) struct SeedChanges {
     /// The proposed entries and the requests that wait for them. Several requests may share an entry, for example if an
     /// operator repeats a command at another seed.
     proposed: Vec<(Body, RequestId)>,
@@ -45,6 +46,15 @@ pub(super) struct SeedChanges {
     changing: Option<(BTreeSet<SeedId>, Instant)>,
     /// Whether the last voter change failed. A new seed that cannot catch up must not block other changes.
     has_failed: bool,
+}
+
+/// The result of a valid request to change the seeds.
+#[derive(Debug)]
+pub(crate) enum SeedChangeStart {
+    /// The entry is proposed, and the request waits for it.
+    Proposed,
+    /// The change is already made. The caller answers the request.
+    AlreadyMade,
 }
 
 /// Validates a seed change and canonicalises its address.
@@ -80,36 +90,44 @@ fn not_a_seed(address: &str) -> Rejection {
 }
 
 impl SeedChanges {
-    /// Validates and proposes a seed change. Returns `Ok(false)` if the change is already made.
-    pub(super) fn open(
+    /// Validates and proposes a seed change.
+    pub(crate) fn open(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         is_available: impl Fn(SeedId) -> bool,
-        (change, target): (SeedChange, Option<SeedId>),
+        change: SeedChange,
+        target: Option<SeedId>,
         request: RequestId,
-    ) -> Result<bool, Rejection> {
+    ) -> Result<SeedChangeStart, Rejection> {
         // A resent request was already validated, and its entry may still commit.
-        if self.proposed.iter().any(|(_, asked)| *asked == request) {
-            return Ok(true);
+        if self.proposed.iter().any(|(_, waiting)| *waiting == request) {
+            return Ok(SeedChangeStart::Proposed);
         }
         let leaving = self.proposed.iter().filter_map(|(body, _)| removed_seed(body)).collect();
         let Some(body) = entry_for(registry, &is_available, change, target, leaving)? else {
-            return Ok(false);
+            return Ok(SeedChangeStart::AlreadyMade);
         };
         check_majority_now(registry, &is_available)?;
         self.propose(cx, body, request);
-        Ok(true)
+        Ok(SeedChangeStart::Proposed)
     }
 
     /// Proposes one seed's revocation of a member or token.
-    pub(super) fn revoke(&mut self, cx: &mut Context, revocation: Revocation, request: RequestId) {
+    pub(crate) fn revoke(
+        &mut self,
+        cx: &mut Context,
+        pending_removals: &mut PendingRemovals,
+        revocation: Revocation,
+        request: RequestId,
+    ) {
+        pending_removals.insert_revocation(&revocation);
         self.propose(cx, Body::Revoke(revocation), request);
     }
 
     /// Proposes `body` unless it is already proposed for another request. One entry answers both.
     fn propose(&mut self, cx: &mut Context, body: Body, request: RequestId) {
-        let is_first = self.proposed.iter().all(|(asked, _)| *asked != body);
+        let is_first = self.proposed.iter().all(|(other, _)| *other != body);
         if !self.proposed.contains(&(body.clone(), request)) {
             self.proposed.push((body.clone(), request));
         }
@@ -119,24 +137,32 @@ impl SeedChanges {
     }
 
     /// Returns the requests that wait here for the entry `body`, which the registry has applied or rejected.
-    pub(super) fn close(&mut self, body: &Body) -> Vec<RequestId> {
-        let asked = std::mem::take(&mut self.proposed);
-        let (these, others): (Vec<_>, Vec<_>) = asked.into_iter().partition(|(asked, _)| asked == body);
+    pub(crate) fn close(&mut self, body: &Body) -> Vec<RequestId> {
+        let proposed = std::mem::take(&mut self.proposed);
+        let (these, others): (Vec<_>, Vec<_>) = proposed.into_iter().partition(|(other, _)| other == body);
         self.proposed = others;
         these.into_iter().map(|(_, request)| request).collect()
     }
 
     /// Proposes a failed entry again if a request still waits for it. Otherwise an election has cleared the request,
     /// and its seed resends it to the next leader.
-    pub(super) fn handle_entry_failed(&mut self, cx: &mut Context, body: Body) {
-        if self.proposed.iter().any(|(asked, _)| *asked == body) {
+    pub(crate) fn handle_entry_failed(
+        &mut self,
+        cx: &mut Context,
+        pending_removals: &mut PendingRemovals,
+        body: Body,
+    ) {
+        if let Body::Revoke(revocation) = &body {
+            pending_removals.insert_revocation(revocation);
+        }
+        if self.proposed.iter().any(|(other, _)| *other == body) {
             cx.propose(body);
         }
     }
 
     /// Starts a voter change if the voters differ from those that the registry calls for. An unavailable new seed does
     /// not become a voter, because later changes might need its vote and it may never return.
-    pub(super) fn poll_voters(
+    pub(crate) fn poll_voters(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -170,13 +196,13 @@ impl SeedChanges {
 
     /// Handles committed voter sets. If they complete the requested change, the next change may start immediately. Raft
     /// first adds a new seed as a learner, which changes no set.
-    pub(super) fn handle_voters_changed(&mut self, sets: &[BTreeSet<SeedId>]) {
+    pub(crate) fn handle_voters_changed(&mut self, sets: &[BTreeSet<SeedId>]) {
         assert!(!sets.is_empty(), "the log has no voters");
-        self.changing.take_if(|(asked, _)| *sets == [asked.clone()]);
+        self.changing.take_if(|(target, _)| *sets == [target.clone()]);
     }
 
     /// Handles a failed voter change: this seed lost leadership, or a new seed did not catch up.
-    pub(super) fn handle_voters_unchanged(&mut self, cx: &mut Context) {
+    pub(crate) fn handle_voters_unchanged(&mut self, cx: &mut Context) {
         cx.count("voter_changes_failed");
         self.has_failed = true;
         // Retry sooner than after a timeout, but not immediately, because the cause probably persists.

@@ -67,7 +67,7 @@ impl Leadership {
         for other in registry.voters().into_iter().filter(|other| *other != self.me && *other != seed) {
             cx.send_to_seed(other, MeshMessage::LeaderGone { term: self.term, last });
         }
-        self.handle_leader_gone(cx, registry, self.me, (self.term, last));
+        self.handle_leader_gone(cx, registry, self.me, self.term, last);
     }
 
     /// Records that seed `by` has observed the crash of the leader of `term`. Schedules an election once a quorum that
@@ -77,7 +77,8 @@ impl Leadership {
         cx: &Context,
         registry: &Registry,
         by: SeedId,
-        (term, last): (u64, LogPosition),
+        term: u64,
+        last: LogPosition,
     ) {
         if term != self.term || self.leader.is_none_or(|leader| leader == by) {
             // The report does not concern the current leader.

@@ -128,14 +128,16 @@ impl Presence {
     // ---- reporting to the leader ----
 
     /// Makes the next report complete, because the leader has changed or reconnected and differences may have been
-    /// lost. In a new term, also forgets the other seeds' reports. Within a term they are kept, because no seed would
-    /// repeat them.
-    pub(crate) fn schedule_full_report(&mut self, is_new_term: bool) {
+    /// lost.
+    pub(crate) fn schedule_full_report(&mut self) {
         self.whole_is_due = true;
-        if is_new_term {
-            self.absences.clear();
-            self.capacities.clear();
-        }
+    }
+
+    /// Forgets the other seeds' reports at the start of a term. Within a term they must be kept, because no seed would
+    /// repeat them.
+    pub(crate) fn forget_reports(&mut self) {
+        self.absences.clear();
+        self.capacities.clear();
     }
 
     /// Handles an election: starts the grace period for absences and makes a report due.
@@ -162,7 +164,8 @@ impl Presence {
         &mut self,
         held: BTreeSet<MemberId>,
         own_capacity: ProbeCapacity,
-        (term, at): (u64, Timestamp),
+        term: u64,
+        at: Timestamp,
     ) -> Vec<SoftState> {
         let whole = std::mem::take(&mut self.whole_is_due);
         let (new, lost): (Vec<_>, Vec<_>) = if whole {
@@ -357,7 +360,7 @@ mod tests {
         let degraded = ProbeCapacity { probes: 8, is_cut_off: true };
         let next_report = |presence: &mut Presence, held: &[u16], capacity| {
             let held = held.iter().map(|port| id(*port)).collect();
-            let mut fragments = presence.build_report(held, capacity, (1, Timestamp::default()));
+            let mut fragments = presence.build_report(held, capacity, 1, Timestamp::default());
             assert!(fragments.len() <= 1, "{fragments:?}");
             fragments.pop()
         };
@@ -367,7 +370,7 @@ mod tests {
         assert_eq!(next_report(&mut presence, &[1, 2], degraded).unwrap().capacity, Some(degraded));
         let report = next_report(&mut presence, &[1], degraded).unwrap();
         assert_eq!((report.held, report.lost, report.capacity), (vec![], vec![id(2)], None));
-        presence.schedule_full_report(true);
+        presence.schedule_full_report();
         let report = next_report(&mut presence, &[1], degraded).unwrap();
         assert_eq!(report.capacity, Some(degraded));
         assert_eq!((report.whole, report.held, report.links.len()), (true, vec![id(1)], 1));
@@ -382,10 +385,10 @@ mod tests {
             let to: Vec<u16> = (1..=20).map(|step| (port + step) % MEMBERS).collect();
             presence.topology.handle_link_report(id(port), links(u64::MAX, &to));
         }
-        presence.schedule_full_report(true);
+        presence.schedule_full_report();
         let capacity = ProbeCapacity { probes: 64, is_cut_off: false };
         let fragments =
-            presence.build_report((0..MEMBERS).map(id).collect(), capacity, (3, Timestamp::default()));
+            presence.build_report((0..MEMBERS).map(id).collect(), capacity, 3, Timestamp::default());
         assert!(fragments.len() > 1, "the report was not split");
         assert!(
             fragments

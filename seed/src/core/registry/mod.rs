@@ -10,8 +10,6 @@
 
 mod admissions;
 mod check;
-mod deaths;
-mod own_requests;
 mod revocations;
 mod seed_set;
 mod succession;
@@ -22,12 +20,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::EPOCHS_KEPT;
+use coterie_common::limits::{DEATHS_KEPT, EPOCHS_KEPT};
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, Credentials, Revoked, SeedId, SeedRecord, Subject, Vote,
+    BallotId, Candidate, ClusterId, Credentials, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
+    TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Past, PublicKey,
+    Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Past, PublicKey,
     RejectReason, Rejection, RunId, Timestamp, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
@@ -99,10 +98,10 @@ impl Registry {
             }
             Body::Revoke(revocation) => revocations::apply(self, index, revocation, &mut changes),
             Body::Join { ballot, candidate, replaces, votes } => {
-                self.join(index, (*ballot, candidate, *replaces, votes), &mut changes)
+                self.join(index, *ballot, candidate, *replaces, votes, &mut changes)
             }
-            Body::Own(request) => own_requests::apply(self, index, request, &mut changes),
-            Body::Deaths(records) => deaths::record(self, index, records, &mut changes),
+            Body::Own(request) => self.apply_own_request(index, request, &mut changes),
+            Body::Deaths(records) => self.apply_deaths(index, records, &mut changes),
             Body::Lease(time) => self.voters.record_lease(*time),
         };
         if !changes.is_empty() {
@@ -146,7 +145,10 @@ impl Registry {
     fn join(
         &mut self,
         index: u64,
-        (ballot, candidate, replaces, votes): (BallotId, &Candidate, Incarnation, &[Vote]),
+        ballot: BallotId,
+        candidate: &Candidate,
+        replaces: Incarnation,
+        votes: &[Vote],
         changes: &mut Vec<Change>,
     ) -> Applied {
         let address = candidate.address;
@@ -191,6 +193,82 @@ impl Registry {
         let displaced = self.members.insert(address, new);
         assert!(displaced.is_none(), "{id} overwrote a current member: {displaced:?}");
         Applied::Joined(id.incarnation)
+    }
+
+    /// Applies a member's own request. In a secure cluster the member must have signed it, so that no seed can forge
+    /// one.
+    fn apply_own_request(&mut self, index: u64, request: &OwnRequest, changes: &mut Vec<Change>) -> Applied {
+        let Some(member) = self.member(request.member()).cloned() else {
+            return Applied::Rejected(RejectReason::NotMember.into());
+        };
+        if self.is_secure() && !request.is_signed_by(member.life) {
+            return rejected(RejectReason::NotAllowed, "the request is not signed by this member");
+        }
+        match &request.action {
+            OwnAction::Leave(id) => {
+                let ended = self.remove_member(id.address, Epoch(index), Ending::Left);
+                assert_eq!(ended, Some(*id), "removed the wrong member");
+                changes.push(Change { epoch: Epoch(index), event: Event::Left(*id) });
+                Applied::Left
+            }
+            OwnAction::Update(update) => self.update_tags(index, &member, update, changes),
+        }
+    }
+
+    fn update_tags(
+        &mut self,
+        index: u64,
+        member: &Member,
+        update: &TagUpdate,
+        changes: &mut Vec<Change>,
+    ) -> Applied {
+        if member.tags == update.tags {
+            return Applied::Updated;
+        }
+        if member.updated != update.after {
+            return rejected(
+                RejectReason::Superseded,
+                "the member's tags changed after this update was made",
+            );
+        }
+        let new = tag_bytes(&update.tags);
+        let old = tag_bytes(&member.tags);
+        if let Err(rejection) = self.check_all_tags(new.saturating_sub(old)) {
+            return Applied::Rejected(rejection);
+        }
+        let id = member.id;
+        let updated = Arc::new(Member { tags: update.tags.clone(), updated: Epoch(index), ..*member });
+        self.tag_bytes = self.tag_bytes + new - old;
+        let before = self.members.insert(id.address, Arc::clone(&updated));
+        assert!(before.is_some_and(|before| before.id == id), "{id} was updated but is not a member");
+        changes.push(Change { epoch: Epoch(index), event: Event::Updated(updated) });
+        Applied::Updated
+    }
+
+    /// Validates each death separately, and removes the members whose deaths are valid.
+    fn apply_deaths(&mut self, index: u64, records: &[DeathRecord], changes: &mut Vec<Change>) -> Applied {
+        let mut rejected = Vec::new();
+        for record in records {
+            let id = record.dead;
+            let is_evidence = |v: &Vote| v.finding.is_dead() == Some(true);
+            if self.member(id).is_none() {
+                rejected.push((id, RejectReason::NotMember.into()));
+            } else if !record.votes.iter().all(is_evidence)
+                || !self.is_valid_quorum(record.ballot, &Subject::Death(id), &record.votes)
+            {
+                rejected.push((id, RejectReason::BadVotes.into()));
+            } else {
+                let certainty = Certainty::of(record.votes.iter().map(|vote| vote.finding));
+                let ended = self.remove_member(id.address, Epoch(index), Ending::Died(certainty));
+                assert_eq!(ended, Some(id), "removed the wrong member");
+                changes.push(Change { epoch: Epoch(index), event: Event::Died(id, certainty) });
+                self.deaths.push_back(Death { epoch: Epoch(index), record: record.clone() });
+            }
+        }
+        while self.deaths.len() > DEATHS_KEPT {
+            self.deaths.pop_front();
+        }
+        Applied::Died { rejected }
     }
 
     /// Returns whether `votes` form a quorum for `subject` in `ballot`, and have valid signatures.

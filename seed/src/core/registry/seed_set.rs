@@ -33,7 +33,7 @@ impl SeedSet<'_> {
     pub(in crate::core) fn apply(&mut self, index: u64, body: &Body) -> Option<Applied> {
         match body {
             Body::SeedDirectory { seed, directory_id } => Some(self.record_directory(*seed, *directory_id)),
-            Body::SeedAdd { address, key, replaces } => Some(self.add(index, (address, *key), *replaces)),
+            Body::SeedAdd { address, key, replaces } => Some(self.add(index, address, *key, *replaces)),
             Body::SeedRemove(seed) => Some(self.remove(*seed)),
             Body::SeedKey { seed, change } => Some(self.rotate_key(*seed, change)),
             Body::Secure(keys) => Some(self.secure(keys)),
@@ -66,7 +66,8 @@ impl SeedSet<'_> {
     fn add(
         &mut self,
         index: u64,
-        (address, key): (&str, Option<PublicKey>),
+        address: &str,
+        key: Option<PublicKey>,
         replaces: Option<SeedId>,
     ) -> Applied {
         let present = self.current.iter().find(|(_, record)| record.address == address).map(|(id, _)| *id);

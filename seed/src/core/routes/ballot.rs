@@ -1,8 +1,8 @@
 //! Routes for messages from other seeds and for probe results: forwarded requests, proposals and votes.
 
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, ForwardedRequest, MeshMessage, OwnRequest, Revocation, SeedId,
-    Subject, VoteReply,
+    Answer, BallotId, Candidate, ForwardedRequest, MeshMessage, OwnRequest, Revocation, SeedId, Subject,
+    VoteReply,
 };
 use coterie_common::{
     Address, EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Wire,
@@ -10,8 +10,10 @@ use coterie_common::{
 
 use crate::core::Seed;
 use crate::core::ballot::Proposal;
-use crate::core::ballot_limit::BallotLimit;
-use crate::core::leader::{ClosedBallot, RegistrationOutcome, RegistrationStart, Report};
+use crate::core::leader::{
+    BallotLimit, ClosedBallot, Leader, RegistrationOutcome, RegistrationStart, Report, SeedChangeStart,
+    Suspicion,
+};
 use crate::core::request::RequestId;
 use crate::core::voter::ProbeOutcome;
 
@@ -42,11 +44,11 @@ impl Seed {
             MeshMessage::Repair { .. } => self.cx.count("mesh_frames_out_of_place"),
             MeshMessage::Directory(state) => self.leadership.record_committed(from, state.committed.index),
             MeshMessage::LeaderGone { term, last } => {
-                self.leadership.handle_leader_gone(&self.cx, &self.registry, from, (term, last));
+                self.leadership.handle_leader_gone(&self.cx, &self.registry, from, term, last);
             }
             MeshMessage::VotePending { member, number } => self.handle_vote_pending(from, member, number),
             MeshMessage::NoVotePending { member, number, term } => {
-                self.handle_no_vote_pending(from, (member, number, term));
+                self.handle_no_vote_pending(from, member, number, term);
             }
             // The shell handles the handshake, so this one arrived on the wrong connection.
             MeshMessage::Hello(_) => self.cx.count("mesh_frames_out_of_place"),
@@ -71,15 +73,24 @@ impl Seed {
             {
                 self.reply(request, Answer::Recorded { index: self.registry.applied() });
             }
-            ForwardedRequest::Revoke(revocation) => self.leader.revoke(&mut self.cx, revocation, request),
+            ForwardedRequest::Revoke(revocation) => {
+                self.leader.seed_changes.revoke(
+                    &mut self.cx,
+                    &mut self.leader.pending_removals,
+                    revocation,
+                    request,
+                );
+            }
             ForwardedRequest::Report { report, reporter } => {
                 let ended_recently = |member| self.presence.was_recently_removed(member);
                 let now = self.cx.now;
-                match self.leader.check_report(now, &self.registry, &report, reporter, ended_recently) {
+                match self.leader.deaths.check_report(now, &self.registry, &report, reporter, ended_recently)
+                {
                     Err(rejection) => self.reply(request, Answer::Rejected(rejection)),
                     Ok(dead) => {
                         let cause = report.cause;
-                        self.open_death((dead, cause), Some(Report { request, reporter, report }));
+                        let report = Some(Report { request, reporter, report });
+                        self.open_death(Suspicion { dead, cause, report });
                     }
                 }
             }
@@ -87,16 +98,10 @@ impl Seed {
                 let now = self.cx.now;
                 let registry = &self.registry;
                 let is_available = |seed| self.leadership.is_available(now, registry, seed);
-                match self.leader.change_seeds(
-                    &mut self.cx,
-                    &self.registry,
-                    is_available,
-                    (change, target),
-                    request,
-                ) {
-                    Ok(true) => {}
-                    // The change is already applied.
-                    Ok(false) => {
+                let seed_changes = &mut self.leader.seed_changes;
+                match seed_changes.open(&mut self.cx, registry, is_available, change, target, request) {
+                    Ok(SeedChangeStart::Proposed) => {}
+                    Ok(SeedChangeStart::AlreadyMade) => {
                         self.reply(request, Answer::Recorded { index: self.registry.applied() });
                     }
                     Err(rejection) => self.reply(request, Answer::Rejected(rejection)),
@@ -111,11 +116,9 @@ impl Seed {
     pub(super) fn handle_proposal(&mut self, from: SeedId, proposal: Proposal) {
         let line = match &proposal {
             Proposal::Registration(p) => {
-                self.proposal_line("REGISTER_PROPOSAL", p.ballot, from, ("peer", p.candidate.address))
+                self.proposal_line("REGISTER_PROPOSAL", p.ballot, from, "peer", p.candidate.address)
             }
-            Proposal::Death(p) => {
-                self.proposal_line("DEAD_PROPOSAL", p.ballot, from, ("dead", p.dead.address))
-            }
+            Proposal::Death(p) => self.proposal_line("DEAD_PROPOSAL", p.ballot, from, "dead", p.dead.address),
         };
         self.cx.log(line);
         self.vote_on_proposal(from, proposal);
@@ -126,10 +129,11 @@ impl Seed {
         event: &'static str,
         ballot: BallotId,
         from: SeedId,
-        subject: (&'static str, Address),
+        key: &'static str,
+        subject: Address,
     ) -> EventLine {
         let proposer = self.leadership.name(&self.registry, from);
-        EventLine::new(event).show("ballot", ballot).with(subject.0, subject.1).with("proposer", proposer)
+        EventLine::new(event).show("ballot", ballot).with(key, subject).with("proposer", proposer)
     }
 
     /// Passes a proposal to the voter, and casts the vote if it is ready. It logs no proposal line, because a queued
@@ -224,10 +228,11 @@ impl Seed {
         self.cx.log(line);
         match reply.vote.subject {
             Subject::Admission { .. } => {
-                let outcome = self.leader.count_registration_vote(&mut self.cx, &self.registry, reply);
+                let Leader { registrations, pending_removals, .. } = &mut self.leader;
+                let outcome = registrations.count_vote(&mut self.cx, &self.registry, pending_removals, reply);
                 self.handle_registration_outcome(outcome);
             }
-            Subject::Death(dead) => self.leader.count_death_vote(&mut self.cx, dead, reply),
+            Subject::Death(dead) => self.leader.deaths.count_vote(&mut self.cx, dead, reply),
         }
     }
 
@@ -250,7 +255,8 @@ impl Seed {
     }
 
     pub(super) fn open_registration(&mut self, joiner: Candidate, requests: Vec<RequestId>) {
-        let opened = self.leader.register(&self.cx, &self.registry, joiner, requests);
+        let Leader { registrations, numbers, .. } = &mut self.leader;
+        let opened = registrations.open(&self.cx, numbers, &self.registry, joiner, requests);
         self.handle_registration_start(opened);
     }
 
@@ -268,18 +274,21 @@ impl Seed {
         match outcome {
             RegistrationOutcome::Open => {}
             RegistrationOutcome::Rejected(requests, rejection) => {
-                self.reply_to_all(requests, &Answer::Rejected(rejection))
+                self.reply_to_all(requests, &Answer::Rejected(rejection));
             }
             RegistrationOutcome::Outdated(joiner, requests) => self.open_registration(joiner, requests),
         }
     }
 
     pub(in crate::core) fn poll_registrations(&mut self) {
-        while let Some(id) = self.leader.next_registration_due(self.cx.now) {
-            let outcome = self.leader.poll_registration(&mut self.cx, &self.registry, id);
+        while let Some(id) = self.leader.registrations.next_due(self.cx.now) {
+            let Leader { registrations, pending_removals, .. } = &mut self.leader;
+            let outcome = registrations.poll(&mut self.cx, &self.registry, pending_removals, id);
             self.handle_registration_outcome(outcome);
         }
-        while let Some(opened) = self.leader.next_registration(&self.cx, &self.registry) {
+        while let Some(opened) =
+            self.leader.registrations.open_next(&self.cx, &mut self.leader.numbers, &self.registry)
+        {
             self.handle_registration_start(opened);
         }
     }
@@ -294,14 +303,13 @@ impl Seed {
         let others: Vec<SeedId> = voters.iter().copied().filter(is_other).collect();
         let members = self.registry.members().len();
         let timeout = self.cx.config.timeouts().probe_timeout(0.0, false);
-        let limit =
-            BallotLimit::new(own, &self.presence.capacities_of(&others), voters.len(), members, timeout);
-        if self.leader.has_many_rejoins(self.cx.now) { limit.with_rejoin_limit(members) } else { limit }
+        BallotLimit::new(own, &self.presence.capacities_of(&others), voters.len(), members, timeout)
     }
 
-    pub(super) fn open_death(&mut self, about: (MemberId, Cause), report: Option<Report>) {
+    pub(super) fn open_death(&mut self, suspicion: Suspicion) {
         let limit = self.ballot_limit();
-        let opened = self.leader.open_death(&mut self.cx, &self.registry, about, limit, report);
+        let Leader { deaths, numbers, .. } = &mut self.leader;
+        let opened = deaths.open(&mut self.cx, numbers, &self.registry, suspicion, limit);
         if let Some(proposal) = opened {
             self.send_proposal(&Proposal::Death(proposal));
         }
@@ -309,32 +317,34 @@ impl Seed {
 
     /// Closes the rejected death ballots, starts those that are due, and proposes those that have passed.
     pub(in crate::core) fn poll_deaths(&mut self) {
-        if self.leader.open_deaths() == 0 {
+        if self.leader.deaths.len() == 0 {
             return;
         }
         loop {
             // Close the rejected ballots first, to make room for queued ones.
-            for (dead, rejection) in self.leader.poll_death_verdicts(&mut self.cx, &self.registry) {
+            for (dead, rejection) in self.leader.deaths.poll_verdicts(&mut self.cx, &self.registry) {
                 self.reject_death(dead, &rejection);
             }
             let limit = self.ballot_limit();
-            let due = self.leader.poll_due_deaths(&self.cx, limit);
+            let due = self.leader.deaths.poll_due(&self.cx, limit);
             if due.is_empty() {
                 break;
             }
             // This seed votes immediately if it has a cached result. That may decide a ballot, hence the loop.
             for dead in due {
-                let proposal = self.leader.start_death_round(&mut self.cx, &self.registry, dead);
+                let Leader { deaths, numbers, .. } = &mut self.leader;
+                let proposal = deaths.start_round(&mut self.cx, numbers, &self.registry, dead);
                 self.send_proposal(&Proposal::Death(proposal));
             }
         }
         let members = self.registry.members().len();
-        self.leader.propose_deaths(&mut self.cx, members, self.voter.hinted());
+        let Leader { deaths, pending_removals, .. } = &mut self.leader;
+        deaths.propose_passed(&mut self.cx, pending_removals, members, self.voter.hinted());
     }
 
     /// Closes a rejected death ballot, answers its reporters, and restarts the member's absence timer.
     pub(super) fn reject_death(&mut self, dead: MemberId, rejection: &Rejection) {
-        let closed = self.leader.close_death(dead);
+        let closed = self.leader.deaths.close(dead);
         let Some(ClosedBallot { requests, was_reported }) = closed else {
             panic!("the rejected ballot about {dead} is not open")
         };
@@ -355,7 +365,7 @@ impl Seed {
             Some(known) if own_request.is_stale(known) => {
                 self.reply(request, Answer::Recorded { index: self.registry.applied() });
             }
-            Some(_) => self.leader.open_own_request(&mut self.cx, own_request, request),
+            Some(_) => self.leader.own_requests.open(&mut self.cx, own_request, request),
         }
     }
 }

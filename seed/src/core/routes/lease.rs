@@ -24,6 +24,7 @@ use coterie_common::{Address, MemberId, RejectReason, Rejection, Wire};
 
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
+use crate::core::leader::Suspicion;
 
 /// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
 /// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
@@ -93,7 +94,7 @@ impl Seed {
         let is_member = self.leadership.leads() && self.registry.member(member).is_some();
         // A seed that restarts forgets that it supports a revocation. The log and the leader remember.
         let has_revoked = self.registry.supports_revocation(from, Revoked::Member(member))
-            || self.leader.is_revocation_pending(from, member);
+            || self.leader.pending_removals.has_revocation(from, member);
         if !is_member || has_revoked || self.leader.is_removal_pending(member) {
             return;
         }
@@ -106,11 +107,7 @@ impl Seed {
     }
 
     /// Handles the leader's answer. Ignores a former leader, which may not know of this seed's last vote.
-    pub(super) fn handle_no_vote_pending(
-        &mut self,
-        from: SeedId,
-        (member, number, term): (MemberId, u64, u64),
-    ) {
+    pub(super) fn handle_no_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64, term: u64) {
         let is_latest = self.leadership.leader() == Some(from) && self.leadership.term() == term;
         if is_latest && self.registry.member(member).is_some() {
             self.voter.allow_grant(self.cx.now, (member, number), term);
@@ -189,9 +186,9 @@ impl Seed {
         for member in
             self.voter.poll_lapsing(self.cx.now, lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE)
         {
-            if !self.leader.has_death_open(member) && self.leader.open_deaths() < BALLOTS_MAX.get() {
+            if !self.leader.deaths.is_open(member) && self.leader.deaths.len() < BALLOTS_MAX.get() {
                 self.cx.count("doubts_by_lease");
-                self.open_death((member, Cause::Lapsing), None);
+                self.open_death(Suspicion { dead: member, cause: Cause::Lapsing, report: None });
             }
         }
     }

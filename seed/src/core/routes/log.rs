@@ -43,7 +43,7 @@ impl Seed {
         let outcome = self.registry.apply(index, entry);
         let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
         assert!(has_entry_epoch, "entry {index} made changes of another epoch: {:?}", outcome.changes);
-        self.leader.handle_entry_resolved(&entry.body);
+        self.leader.pending_removals.resolve(&entry.body);
         self.log_changes(index, &outcome.changes);
         // Record the changes before anything is answered, because an answer flushes the recorded changes.
         self.sessions.record_changes(&outcome.changes);
@@ -59,9 +59,11 @@ impl Seed {
                     && self.leadership.leads()
                 {
                     let members = self.registry.members().len();
-                    self.leader.record_join(&mut self.cx, candidate.address, members);
+                    if self.leader.deaths.limiter.record_join(self.cx.now, candidate.address, members) {
+                        self.cx.count("members_back_after_silence");
+                    }
                 }
-                self.handle_registration_applied((*ballot, index), &outcome.applied);
+                self.handle_registration_applied(*ballot, index, &outcome.applied);
             }
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
             Body::Lease(_) => {}
@@ -152,7 +154,7 @@ impl Seed {
     fn handle_member_removed(&mut self, id: MemberId, index: u64) {
         self.presence.record_removal(self.cx.now, id);
         self.voter.handle_member_removed(id);
-        if let Some(closed) = self.leader.close_death(id) {
+        if let Some(closed) = self.leader.deaths.close(id) {
             self.reply_to_all(closed.requests, &Answer::Recorded { index });
         }
     }
@@ -192,7 +194,7 @@ impl Seed {
     // ---- outcomes of entries ----
 
     /// Answers the requests for an applied join entry, or retries its ballot.
-    fn handle_registration_applied(&mut self, (ballot, index): (BallotId, u64), applied: &Applied) {
+    fn handle_registration_applied(&mut self, ballot: BallotId, index: u64, applied: &Applied) {
         let answer = match applied {
             Applied::Joined(incarnation) | Applied::AlreadyMember(incarnation) => {
                 Answer::Admitted { incarnation: *incarnation, index }
@@ -201,7 +203,7 @@ impl Seed {
             Applied::Rejected(rejection)
                 if matches!(rejection.reason, RejectReason::Superseded | RejectReason::BadVotes) =>
             {
-                let outcome = self.leader.retry_registration(&mut self.cx, ballot);
+                let outcome = self.leader.registrations.take_for_retry(&mut self.cx, ballot);
                 return self.handle_registration_outcome(outcome);
             }
             Applied::Rejected(rejection) => Answer::Rejected(rejection.clone()),
@@ -216,7 +218,7 @@ impl Seed {
             | Applied::Updated
             | Applied::Died { .. } => panic!("unexpected outcome of a join: {applied:?}"),
         };
-        let requests = self.leader.close_registration(ballot);
+        let requests = self.leader.registrations.close(ballot);
         self.reply_to_all(requests, &answer);
     }
 
@@ -254,7 +256,7 @@ impl Seed {
         };
         if self.leadership.leads() {
             let is_removed = |record: &&DeathRecord| rejected.iter().all(|(dead, _)| *dead != record.dead);
-            self.leader.record_deaths(self.cx.now, records.iter().filter(is_removed));
+            self.leader.deaths.limiter.record_deaths(self.cx.now, records.iter().filter(is_removed));
             let term = self.leadership.term();
             let is_own = |record: &&DeathRecord| is_removed(record) && record.ballot.term == term;
             records.iter().filter(is_own).for_each(|record| self.measure_death(&record.stages));
@@ -262,11 +264,11 @@ impl Seed {
         for (dead, rejection) in rejected {
             // Act only if the record is from the current round. It may come from an earlier round or another leader.
             let record = records.iter().find(|record| record.dead == *dead);
-            let current = record.filter(|record| self.leader.is_current_death_round(*dead, record.ballot));
+            let current = record.filter(|record| self.leader.deaths.is_current_round(*dead, record.ballot));
             match current {
                 // The voters changed after the ballot, so retry it.
                 Some(record) if rejection.reason == RejectReason::BadVotes => {
-                    self.leader.handle_death_failed(&mut self.cx, *dead, record.ballot);
+                    self.leader.deaths.handle_entry_failed(&mut self.cx, *dead, record.ballot);
                 }
                 Some(_) => self.reject_death(*dead, rejection),
                 None => {}
@@ -282,12 +284,12 @@ impl Seed {
         }
         match entry.body {
             Body::Join { ballot, .. } => {
-                let outcome = self.leader.retry_registration(&mut self.cx, ballot);
+                let outcome = self.leader.registrations.take_for_retry(&mut self.cx, ballot);
                 self.handle_registration_outcome(outcome);
             }
             Body::Deaths(records) => {
                 for record in records {
-                    self.leader.handle_death_failed(&mut self.cx, record.dead, record.ballot);
+                    self.leader.deaths.handle_entry_failed(&mut self.cx, record.dead, record.ballot);
                 }
             }
             Body::Own(request) => self.handle_own_request_failed(&request),
@@ -295,7 +297,11 @@ impl Seed {
             // Upkeep proposes it again.
             Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Secure(_) | Body::Lease(_) => {}
             body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_)) => {
-                self.leader.handle_seed_change_failed(&mut self.cx, body);
+                self.leader.seed_changes.handle_entry_failed(
+                    &mut self.cx,
+                    &mut self.leader.pending_removals,
+                    body,
+                );
             }
         }
     }
@@ -303,7 +309,7 @@ impl Seed {
     /// Answers a member's applied leave or tag change. Only an exceeded limit is reported as a rejection. The member
     /// sees every other outcome in its view, and retries if necessary.
     fn handle_own_request_applied(&mut self, index: u64, own_request: &OwnRequest, applied: Applied) {
-        let requests = self.leader.close_own_request(own_request);
+        let requests = self.leader.own_requests.close(own_request);
         let answer = match applied {
             Applied::Rejected(rejection) if rejection.reason == RejectReason::Limit => {
                 Answer::Rejected(rejection)
@@ -314,7 +320,7 @@ impl Seed {
     }
 
     fn handle_own_request_failed(&mut self, own_request: &OwnRequest) {
-        for request in self.leader.close_own_request(own_request) {
+        for request in self.leader.own_requests.close(own_request) {
             self.open_own_request(own_request.clone(), request);
         }
     }
@@ -329,7 +335,10 @@ impl Seed {
         };
         self.voter.handle_election(leader, term);
         self.leader.reset(election.is_new_term.then_some(term));
-        self.presence.schedule_full_report(election.is_new_term);
+        self.presence.schedule_full_report();
+        if election.is_new_term {
+            self.presence.forget_reports();
+        }
         // This must follow the reset of the soft state, and precede its use.
         self.presence.apply_early(&self.registry, term);
         self.presence.handle_new_leader(self.cx.now);
@@ -348,12 +357,25 @@ impl Seed {
 
     /// Handles a new connection to another seed. Messages on the old one may be lost, so this resends votes and
     /// proposals. The leader also gets the pending requests and the full soft state, which is otherwise sent as deltas.
-    pub(super) fn handle_seed_up(&mut self, seed: SeedId, handshake: (u64, String, Vec<KeyChange>)) {
-        self.leadership.handle_seed_up(&mut self.cx, &self.registry, seed, handshake);
+    pub(super) fn handle_seed_up(
+        &mut self,
+        seed: SeedId,
+        directory_id: u64,
+        address: String,
+        key_changes: Vec<KeyChange>,
+    ) {
+        self.leadership.handle_seed_up(
+            &mut self.cx,
+            &self.registry,
+            seed,
+            directory_id,
+            address,
+            key_changes,
+        );
         self.leadership.propose_directories(&mut self.cx, &self.registry);
         self.leadership.propose_keys(&mut self.cx, &self.registry);
         if self.leadership.leader() == Some(seed) {
-            self.presence.schedule_full_report(false);
+            self.presence.schedule_full_report();
             self.resend_requests();
         }
         // The seed may be the leader, even if this seed does not know that yet.

@@ -31,10 +31,10 @@ impl Seed {
             }
             Input::SessionClosed(session) => self.sessions.forget(session),
             Input::SeedUp { seed, directory_id, address, key_changes } => {
-                self.handle_seed_up(seed, (directory_id, address, key_changes));
+                self.handle_seed_up(seed, directory_id, address, key_changes);
             }
             Input::CommittedBefore { cluster, index } => {
-                self.leadership.mark_committed_before(cluster, index)
+                self.leadership.mark_committed_before(cluster, index);
             }
             Input::SeedDown(seed) => self.leadership.handle_seed_down(&mut self.cx, &self.registry, seed),
             Input::SeedSilent(seed) => self.presence.handle_seed_down(seed),
@@ -46,16 +46,16 @@ impl Seed {
             Input::Committed(commits) => self.handle_committed(commits),
             Input::Restored(registry) => self.handle_restored(*registry),
             Input::ProposalFailed(entry) => {
-                self.leader.handle_entry_resolved(&entry.body);
+                self.leader.pending_removals.resolve(&entry.body);
                 self.handle_proposal_failed(entry);
             }
             Input::ProposalLost(entry) => self.handle_proposal_failed(entry),
-            Input::VotersUnchanged => self.leader.handle_voters_unchanged(&mut self.cx),
+            Input::VotersUnchanged => self.leader.seed_changes.handle_voters_unchanged(&mut self.cx),
             Input::Bootstrap(bootstrap) => self.leadership.bootstrap(bootstrap),
             Input::IdAssigned { id, seeds } => self.leadership.adopt_id(id, seeds),
             Input::Probed { target, finding, host } => self.handle_probe_result((target, finding, host)),
             Input::ReadReady { read, index } => {
-                self.sessions.handle_read_index(&mut self.cx, &self.registry, &self.presence, (read, index));
+                self.sessions.handle_read_index(&mut self.cx, &self.registry, &self.presence, read, index);
             }
             Input::Register { request, candidate } => self.register_local(request, candidate),
             Input::Stop => self.sessions.close_all(&mut self.cx),

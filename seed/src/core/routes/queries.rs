@@ -74,7 +74,7 @@ impl Seed {
             None => {
                 let registry = &self.registry;
                 let presence = &self.presence;
-                self.sessions.send_list(&mut self.cx, registry, presence, (id, requester));
+                self.sessions.send_list(&mut self.cx, registry, presence, id, requester);
             }
         }
     }
@@ -153,7 +153,7 @@ impl Seed {
         }
         let registry = &self.registry;
         let presence = &self.presence;
-        self.sessions.send_changes_since(&mut self.cx, registry, presence, (id, epoch));
+        self.sessions.send_changes_since(&mut self.cx, registry, presence, id, epoch);
     }
 
     pub(super) fn handle_evidence_request(&mut self, id: SessionId, dead: MemberId) {
@@ -214,7 +214,7 @@ impl Seed {
         let leadership = &self.leadership;
         let is_ready = leadership.is_ready(now, registry);
         let suspected: BTreeSet<Address> =
-            self.leader.suspected().map(|dead| dead.address).chain(self.voter.suspected()).collect();
+            self.leader.deaths.suspects().map(|dead| dead.address).chain(self.voter.suspected()).collect();
         let counters = self.cx.counters.iter().map(|(name, count)| ((*name).to_owned(), *count));
         let measured = self.cx.measured.iter().map(|(name, times)| ((*name).to_owned(), times.clone()));
         SeedStatus {

@@ -41,7 +41,7 @@ impl Seed {
                 self.sessions.close(&mut self.cx, session, CloseReason::Rejected(REVOKED.to_owned()));
             }
         }
-        let requests = self.leader.close_seed_change(body);
+        let requests = self.leader.seed_changes.close(body);
         self.reply_to_all(requests, &answer);
         self.emit_seeds();
     }
@@ -96,7 +96,7 @@ impl Seed {
             self.voter.handle_voters_changed(self.cx.now);
         }
         self.registry.set_voter_sets(index, sets);
-        self.leader.handle_voters_changed(self.registry.voter_sets());
+        self.leader.seed_changes.handle_voters_changed(self.registry.voter_sets());
         // Before bootstrap the registry has no seeds, and the shell uses the seed list.
         if self.registry.cluster().is_some() {
             self.emit_seeds();

@@ -28,7 +28,7 @@ impl Seed {
             Message::Ping { nonce } => {
                 let leads = self.leadership.leads();
                 let registry = &self.registry;
-                self.sessions.handle_ping(&mut self.cx, registry, &self.presence, (id, leads));
+                self.sessions.handle_ping(&mut self.cx, registry, &self.presence, id, leads);
                 self.cx.emit(Effect::Send { to: id, message: self.pong(nonce) });
                 self.send_lease(id, wire, nonce);
             }
@@ -95,9 +95,9 @@ impl Seed {
                 }
             }
             SessionMessage::Register(joiner) => self.handle_register(id, joiner),
-            SessionMessage::Open { member, run_id, epoch } => self.handle_open(id, (member, run_id), epoch),
+            SessionMessage::Open { member, run_id, epoch } => self.handle_open(id, member, run_id, epoch),
             SessionMessage::Observe { linearizable } => self.handle_observe(id, linearizable),
-            SessionMessage::ListRequest { requester: asker } => self.handle_list_request(id, asker),
+            SessionMessage::ListRequest { requester } => self.handle_list_request(id, requester),
             SessionMessage::Confirm(member) => self.handle_confirm(id, member),
             SessionMessage::ChangesSince(epoch) => self.handle_changes_since(id, epoch),
             SessionMessage::Hint { suspect, cause } => self.handle_hint(id, suspect, cause),
@@ -173,11 +173,11 @@ impl Seed {
         self.forward(ForwardedRequest::Register(joiner), Caller::Local(request));
     }
 
-    fn handle_open(&mut self, id: SessionId, (member, run_id): (MemberId, RunId), epoch: Epoch) {
-        if self.sessions.check_open(&mut self.cx, &self.registry, id, (member, run_id)) {
+    fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
+        if self.sessions.check_open(&mut self.cx, &self.registry, id, member, run_id) {
             let registry = &self.registry;
             let presence = &self.presence;
-            self.sessions.handle_open(&mut self.cx, registry, presence, (id, member, epoch));
+            self.sessions.handle_open(&mut self.cx, registry, presence, id, member, epoch);
         }
     }
 
@@ -335,7 +335,7 @@ impl Seed {
             let ended = SessionMessage::Registered(Registration::Rejected(RejectReason::Ended.into()));
             return self.sessions.send(&mut self.cx, id, ended);
         }
-        self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, (id, member));
+        self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, id, member);
     }
 
     /// Orders `member` to dial `dials`, to repair the overlay. Does nothing if the member has no session here.

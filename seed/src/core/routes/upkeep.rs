@@ -11,6 +11,7 @@ use coterie_common::{RejectReason, Rejection};
 
 use crate::core::Seed;
 use crate::core::forwarding::Expired;
+use crate::core::leader::Suspicion;
 
 /// The upkeep interval.
 const UPKEEP_INTERVAL: Knob<Duration> = Knob::new("seed/upkeep/EVERY", Duration::from_millis(100));
@@ -54,7 +55,7 @@ impl Seed {
             let now = self.cx.now;
             let registry = &self.registry;
             let is_available = |seed| self.leadership.is_available(now, registry, seed);
-            self.leader.poll_voters(&mut self.cx, registry, is_available);
+            self.leader.seed_changes.poll_voters(&mut self.cx, registry, is_available);
         }
         if self.cx.now >= self.scan_next {
             let all = u32::try_from(self.sessions.len() + self.registry.members().len()).unwrap_or(u32::MAX);
@@ -141,7 +142,7 @@ impl Seed {
         let capacity = self.voter.probe_capacity(&self.cx, &self.registry);
         let term = self.leadership.term();
         let now = self.cx.wall_time(self.cx.now);
-        for update in self.presence.build_report(held, capacity, (term, now)) {
+        for update in self.presence.build_report(held, capacity, term, now) {
             if self.leadership.leads() {
                 self.presence.apply_own_report(leader, update);
             } else {
@@ -155,18 +156,18 @@ impl Seed {
     fn poll_absences(&mut self) {
         let is_available = |seed| self.leadership.is_available(self.cx.now, &self.registry, seed);
         let absent = self.presence.poll_absent(&self.cx, &self.registry, is_available);
-        self.leader.withdraw_absences(&mut self.cx, |member, cause| match cause {
+        self.leader.deaths.withdraw(&mut self.cx, |member, cause| match cause {
             Cause::Absent => self.presence.is_absent(member),
             Cause::Lapsing => self.voter.is_lapsing(member),
             // A peer reported this one.
             _ => true,
         });
         for member in absent {
-            if self.leader.open_deaths() >= BALLOTS_MAX.get() {
+            if self.leader.deaths.len() >= BALLOTS_MAX.get() {
                 return;
             }
-            if !self.leader.has_death_open(member) {
-                self.open_death((member, Cause::Absent), None);
+            if !self.leader.deaths.is_open(member) {
+                self.open_death(Suspicion { dead: member, cause: Cause::Absent, report: None });
             }
         }
     }

@@ -309,7 +309,8 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (read, index): (u64, Option<u64>),
+        read: u64,
+        index: Option<u64>,
     ) {
         match index {
             // If the index is already applied, no later commit would trigger the answer.

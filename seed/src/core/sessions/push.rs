@@ -56,8 +56,9 @@ impl Sessions {
             return self.joins.clear_pending();
         }
         // A session that is due a removal gets the pending joins with it.
+        let (each, max) = JOINS_WAIT.get();
         let joins_due = !behind.iter().any(|(_, can_wait)| *can_wait)
-            || self.joins.try_send(cx.now, JOINS_WAIT.get(), self.all.len());
+            || self.joins.try_send(cx.now, each, max, self.all.len());
         let due = behind.into_iter().filter(|(_, can_wait)| joins_due || !can_wait);
         let due: Vec<SessionId> = due.map(|(id, _)| id).collect();
         self.push_to(cx, registry, presence, &due);
@@ -140,7 +141,8 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (id, leads): (SessionId, bool),
+        id: SessionId,
+        leads: bool,
     ) {
         // Count only members. Otherwise non-members could lengthen every member's ping interval.
         let every = pings::interval(self.by_member.len());
@@ -163,7 +165,7 @@ impl Sessions {
             return;
         };
         session.sent_epoch = Some(registry.epoch());
-        self.send_changes_since(cx, registry, presence, (id, sent));
+        self.send_changes_since(cx, registry, presence, id, sent);
     }
 
     /// Sends the changes since `epoch`, or the whole view if they are no longer available.
@@ -172,7 +174,8 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (id, epoch): (SessionId, Epoch),
+        id: SessionId,
+        epoch: Epoch,
     ) {
         match self.recent.since(epoch) {
             Some(changes) => {
@@ -193,7 +196,8 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (id, requester): (SessionId, Option<Address>),
+        id: SessionId,
+        requester: Option<Address>,
     ) {
         let session = self.session(id);
         // A JSON client names itself in its request. A native peer is identified by its session.
@@ -245,7 +249,9 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (id, member, epoch): (SessionId, MemberId, Epoch),
+        id: SessionId,
+        member: MemberId,
+        epoch: Epoch,
     ) {
         self.bind(id, member);
         // The peer's epoch may be ahead of this registry. It then gets no pushes until the registry has passed it.
@@ -263,7 +269,8 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        (id, member): (SessionId, MemberId),
+        id: SessionId,
+        member: MemberId,
     ) {
         // The removal of the previous member at this address must arrive before the admission. `routes::log` does not
         // guarantee that order within a batch of entries, so flush first.
@@ -289,7 +296,8 @@ impl Sessions {
         cx: &mut Context,
         registry: &Registry,
         id: SessionId,
-        (member, run_id): (MemberId, RunId),
+        member: MemberId,
+        run_id: RunId,
     ) -> bool {
         if !self.names_cluster(id) {
             let problem = "the member did not send its cluster ID".to_owned();

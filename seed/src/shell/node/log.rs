@@ -114,8 +114,14 @@ impl Node {
             Some(history) => Decision::Resume(Bootstrap::from_history(&history)),
             None => {
                 let own = self.options.own.to_string();
-                let me = (self.identity.id, own.as_str(), self.identity.directory_id);
-                decide(me, &seeds, &self.handshakes.hellos, &self.waiver())
+                decide(
+                    self.identity.id,
+                    &own,
+                    self.identity.directory_id,
+                    &seeds,
+                    &self.handshakes.hellos,
+                    &self.waiver(),
+                )
             }
         };
         let initial_voters = match decision {

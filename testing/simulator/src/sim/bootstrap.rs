@@ -46,7 +46,7 @@ impl Simulation {
         let skips_check =
             self.plan.injected_bug == Some(InjectedBug::EmptySeedTakesPart) && self.log.committed > 0;
         let address = self.seeds[index].process.address.to_string();
-        match decide((id, &address, directory_id), &all, &others, &Waiver::default()) {
+        match decide(id, &address, directory_id, &all, &others, &Waiver::default()) {
             Decision::DataLost(_) | Decision::Wait(_) | Decision::NotASeed(_) | Decision::AdoptId(_)
                 if skips_check =>
             {
