@@ -1,15 +1,13 @@
 //! Encodes and decodes messages.
 //!
 //! A payload that begins with `{` is JSON. A payload that begins with [`VERSION`] is bincode, which native nodes use. A
-//! node replies in the encoding of the request. No other module names bincode.
+//! node replies in the encoding of the request.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+pub use crate::binary::{MalformedError, from_bytes, from_trusted_bytes, to_bytes};
 use crate::json::{self, JsonError};
-use crate::limits::MESSAGE_BYTES_MAX;
-use crate::{Address, Message, Wire};
+use crate::{Address, Message, Wire, binary};
 
 /// The version of the binary protocol, and the first byte of each payload. Other versions are rejected.
 pub const VERSION: u8 = 5;
@@ -24,8 +22,8 @@ pub enum CodecError {
     #[error("unsupported protocol version {0}; this node supports version {VERSION}")]
     Version(u8),
     /// The binary message is malformed.
-    #[error("malformed message: {0}")]
-    Malformed(String),
+    #[error(transparent)]
+    Malformed(#[from] MalformedError),
     /// The JSON message is malformed.
     #[error("{0}")]
     Json(#[from] JsonError),
@@ -59,10 +57,7 @@ pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
         Wire::Native => {
             out.put_u32(0);
             out.put_u8(VERSION);
-            let mut writer = out.writer();
-            let result = bincode::serde::encode_into_std_write(message, &mut writer, CONFIG);
-            assert!(result.is_ok(), "cannot serialize a message: {result:?}");
-            out = writer.into_inner();
+            binary::append(message, &mut out);
             let length = out.len() - 4;
             out[..4].copy_from_slice(&(length as u32).to_be_bytes());
         }
@@ -74,47 +69,4 @@ pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
         }
     }
     out.freeze()
-}
-
-/// The limit on bincode's own byte count, which bounds the memory that a false length can make it reserve.
-///
-/// bincode counts integers at their size in memory, up to eight bytes per encoded byte. With a limit of
-/// `MESSAGE_BYTES_MAX`, a view of 20,000 members could be sent but not decoded.
-const COUNTED_MAX: usize = 8 * MESSAGE_BYTES_MAX;
-
-const CONFIG: bincode::config::Configuration<
-    bincode::config::LittleEndian,
-    bincode::config::Varint,
-    bincode::config::Limit<COUNTED_MAX>,
-> = bincode::config::standard().with_limit::<COUNTED_MAX>();
-
-/// Serializes a value in binary form, such as a log entry, a snapshot or an openraft message.
-///
-/// # Panics
-///
-/// Panics if the value cannot be serialized, which is a bug in its type.
-pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
-    let result = bincode::serde::encode_to_vec(value, bincode::config::standard());
-    match result {
-        Ok(bytes) => bytes,
-        Err(error) => panic!("cannot serialize a value: {error}"),
-    }
-}
-
-/// Deserializes a value from untrusted `bytes`. Trailing bytes are an error.
-pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG))
-}
-
-/// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.
-pub fn from_trusted_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    finish(bytes, bincode::serde::decode_from_slice(bytes, bincode::config::standard()))
-}
-
-fn finish<T>(bytes: &[u8], result: Result<(T, usize), bincode::error::DecodeError>) -> Result<T, CodecError> {
-    match result {
-        Ok((value, read)) if read == bytes.len() => Ok(value),
-        Ok((_, read)) => Err(CodecError::Malformed(format!("{} trailing bytes", bytes.len() - read))),
-        Err(error) => Err(CodecError::Malformed(error.to_string())),
-    }
 }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{from_bytes, to_bytes};
+use crate::binary::{from_bytes, to_bytes};
 use crate::limits::KEY_CHANGES_KEPT;
 use crate::log_event::{hex, unhex};
 use crate::{PublicKey, SecretKey, Signature};

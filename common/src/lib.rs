@@ -11,6 +11,7 @@
 
 pub mod address;
 pub mod backoff;
+mod binary;
 pub mod budget;
 pub mod clock;
 pub mod codec;
@@ -33,6 +34,7 @@ pub mod message;
 pub mod net;
 pub mod network;
 pub mod probe;
+pub mod probe_table;
 pub mod proof;
 pub mod rejection;
 pub mod rng;
@@ -54,7 +56,7 @@ pub type Patience = Timeouts;
 
 pub use address::Address;
 pub use backoff::Backoff;
-pub use budget::{Allowance, Budget};
+pub use budget::Allowance;
 pub use clock::{Instant, Timestamp};
 pub use confirmed::ConfirmedDeaths;
 pub use finding::{Certainty, Finding, HostEvidence};
@@ -69,10 +71,11 @@ pub use member::RunId as Life;
 pub use member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
 pub use message::Message;
 pub use probe::{Effort, PROBE_CONNECTIONS, PendingProbe, ProbeOrder, ProbeTarget};
+pub use probe_table::{ProbeTable, RunningProbe};
 pub use proof::Proof;
 pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
-pub use timeouts::Timeouts;
+pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Token, TokenId};
 pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use warnings::Warnings;

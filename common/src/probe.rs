@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::limits::PROBE_LATE_MAX;
-use crate::{Address, Finding, Instant, RunId, Wire};
+use crate::{Address, Finding, Instant, ProbeConditions, RunId, Timeouts, Wire};
 
 /// A core's order to check that a run ID answers at an address. [`crate::net::probe`] executes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +66,21 @@ const SECOND_RETRANSMISSION: Duration = Duration::from_millis(600);
 pub const PROBE_CONNECTIONS: usize = SCHEDULE_AFTER_SILENCE.len();
 
 impl ProbeOrder {
+    /// Creates the order for a full probe of a target whose round-trip time is unknown.
+    pub fn new(target: ProbeTarget, wire: Wire, timeouts: Timeouts, conditions: ProbeConditions) -> Self {
+        let ProbeTarget { address, run_id } = target;
+        let (timeout, connect_timeout) = timeouts.probe_timeouts(conditions);
+        ProbeOrder {
+            address,
+            run_id,
+            wire,
+            timeout,
+            connect_timeout,
+            round_trip: Duration::ZERO,
+            effort: Effort::Whole,
+        }
+    }
+
     /// Returns the start time of each connection, relative to the start of the probe.
     pub fn connect_schedule(&self) -> Vec<Duration> {
         let parts =
@@ -113,7 +128,7 @@ pub struct PendingProbe {
 
 impl PendingProbe {
     /// Creates the record of a probe that starts at `now`.
-    pub fn new(now: Instant, order: &ProbeOrder) -> Self {
+    pub(crate) fn new(now: Instant, order: &ProbeOrder) -> Self {
         let until = now + order.timeout;
         let follows_break = order.connect_timeout < order.timeout;
         PendingProbe { began: now, until, effort: order.effort, follows_break }

@@ -42,6 +42,25 @@ const LINK_SILENCE_DIVISOR: u32 = 2;
 /// The factor that extends a lenient probe, such as one by a degraded node or of one of many joiners.
 const LENIENT_FACTOR: f64 = 1.5;
 
+/// The conditions that lengthen or shorten a probe's timeouts.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ProbeConditions {
+    /// Whether a connection to the target broke, which shortens the connect timeout.
+    pub after_break: bool,
+    /// The prober's recent ping loss, from 0 to 1, which lengthens both timeouts.
+    pub loss: f64,
+    /// Whether both timeouts are extended by half, as for a degraded prober or for one of many joiners.
+    pub lenient: bool,
+}
+
+impl ProbeConditions {
+    /// No broken connection, no packet loss and no leniency.
+    pub const NORMAL: Self = ProbeConditions { after_break: false, loss: 0.0, lenient: false };
+
+    /// Like [`Self::NORMAL`], but lenient.
+    pub const LENIENT: Self = ProbeConditions { lenient: true, ..Self::NORMAL };
+}
+
 /// The failure-detection timeouts that follow from `--failure-timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
@@ -82,25 +101,34 @@ impl Timeouts {
         self.scale(Duration::from_millis(200))
     }
 
-    /// Returns the full probe timeout. It grows with this node's ping `loss` (0 to 1), and if the probe is `lenient`.
-    pub fn probe_timeout(self, loss: f64, lenient: bool) -> Duration {
-        self.stretched(DEFAULT, loss, lenient)
+    /// Returns the full probe timeout under normal conditions.
+    pub fn probe_timeout(self) -> Duration {
+        self.probe_timeout_under(ProbeConditions::NORMAL)
     }
 
-    /// Returns a probe's connect timeout, which is shorter if a connection to the suspect `broke`.
-    pub fn connect_timeout(self, broke: bool, loss: f64, lenient: bool) -> Duration {
-        self.stretched(if broke { CONNECT_TIMEOUT_AFTER_BREAK } else { DEFAULT }, loss, lenient)
+    /// Returns the full probe timeout under `conditions`.
+    pub fn probe_timeout_under(self, conditions: ProbeConditions) -> Duration {
+        self.stretched(DEFAULT, conditions)
+    }
+
+    /// Returns the full connect timeout of a probe without packet loss or leniency.
+    pub fn connect_timeout(self, after_break: bool) -> Duration {
+        self.connect_timeout_under(ProbeConditions { after_break, ..ProbeConditions::NORMAL })
+    }
+
+    fn connect_timeout_under(self, conditions: ProbeConditions) -> Duration {
+        self.stretched(if conditions.after_break { CONNECT_TIMEOUT_AFTER_BREAK } else { DEFAULT }, conditions)
     }
 
     /// Returns a probe's answer timeout and connect timeout. Both are capped if there is no loss and no leniency.
-    pub fn probe_timeouts(self, broke: bool, loss: f64, lenient: bool) -> (Duration, Duration) {
-        let whole = self.probe_timeout(loss, lenient);
-        let opening = self.connect_timeout(broke, loss, lenient);
+    pub(crate) fn probe_timeouts(self, conditions: ProbeConditions) -> (Duration, Duration) {
+        let answer = self.probe_timeout_under(conditions);
+        let connect = self.connect_timeout_under(conditions);
         let when_healthy = self.scale(self.when_healthy);
-        if loss > 0.0 || lenient {
-            (whole, opening)
+        if conditions.loss > 0.0 || conditions.lenient {
+            (answer, connect)
         } else {
-            (whole.min(when_healthy), opening.min(when_healthy))
+            (answer.min(when_healthy), connect.min(when_healthy))
         }
     }
 
@@ -109,9 +137,9 @@ impl Timeouts {
         self.scale(self.when_healthy) / LINK_SILENCE_DIVISOR
     }
 
-    fn stretched(self, base: Duration, loss: f64, lenient: bool) -> Duration {
-        let leniency = if lenient { LENIENT_FACTOR } else { 1.0 };
-        self.scale(base.mul_f64((1.0 + loss) * leniency).min(PROBE_TIMEOUT_MAX))
+    fn stretched(self, base: Duration, conditions: ProbeConditions) -> Duration {
+        let leniency = if conditions.lenient { LENIENT_FACTOR } else { 1.0 };
+        self.scale(base.mul_f64((1.0 + conditions.loss) * leniency).min(PROBE_TIMEOUT_MAX))
     }
 }
 
@@ -119,29 +147,39 @@ impl Timeouts {
 mod tests {
     use super::*;
 
+    const NORMAL: ProbeConditions = ProbeConditions::NORMAL;
+    const LENIENT: ProbeConditions = ProbeConditions::LENIENT;
+    const AFTER_BREAK: ProbeConditions = ProbeConditions { after_break: true, ..NORMAL };
+
     #[test]
     fn healthy_prober_uses_shorter_timeout() {
-        let ms = |(whole, opening): (Duration, Duration)| (whole.as_millis(), opening.as_millis());
+        let ms = |(answer, connect): (Duration, Duration)| (answer.as_millis(), connect.as_millis());
         let timeouts = Timeouts::default();
-        assert_eq!(ms(timeouts.probe_timeouts(false, 0.0, false)), (650, 650));
-        assert_eq!(ms(timeouts.probe_timeouts(true, 0.0, false)), (650, 200));
-        assert_eq!(ms(timeouts.probe_timeouts(false, 0.1, false)), (880, 880));
-        assert_eq!(ms(timeouts.probe_timeouts(false, 0.0, true)), (1200, 1200));
-        assert_eq!(ms(timeouts.when_degraded().probe_timeouts(false, 0.0, false)), (800, 800));
+        assert_eq!(ms(timeouts.probe_timeouts(NORMAL)), (650, 650));
+        assert_eq!(ms(timeouts.probe_timeouts(AFTER_BREAK)), (650, 200));
+        assert_eq!(ms(timeouts.probe_timeouts(ProbeConditions { loss: 0.1, ..NORMAL })), (880, 880));
+        assert_eq!(ms(timeouts.probe_timeouts(LENIENT)), (1200, 1200));
+        assert_eq!(ms(timeouts.when_degraded().probe_timeouts(NORMAL)), (800, 800));
         let lan = timeouts.when_healthy(Duration::from_millis(180));
-        assert_eq!(ms(lan.probe_timeouts(true, 0.0, false)), (180, 180));
-        assert_eq!(ms(lan.probe_timeouts(true, 0.1, false)), (880, 220));
+        assert_eq!(ms(lan.probe_timeouts(AFTER_BREAK)), (180, 180));
+        assert_eq!(ms(lan.probe_timeouts(ProbeConditions { loss: 0.1, ..AFTER_BREAK })), (880, 220));
     }
 
     #[test]
     fn loss_extends_timeout_up_to_cap() {
         let timeouts = Timeouts::default();
-        assert_eq!(timeouts.connect_timeout(true, 0.0, false), Duration::from_millis(200));
-        assert_eq!(timeouts.connect_timeout(false, 0.0, false), timeouts.probe_timeout(0.0, false));
-        assert_eq!(timeouts.probe_timeout(0.5, false), Duration::from_millis(1200));
-        assert_eq!(timeouts.probe_timeout(0.5, true), Duration::from_millis(1500));
+        assert_eq!(timeouts.connect_timeout_under(AFTER_BREAK), Duration::from_millis(200));
+        assert_eq!(timeouts.connect_timeout_under(NORMAL), timeouts.probe_timeout());
         assert_eq!(
-            Timeouts::new(Duration::from_millis(80)).connect_timeout(true, 0.0, false),
+            timeouts.probe_timeout_under(ProbeConditions { loss: 0.5, ..NORMAL }),
+            Duration::from_millis(1200)
+        );
+        assert_eq!(
+            timeouts.probe_timeout_under(ProbeConditions { loss: 0.5, ..LENIENT }),
+            Duration::from_millis(1500)
+        );
+        assert_eq!(
+            Timeouts::new(Duration::from_millis(80)).connect_timeout_under(AFTER_BREAK),
             Duration::from_millis(20)
         );
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::codec::{from_bytes, to_bytes};
+use crate::binary::{from_bytes, to_bytes};
 use crate::log_event::{hex, unhex};
 use crate::{PublicKey, SecretKey, Signature, Timestamp};
 

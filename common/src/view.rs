@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::codec::to_bytes;
+use crate::binary::to_bytes;
 use crate::limits::SUCCESSOR_INDEX_GAP;
 use crate::log_event::hex;
 use crate::{Address, Certainty, Epoch, EventLine, Member, MemberId, Tags, Timestamp};

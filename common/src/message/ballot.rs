@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{Candidate, Cause, ClusterId, SeedId};
-use crate::codec::to_bytes;
+use crate::binary::to_bytes;
 use crate::{
     Address, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey, Signature,
 };

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::ClusterId;
-use crate::codec::to_bytes;
+use crate::binary::to_bytes;
 use crate::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
 use crate::log_event::hex;
 use crate::{Address, Incarnation, MemberId, Proof, RunId, SecretKey};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::to_bytes;
+use crate::binary::to_bytes;
 use crate::{Epoch, Member, MemberId, Proof, RunId, SecretKey, Tags};
 
 /// A member's action, signed with the key from which its run ID is derived.

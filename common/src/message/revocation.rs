@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterId, SeedId};
-use crate::codec::to_bytes;
+use crate::binary::to_bytes;
 use crate::{MemberId, PublicKey, SecretKey, Signature, TokenId};
 
 /// The target of a revocation.

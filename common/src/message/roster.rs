@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Address, Epoch, Incarnation, Member, RunId, View, codec};
+use crate::{Address, Epoch, Incarnation, Member, RunId, View, binary};
 
 /// The members at an epoch, with their overlay degrees as far as the seed knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ impl Roster {
     }
 
     /// Returns whether exactly one member has the address, and that member has this incarnation and run ID.
-    pub fn has(&self, (address, incarnation): (Address, Incarnation), run_id: RunId) -> bool {
+    pub fn has(&self, address: Address, incarnation: Incarnation, run_id: RunId) -> bool {
         let at_address = self.members.iter().filter(|(member, _)| member.id.address == address);
         at_address.map(|(member, _)| (member.id.incarnation, member.life)).eq([(incarnation, run_id)])
     }
@@ -82,7 +82,7 @@ impl fmt::Debug for SharedRoster {
 
 impl Serialize for SharedRoster {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let bytes = self.0.bytes.get_or_init(|| codec::to_bytes(&self.0.roster).into());
+        let bytes = self.0.bytes.get_or_init(|| binary::to_bytes(&self.0.roster).into());
         serializer.serialize_bytes(bytes)
     }
 }
@@ -90,7 +90,7 @@ impl Serialize for SharedRoster {
 impl<'de> Deserialize<'de> for SharedRoster {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Bytes::deserialize(deserializer)?;
-        codec::from_bytes::<Roster>(&bytes).map(SharedRoster::from).map_err(D::Error::custom)
+        binary::from_bytes::<Roster>(&bytes).map(SharedRoster::from).map_err(D::Error::custom)
     }
 }
 
@@ -103,8 +103,8 @@ mod tests {
         let one = SharedRoster::from(Roster { epoch: Epoch(7), members: Vec::new() });
         let other = one.clone();
         let encoded_ptr = |roster: &SharedRoster| {
-            let bytes = codec::to_bytes(roster);
-            assert_eq!(codec::from_bytes::<SharedRoster>(&bytes).unwrap(), one);
+            let bytes = binary::to_bytes(roster);
+            assert_eq!(binary::from_bytes::<SharedRoster>(&bytes).unwrap(), one);
             roster.0.bytes.get().map(|bytes| bytes.as_ptr())
         };
         assert!(encoded_ptr(&one).is_some());

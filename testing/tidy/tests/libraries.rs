@@ -40,7 +40,7 @@ fn libraries_stay_in_their_modules() {
         ("axum::", &["integrations/src"]),
         ("prometheus_client::", &["integrations/src/http/metrics.rs", "integrations/src/metric.rs"]),
         ("minijinja::", &["integrations/src/files/template.rs"]),
-        ("bincode::", &["common/src/codec.rs"]),
+        ("bincode::", &["common/src/binary.rs"]),
         ("openraft", &["seed/src/raft"]),
         ("redb::", &["seed/src/raft"]),
         (

@@ -166,8 +166,7 @@ impl Suspicion {
     pub(super) fn defer_to_reporter(&mut self, cx: &Context, with: Address) {
         if !self.schedule.has_begun() || with < cx.me {
             let timeouts = cx.config.timeouts();
-            let decided =
-                timeouts.connect_timeout(self.cause.is_break(), 0.0, false) + timeouts.juror_grace();
+            let decided = timeouts.connect_timeout(self.cause.is_break()) + timeouts.juror_grace();
             self.schedule.defer(cx.now, cx.now + decided);
         }
     }

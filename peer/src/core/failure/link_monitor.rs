@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::message::Cause;
-use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, Timeouts, Wire};
+use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, ProbeConditions, Timeouts, Wire};
 
 use super::detector::{Detector, Tick};
 use super::ping_schedule::early_ping;
@@ -169,7 +169,7 @@ impl LinkMonitor {
         // Update local health first, so that widespread silence lengthens the timeouts of this step.
         let silent = self.detectors.values().filter(|detector| detector.is_missing(cx.now)).count();
         // Wait as long as a degraded prober would, because a local outage may end within that time.
-        let isolation_time = cx.config.timeouts().probe_timeout(0.0, true);
+        let isolation_time = cx.config.timeouts().probe_timeout_under(ProbeConditions::LENIENT);
         if self.local_health.record_silence(cx.now, silent, self.detectors.len(), isolation_time) {
             cx.count("links_silent_together");
         }

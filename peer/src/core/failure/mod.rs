@@ -13,7 +13,7 @@
 //!
 //! Suspicions cause load, and an overloaded machine looks dead to others. Four mechanisms limit that feedback:
 //!
-//! - Recent results answer vote requests without a new probe (`findings`).
+//! - Recent results answer vote requests without a new probe (`probes`).
 //! - All probes share one budget (`probes`).
 //! - An undecided juror reports that, and is replaced only once (`jury`).
 //! - A member that was found alive is not suspected again for a while (`cool_down`).
@@ -26,7 +26,6 @@
 mod asking;
 mod cool_down;
 mod detector;
-mod findings;
 mod jury;
 mod link_monitor;
 mod ping_schedule;
@@ -53,7 +52,7 @@ pub(crate) use self::{probes::Requester, pursuit::SeedNotice, vote_request::Vote
 use cool_down::CoolDown;
 use jury::Suspicion;
 use link_monitor::LinkMonitor;
-use probes::Probes;
+use probes::{ProbeReport, ProbeRequest, Probes};
 
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -282,7 +281,8 @@ impl FailureDetection {
         about: (MemberId, Cause),
         requester: Requester,
     ) -> bool {
-        let begins = self.probes.begin(cx, (members, overlay), &mut self.links, about, requester);
+        let request = ProbeRequest { target: about.0, cause: about.1, requester };
+        let begins = self.probes.begin(cx, members, overlay, &mut self.links, request);
         if !begins && requester == Requester::Local {
             self.record_own_undecided(cx, about.0);
         }
@@ -308,9 +308,12 @@ impl FailureDetection {
         target: MemberId,
         found: (Finding, HostEvidence),
     ) -> bool {
-        let Some((requester, finding)) =
-            self.probes.handle_result(cx, &mut self.links, has_seed, target, found)
-        else {
+        let Some((requester, finding)) = self.probes.handle_result(
+            cx,
+            &mut self.links,
+            has_seed,
+            ProbeReport { target, finding: found.0, host: found.1 },
+        ) else {
             return false;
         };
         let Some(dead) = finding.is_dead() else {

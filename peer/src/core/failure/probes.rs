@@ -7,6 +7,10 @@
 //! A probe's first connection is free, because it may prove a death. Further connections come from this peer's budget.
 //! Its own suspicions may use all of the budget, other requesters together three quarters, and a single requester only
 //! part of that. Without budget, the answer is "undecided" unless the first connection is conclusive.
+//!
+//! Results are cached briefly, because many peers may request a vote about the same suspect. A cached "dead" answers
+//! every requester. A cached "alive" does not answer a requester whose connection broke, because the break may be
+//! newer. Silence is not cached, because it may have ended.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,11 +19,10 @@ use coterie_common::knob::Knob;
 use coterie_common::limits::PROBES_MAX;
 use coterie_common::message::Cause;
 use coterie_common::{
-    Address, Allowance, Budget, Effort, Finding, HostEvidence, Instant, MemberId, Message, PendingProbe,
-    ProbeOrder,
+    Address, Allowance, Effort, Finding, HostEvidence, Instant, MemberId, Message, PendingProbe,
+    ProbeConditions, ProbeOrder, ProbeTable, ProbeTarget, RunningProbe,
 };
 
-use super::findings::Findings;
 use super::link_monitor::LinkMonitor;
 use super::rtt_query::answer_round_trip;
 use super::vote_request::VoteRequest;
@@ -64,11 +67,26 @@ pub(crate) enum Requester {
     Recheck,
 }
 
-/// A running probe and the requests that wait for it.
+/// A request to probe a member of the view.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProbeRequest {
+    pub(crate) target: MemberId,
+    pub(crate) cause: Cause,
+    pub(crate) requester: Requester,
+}
+
+/// The result of a probe as the shell reports it, before validation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProbeReport {
+    pub(crate) target: MemberId,
+    pub(crate) finding: Finding,
+    pub(crate) host: HostEvidence,
+}
+
+/// The requests that wait for one probe.
 #[derive(Clone, Debug)]
-struct RunningProbe {
-    /// The probe's timing and effort, which determine whether its result is valid.
-    probe: PendingProbe,
+struct Waiters {
+    /// The party that started the probe.
     requester: Requester,
     /// Empty if only this peer needs the result.
     vote_requests: Vec<VoteRequest>,
@@ -79,10 +97,8 @@ struct RunningProbe {
 /// The running probes, their budget and the recent results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Probes {
-    /// Invariant: at most [`PROBES_MAX`] entries.
-    running: BTreeMap<MemberId, RunningProbe>,
-    budget: Budget,
-    findings: Findings,
+    /// Invariant: at most [`PROBES_MAX`] probes run.
+    table: ProbeTable<MemberId, Waiters, Finding>,
     /// The times at which connections to members broke. A recent break shortens a probe's connect timeout.
     broken_at: BTreeMap<MemberId, Instant>,
 }
@@ -90,16 +106,18 @@ pub(super) struct Probes {
 impl Probes {
     // ---- recent evidence ----
 
-    /// Records that the connection to `id` broke.
+    /// Records that the connection to `id` broke, which makes a cached "alive" stale.
     pub(super) fn record_break(&mut self, now: Instant, id: MemberId) {
         self.broken_at.insert(id, now);
-        self.findings.handle_break(id);
+        if self.table.cached(now, id) == Some(Finding::Alive) {
+            self.table.forget(id);
+        }
     }
 
     /// Forgets the break and the finding of a member that reconnected.
     pub(super) fn handle_reconnect(&mut self, id: MemberId) {
         self.broken_at.remove(&id);
-        self.findings.forget(id);
+        self.table.forget(id);
     }
 
     /// Returns whether the connection to `id` broke recently.
@@ -110,7 +128,7 @@ impl Probes {
     /// Drops the expired breaks and findings.
     pub(super) fn expire(&mut self, now: Instant) {
         self.broken_at.retain(|_, at| now.since(*at) < RECENT_BREAK.get());
-        self.findings.expire(now);
+        self.table.expire(now);
     }
 
     /// Returns whether `id` is alive and on what evidence, if that is known without a probe.
@@ -124,7 +142,7 @@ impl Probes {
         id: MemberId,
         cause: Cause,
     ) -> Option<(bool, String)> {
-        match self.findings.get(now, id) {
+        match self.table.cached(now, id) {
             Some(gone) if gone.is_dead() == Some(true) => return Some((false, gone.to_string())),
             Some(_) if !cause.is_break() => return Some((true, "answered_before".to_owned())),
             Some(_) | None => {}
@@ -144,47 +162,46 @@ impl Probes {
     pub(super) fn begin(
         &mut self,
         cx: &mut Context,
-        (members, overlay): (&Membership, &Overlay),
+        members: &Membership,
+        overlay: &Overlay,
         links: &mut LinkMonitor,
-        (id, cause): (MemberId, Cause),
-        requester: Requester,
+        request: ProbeRequest,
     ) -> bool {
-        if self.running.contains_key(&id) {
+        let ProbeRequest { target: id, cause, requester } = request;
+        if self.table.running().contains_key(&id) {
             return true;
         }
-        if self.running.len() >= PROBES_MAX.get() {
+        if self.table.running().len() >= PROBES_MAX.get() {
             cx.count("probes_over_limit");
             return false;
         }
         let member = members.view().get(id);
         let Some(member) = member else { panic!("probe target {id} is not a member") };
-        let broke = self.broke_recently(cx.now, id) || cause.is_break();
         let health = links.local_health();
-        let loss = health.loss();
-        let degraded = health.is_degraded(cx.now);
-        let (timeout, open_within) = cx.config.timeouts().probe_timeouts(broke, loss, degraded);
-        let mut order = ProbeOrder {
-            address: id.address,
-            run_id: member.life,
-            wire: member.wire,
-            timeout,
-            connect_timeout: open_within,
-            round_trip: Duration::ZERO,
-            effort: Effort::Whole,
+        let conditions = ProbeConditions {
+            after_break: self.broke_recently(cx.now, id) || cause.is_break(),
+            loss: health.loss(),
+            lenient: health.is_degraded(cx.now),
         };
+        let timeouts = cx.config.timeouts();
+        let target = ProbeTarget { address: id.address, run_id: member.life };
+        let mut order = ProbeOrder::new(target, member.wire, timeouts, conditions);
         if let Some(round_trip) = links.round_trip(id) {
             // Leave enough time for the probe's connections to open on a slow path.
-            order.timeout =
-                order.timeout.max(round_trip * 8).min(cx.config.timeouts().probe_timeout(loss, degraded));
+            order.timeout = order.timeout.max(round_trip * 8).min(timeouts.probe_timeout_under(conditions));
             order.connect_timeout = order.connect_timeout.max(round_trip * 8).min(order.timeout);
             order.round_trip = round_trip;
         }
         let own = ALLOWANCE.get().divided_by(health.score(cx.now), PROBES_MIN.get());
-        order.effort = self.effort_for(cx.now, requester, own, order.connect_schedule().len());
-        if requester == Requester::NonMember && order.effort == Effort::FirstOnly {
-            return false;
-        }
-        if order.effort == Effort::FirstOnly {
+        let connections = order.connect_schedule().len();
+        let allowance = self
+            .share_of(own, requester)
+            .filter(|share| self.table.budget().has_capacity(cx.now, *share, connections));
+        if allowance.is_none() {
+            if requester == Requester::NonMember {
+                return false;
+            }
+            order.effort = Effort::FirstOnly;
             cx.count("probes_of_one_connection");
         }
         if let Some(link) = overlay.link_with(id.address).filter(|link| link.id == id) {
@@ -192,47 +209,40 @@ impl Probes {
             let nonce = links.ping(cx.now, id);
             cx.send(link.connection, Message::Ping { nonce });
         }
-        let probe = PendingProbe::new(cx.now, &order);
-        self.running.insert(
-            id,
-            RunningProbe { probe, requester, vote_requests: Vec::new(), rtt_queries: Vec::new() },
-        );
+        let waiters = Waiters { requester, vote_requests: Vec::new(), rtt_queries: Vec::new() };
+        let order = self.table.start(cx.now, id, order, allowance, waiters);
         cx.emit(Effect::Probe { target: id, order });
         true
     }
 
-    fn effort_for(
-        &mut self,
-        now: Instant,
-        requester: Requester,
-        own: Allowance,
-        connections: usize,
-    ) -> Effort {
+    /// Returns the part of this peer's `own` allowance that `requester` may use, or `None` if it gets one connection.
+    fn share_of(&self, own: Allowance, requester: Requester) -> Option<Allowance> {
         let allowance = match requester {
-            Requester::Recheck => return Effort::FirstOnly,
+            Requester::Recheck => return None,
             Requester::Local => own,
             Requester::Other(_) | Requester::NonMember => {
-                let is_same_requester = |running: &&RunningProbe| {
-                    running.requester == requester && running.probe.effort() == Effort::Whole
+                let is_same_requester = |running: &&RunningProbe<Waiters>| {
+                    running.waiters.requester == requester && running.probe.effort() == Effort::Whole
                 };
-                if self.running.values().filter(is_same_requester).count() >= PROBES_PER_REQUESTER_MAX.get() {
-                    return Effort::FirstOnly;
+                if self.table.running().values().filter(is_same_requester).count()
+                    >= PROBES_PER_REQUESTER_MAX.get()
+                {
+                    return None;
                 }
                 Allowance { probes: own.probes * REQUESTERS_SHARE.0 / REQUESTERS_SHARE.1, ..own }
             }
         };
         assert!(allowance.probes > 0, "{requester:?} has no probe allowance");
-        self.budget.begin(now, allowance, connections)
+        Some(allowance)
     }
 
     /// Queues a vote request on the running probe of `id`. Answers "undecided" if the queue is full.
     pub(super) fn queue_vote_request(&mut self, cx: &mut Context, id: MemberId, request: VoteRequest) {
-        let running = self.running.get_mut(&id);
-        let Some(running) = running else {
+        let Some(waiters) = self.table.waiters_mut(id) else {
             panic!("{} waits for a probe of {id} that is not running", request.requester)
         };
-        if running.vote_requests.len() < WAITING_REQUESTS_MAX.get() {
-            running.vote_requests.push(request);
+        if waiters.vote_requests.len() < WAITING_REQUESTS_MAX.get() {
+            waiters.vote_requests.push(request);
         } else {
             cx.count("suspect_requests_over_limit");
             request.answer_undecided(cx);
@@ -241,12 +251,11 @@ impl Probes {
 
     /// Queues a round-trip query on the running probe of `id`. Answers "unknown" if the queue is full.
     pub(super) fn queue_rtt_query(&mut self, cx: &mut Context, id: MemberId, requester: ConnectionId) {
-        let running = self.running.get_mut(&id);
-        let Some(running) = running else {
+        let Some(waiters) = self.table.waiters_mut(id) else {
             panic!("{requester:?} waits for a probe of {id} that is not running")
         };
-        if running.rtt_queries.len() < WAITING_REQUESTS_MAX.get() {
-            running.rtt_queries.push(requester);
+        if waiters.rtt_queries.len() < WAITING_REQUESTS_MAX.get() {
+            waiters.rtt_queries.push(requester);
         } else {
             answer_round_trip(cx, requester, None);
         }
@@ -255,7 +264,7 @@ impl Probes {
     /// Returns whether the `PONG` to a ping sent at `sent_at` answers the probe of `id`. A ping from before the probe
     /// does not, because its answer may be old.
     pub(super) fn is_answered_by(&self, id: MemberId, sent_at: Instant) -> bool {
-        self.running.get(&id).is_some_and(|running| sent_at >= running.probe.began())
+        self.table.running().get(&id).is_some_and(|running| sent_at >= running.probe.began())
     }
 
     /// Finishes a probe and answers its waiting requests. Returns the requester and the validated finding, or `None` if
@@ -265,13 +274,15 @@ impl Probes {
         cx: &mut Context,
         links: &mut LinkMonitor,
         has_seed: bool,
-        target: MemberId,
-        (finding, host): (Finding, HostEvidence),
+        report: ProbeReport,
     ) -> Option<(Requester, Finding)> {
-        let RunningProbe { probe, requester, vote_requests, rtt_queries } = self.running.remove(&target)?;
-        self.budget.end(probe.effort());
+        let ProbeReport { target, finding, host } = report;
+        let RunningProbe { probe, waiters, .. } = self.table.finish(target)?;
+        let Waiters { requester, vote_requests, rtt_queries } = waiters;
         let finding = validate_finding(cx.now, links, probe, finding);
-        self.findings.record(probe.found_at(cx.now), target, finding);
+        if !matches!(finding, Finding::Silent | Finding::CannotProbe) {
+            self.table.cache(target, probe.found_at(cx.now), finding);
+        }
         // Without a link, the probe took two round trips: the connect and the ping.
         let took = links.round_trip(target).unwrap_or(cx.now.since(probe.began()) / 2);
         let took = Some(took).filter(|_| finding == Finding::Alive);
@@ -293,9 +304,9 @@ impl Probes {
     /// Cancels any probe of an ended member and answers its waiting requests.
     pub(super) fn handle_member_ended(&mut self, cx: &mut Context, id: MemberId) {
         self.broken_at.remove(&id);
-        self.findings.forget(id);
-        if let Some(RunningProbe { probe, vote_requests, rtt_queries, .. }) = self.running.remove(&id) {
-            self.budget.end(probe.effort());
+        self.table.forget(id);
+        if let Some(running) = self.table.finish(id) {
+            let Waiters { vote_requests, rtt_queries, .. } = running.waiters;
             cx.emit(Effect::CancelProbe(id));
             for request in &vote_requests {
                 request.answer(cx, false, "not_member");
@@ -307,14 +318,14 @@ impl Probes {
     /// Cancels all probes when this peer rejoins. Requesters get no answer, because their connections are closed; they
     /// ask another juror.
     pub(super) fn reset(&mut self, cx: &mut Context) {
-        for id in std::mem::take(self).running.into_keys() {
+        for &id in std::mem::take(self).table.running().keys() {
             cx.emit(Effect::CancelProbe(id));
         }
     }
 
     /// Returns the number of probes that count against the budget.
     pub(super) fn full_probes(&self) -> usize {
-        self.budget.in_flight()
+        self.table.budget().in_flight()
     }
 
     /// Checks the invariants that hold between steps.
@@ -322,18 +333,16 @@ impl Probes {
     /// # Panics
     /// Panics if an invariant is broken.
     pub(super) fn verify(&self) {
-        for (id, running) in &self.running {
-            let waiting = running.vote_requests.len();
+        for (id, running) in self.table.running() {
+            let waiting = running.waiters.vote_requests.len();
             assert!(
                 waiting <= WAITING_REQUESTS_MAX.get(),
                 "{waiting} vote requests about {id}; the limit is {WAITING_REQUESTS_MAX}"
             );
         }
-        let probes = self.running.len();
+        let probes = self.table.running().len();
         assert!(probes <= PROBES_MAX.get(), "{probes} probes; the limit is {PROBES_MAX}");
-        let is_whole = |running: &&RunningProbe| running.probe.effort() == Effort::Whole;
-        let whole = self.running.values().filter(is_whole).count();
-        assert_eq!(whole, self.budget.in_flight(), "the budget must count every full probe");
+        self.table.verify();
     }
 }
 
@@ -353,5 +362,23 @@ fn validate_finding(now: Instant, links: &mut LinkMonitor, probe: PendingProbe, 
         | Finding::Refused
         | Finding::OtherLife(_)
         | Finding::CannotProbe => finding,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coterie_common::Incarnation;
+
+    #[test]
+    fn break_drops_only_alive_finding() {
+        let now = Instant::START;
+        let id = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(4) };
+        let mut probes = Probes::default();
+        for (finding, after_break) in [(Finding::Refused, Some(Finding::Refused)), (Finding::Alive, None)] {
+            probes.table.cache(id, now, finding);
+            probes.record_break(now, id);
+            assert_eq!(probes.table.cached(now, id), after_break);
+        }
     }
 }

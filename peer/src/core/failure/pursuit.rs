@@ -142,8 +142,8 @@ impl FailureDetection {
         // probe, so a later vote still counts.
         let timeouts = cx.config.timeouts();
         let grace = timeouts.juror_grace();
-        let replaced_after = timeouts.connect_timeout(broke, 0.0, false) + grace;
-        let timeout = timeouts.probe_timeout(0.0, false) + grace;
+        let replaced_after = timeouts.connect_timeout(broke) + grace;
+        let timeout = timeouts.probe_timeout() + grace;
         for (needs_connection, _, juror, wire) in candidates {
             if wanted == 0 || needs_connection && has_neighbours && is_neighbours_only {
                 return;

@@ -6,7 +6,7 @@ use coterie_common::message::{Cause, LinkMessage};
 use coterie_common::{Address, Message};
 
 use super::link_monitor::LinkMonitor;
-use super::probes::{Probes, Requester};
+use super::probes::{ProbeRequest, Probes, Requester};
 use crate::core::context::Context;
 use crate::core::effect::ConnectionId;
 use crate::core::membership::Membership;
@@ -24,7 +24,8 @@ pub(super) fn handle_round_trip_query(
     let known = id.and_then(|id| links.round_trip(id));
     match id {
         Some(id) if known.is_none() => {
-            if probes.begin(cx, modules, links, (id, Cause::Asked), Requester::NonMember) {
+            let request = ProbeRequest { target: id, cause: Cause::Asked, requester: Requester::NonMember };
+            if probes.begin(cx, modules.0, modules.1, links, request) {
                 probes.queue_rtt_query(cx, id, requester);
             } else {
                 answer_round_trip(cx, requester, None);

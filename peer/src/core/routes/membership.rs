@@ -20,7 +20,7 @@ impl Peer {
         let run_id = self.membership.run_id();
         match answer {
             Registration::Admitted { incarnation, roster }
-                if !roster.has((self.cx.me, incarnation), run_id) =>
+                if !roster.has(self.cx.me, incarnation, run_id) =>
             {
                 self.seeds.close(&mut self.cx, seed, "sent an admission for a different member");
             }

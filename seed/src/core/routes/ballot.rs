@@ -15,7 +15,7 @@ use crate::core::leader::{
     Suspicion,
 };
 use crate::core::request::RequestId;
-use crate::core::voter::ProbeOutcome;
+use crate::core::voter::{ProbeOutcome, VoteInputs};
 
 impl Seed {
     pub(super) fn handle_mesh_message(&mut self, from: SeedId, message: MeshMessage) {
@@ -141,18 +141,18 @@ impl Seed {
     pub(super) fn vote_on_proposal(&mut self, leader: SeedId, proposal: Proposal) {
         let me = self.leadership.me();
         let last_received = |member| self.sessions.last_frame_at(member);
-        let reply =
-            self.voter.handle_proposal(&mut self.cx, &self.registry, me, (leader, proposal), last_received);
+        let inputs = VoteInputs { me, registry: &self.registry, last_received: &last_received };
+        let reply = self.voter.handle_proposal(&mut self.cx, inputs, leader, proposal);
         if let Some(reply) = reply {
             self.cast_vote(leader, reply);
         }
     }
 
-    pub(super) fn handle_probe_result(&mut self, found: (ProbeTarget, Finding, HostEvidence)) {
+    pub(super) fn handle_probe_result(&mut self, target: ProbeTarget, finding: Finding, host: HostEvidence) {
         let me = self.leadership.me();
         let last_received = |member| self.sessions.last_frame_at(member);
-        for outcome in self.voter.handle_probe_result(&mut self.cx, &self.registry, me, found, last_received)
-        {
+        let inputs = VoteInputs { me, registry: &self.registry, last_received: &last_received };
+        for outcome in self.voter.handle_probe_result(&mut self.cx, inputs, target, finding, host) {
             match outcome {
                 ProbeOutcome::Vote { leader, reply } => self.cast_vote(leader, reply),
                 ProbeOutcome::Checked { target, is_gone } => self.handle_liveness_result(target, is_gone),
@@ -302,7 +302,7 @@ impl Seed {
         };
         let others: Vec<SeedId> = voters.iter().copied().filter(is_other).collect();
         let members = self.registry.members().len();
-        let timeout = self.cx.config.timeouts().probe_timeout(0.0, false);
+        let timeout = self.cx.config.timeouts().probe_timeout();
         BallotLimit::new(own, &self.presence.capacities_of(&others), voters.len(), members, timeout)
     }
 

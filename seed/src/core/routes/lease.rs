@@ -100,7 +100,7 @@ impl Seed {
         }
         let term = self.leadership.term();
         if from == self.leadership.me() {
-            self.voter.allow_grant(self.cx.now, (member, number), term);
+            self.voter.allow_grant(self.cx.now, member, number, term);
         } else {
             self.cx.send_to_seed(from, MeshMessage::NoVotePending { member, number, term });
         }
@@ -110,7 +110,7 @@ impl Seed {
     pub(super) fn handle_no_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64, term: u64) {
         let is_latest = self.leadership.leader() == Some(from) && self.leadership.term() == term;
         if is_latest && self.registry.member(member).is_some() {
-            self.voter.allow_grant(self.cx.now, (member, number), term);
+            self.voter.allow_grant(self.cx.now, member, number, term);
         }
     }
 

@@ -53,7 +53,7 @@ impl Seed {
             Input::VotersUnchanged => self.leader.seed_changes.handle_voters_unchanged(&mut self.cx),
             Input::Bootstrap(bootstrap) => self.leadership.bootstrap(bootstrap),
             Input::IdAssigned { id, seeds } => self.leadership.adopt_id(id, seeds),
-            Input::Probed { target, finding, host } => self.handle_probe_result((target, finding, host)),
+            Input::Probed { target, finding, host } => self.handle_probe_result(target, finding, host),
             Input::ReadReady { read, index } => {
                 self.sessions.handle_read_index(&mut self.cx, &self.registry, &self.presence, read, index);
             }

@@ -68,8 +68,8 @@ impl Seed {
     /// Does the upkeep whose cost grows with the number of sessions and members.
     fn poll_members(&mut self, is_active_leader: bool) {
         self.presence.expire(self.cx.now);
-        let quiet = self.sessions.silence().quiet(&self.cx);
-        self.voter.record_quiet_sessions(&mut self.cx, quiet);
+        let (quiet, sessions) = self.sessions.silence().quiet(&self.cx);
+        self.voter.record_quiet_sessions(&mut self.cx, quiet, sessions);
         for session in self.sessions.silence().timed_out(&self.cx) {
             self.sessions.close(&mut self.cx, session, CloseReason::Silent);
         }

@@ -73,7 +73,7 @@ impl Leases {
 
     /// Records the answer of the leader of `term` that no vote of this seed can still remove `member`. Ignores the
     /// answer if the query predates the last such vote, or if that vote went to a later leader.
-    pub(super) fn allow_grant(&mut self, now: Instant, (member, number): (MemberId, u64), term: u64) {
+    pub(super) fn allow_grant(&mut self, now: Instant, member: MemberId, number: u64, term: u64) {
         if term >= self.voted_in && self.queries.get(&member) == Some(&number) {
             self.queries.remove(&member);
             let until = self.grants.get(&member).map_or(Instant::START, |grant| grant.until);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     fn allow_grant(leases: &mut Leases, number: u64, term: u64) {
-        leases.allow_grant(at(1_000), (member(), number), term);
+        leases.allow_grant(at(1_000), member(), number, term);
         leases.verify();
     }
 

@@ -19,9 +19,7 @@
 mod cast;
 mod joiner;
 mod leases;
-mod probe_failures;
 mod probes;
-mod probing;
 mod revocations;
 mod vote;
 
@@ -32,23 +30,24 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
 use coterie_common::message::{
-    BallotId, Candidate, DeathProposal, ProbeCapacity, RegisterProposal, SeedId, Subject, VoteReply,
+    BallotId, Candidate, Cause, DeathProposal, ProbeCapacity, RegisterProposal, SeedId, Subject, VoteReply,
 };
-use coterie_common::{Address, Finding, Instant, LocalHealth, Member, MemberId, ProbeTarget, RejectReason};
+use coterie_common::{
+    Address, Allowance, Effort, Finding, HostEvidence, Instant, LocalHealth, Member, MemberId,
+    ProbeConditions, ProbeOrder, ProbeTarget, RejectReason, Wire,
+};
 
 pub(crate) use joiner::check_tags;
 
 use cast::CastVotes;
 use leases::Leases;
-use probe_failures::ProbeFailures;
 use probes::{ProbePurpose, ProbeResult, SeedProbes};
-use probing::{is_reusable, stays_fresh};
 use revocations::Revocations;
-use vote::{abstain, unprobed_result, vote, vote_on_death, vote_on_joiner};
+use vote::{abstain, vote, vote_on_death, vote_on_joiner};
 
 use crate::core::ballot::Proposal;
 use crate::core::context::Context;
-use crate::core::effect::SessionId;
+use crate::core::effect::{Effect, SessionId};
 use crate::core::registry::Registry;
 
 /// How long a seed reports being cut off after most of its sessions went silent. During that time the sessions close
@@ -71,9 +70,17 @@ pub(crate) struct Voter {
     ahead: BTreeMap<(BallotId, SeedId), Proposal>,
     cast_votes: CastVotes,
     health: LocalHealth,
-    probe_failures: ProbeFailures,
     leases: Leases,
     revocations: Revocations,
+}
+
+/// The state outside the voter on which a vote depends.
+#[derive(Clone, Copy)]
+pub(crate) struct VoteInputs<'a> {
+    pub(crate) me: SeedId,
+    pub(crate) registry: &'a Registry,
+    /// Returns when this seed last received a message from a member.
+    pub(crate) last_received: &'a dyn Fn(MemberId) -> Option<Instant>,
 }
 
 /// A consequence of a finished probe.
@@ -113,24 +120,18 @@ impl Voter {
     pub(crate) fn handle_proposal(
         &mut self,
         cx: &mut Context,
-        registry: &Registry,
-        me: SeedId,
-        (leader, proposal): (SeedId, Proposal),
-        last_received: impl Fn(MemberId) -> Option<Instant>,
+        inputs: VoteInputs<'_>,
+        leader: SeedId,
+        proposal: Proposal,
     ) -> Option<VoteReply> {
         // The leader repeats a proposal if it may have missed the vote.
         if let Some(cast) = self.cast_votes.get(cx.now, leader, proposal.ballot()) {
             return Some(cast);
         }
-        if proposal.commit() <= registry.applied() {
+        if proposal.commit() <= inputs.registry.applied() {
             match proposal {
-                Proposal::Registration(proposal) => {
-                    self.handle_join_proposal(cx, registry, me, leader, proposal)
-                }
-                Proposal::Death(proposal) => {
-                    let last_received = self.last_traffic(cx.now, &proposal, last_received);
-                    self.handle_death_proposal(cx, registry, me, (leader, proposal), last_received)
-                }
+                Proposal::Registration(proposal) => self.handle_join_proposal(cx, inputs, leader, proposal),
+                Proposal::Death(proposal) => self.handle_death_proposal(cx, inputs, leader, proposal),
             }
         } else {
             let key = (proposal.ballot(), leader);
@@ -153,59 +154,66 @@ impl Voter {
     fn handle_join_proposal(
         &mut self,
         cx: &mut Context,
-        registry: &Registry,
-        me: SeedId,
+        inputs: VoteInputs<'_>,
         leader: SeedId,
         proposal: RegisterProposal,
     ) -> Option<VoteReply> {
+        let VoteInputs { me, registry, .. } = inputs;
         assert_reached(registry, proposal.commit);
         // Reject without a probe, which saves the joiner a connection and the leader the wait.
         if let Err(rejection) = joiner::check(cx, registry, &proposal) {
-            let nothing = unprobed_result(cx.now);
+            let nothing = ProbeResult::unprobed(cx.now);
             return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)));
         }
-        let Candidate { address, run_id: life, wire, .. } = proposal.candidate;
-        let purpose = ProbePurpose::Registration(leader, proposal);
-        self.probe(cx, registry, ProbeTarget { address, run_id: life }, (wire, false), purpose);
+        let Candidate { address, run_id, wire, .. } = proposal.candidate;
+        // A joiner gets more time, because it may be one of many that start together.
+        let order = self.probe_order(cx, ProbeTarget { address, run_id }, wire, ProbeConditions::LENIENT);
+        self.probe(cx, registry, order, ProbePurpose::Registration(leader, proposal));
         None
     }
 
     fn handle_death_proposal(
         &mut self,
         cx: &mut Context,
-        registry: &Registry,
-        me: SeedId,
-        (leader, proposal): (SeedId, DeathProposal),
-        last_received: Option<Instant>,
+        inputs: VoteInputs<'_>,
+        leader: SeedId,
+        proposal: DeathProposal,
     ) -> Option<VoteReply> {
+        let VoteInputs { me, registry, .. } = inputs;
+        let last_received = self.last_traffic(cx.now, inputs, &proposal);
         assert_reached(registry, proposal.commit);
         // The member is already removed. The leader closes the ballot when it applies that entry.
         let Some(member) = registry.member(proposal.dead) else {
             let subject = Subject::Death(proposal.dead);
             let rejection = Some(RejectReason::NotMember.into());
-            return Some(vote(cx.now, me, (proposal.ballot, subject), unprobed_result(cx.now), rejection));
+            return Some(vote(
+                cx.now,
+                me,
+                proposal.ballot,
+                subject,
+                ProbeResult::unprobed(cx.now),
+                rejection,
+            ));
         };
         let target = target_of(member);
-        let wire = member.wire;
         if last_received.is_some_and(|at| cx.now.since(at) <= RECENT_TRAFFIC_WINDOW.get()) {
             cx.count("votes_by_what_was_heard");
-            let found = ProbeResult { finding: Finding::Alive, ..unprobed_result(cx.now) };
+            let found = ProbeResult { finding: Finding::Alive, ..ProbeResult::unprobed(cx.now) };
             return Some(vote_on_death(cx.now, me, &proposal, found));
         }
         let found = self
             .probes
             .recent(cx.now, target)
-            .filter(|found| stays_fresh(cx.now, cx.config.timeouts(), found));
+            .filter(|found| found.stays_fresh(cx.now, cx.config.timeouts()));
         match found.map(|found| found.unless_received(last_received)) {
             // A probe that could not be made is repeated, because a port or file descriptor may be free by now.
-            Some(found) if is_reusable(cx.now, found, proposal.cause.is_break()) => {
+            Some(found) if found.is_reusable(cx.now, proposal.cause) => {
                 Some(vote_on_death(cx.now, me, &proposal, found))
             }
             Some(_) | None => {
-                let about = (wire, proposal.cause.is_break());
+                let order = self.probe_order(cx, target, member.wire, conditions_for(proposal.cause));
                 let undecided = abstain(cx.now, me, &proposal);
-                let is_probed =
-                    self.probe(cx, registry, target, about, ProbePurpose::Death(leader, proposal));
+                let is_probed = self.probe(cx, registry, order, ProbePurpose::Death(leader, proposal));
                 (!is_probed).then_some(undecided)
             }
         }
@@ -216,10 +224,10 @@ impl Voter {
     fn last_traffic(
         &self,
         now: Instant,
+        inputs: VoteInputs<'_>,
         proposal: &DeathProposal,
-        last_received: impl Fn(MemberId) -> Option<Instant>,
     ) -> Option<Instant> {
-        let last_received = last_received(proposal.dead);
+        let last_received = (inputs.last_received)(proposal.dead);
         assert!(
             last_received <= Some(now),
             "{} was heard at {last_received:?}, after {now:?}",
@@ -237,13 +245,170 @@ impl Voter {
     pub(crate) fn votes_for(&self, cx: &Context, registry: &Registry, leader: SeedId) -> Vec<VoteReply> {
         let is_open = |reply: &VoteReply| match reply.vote.subject {
             Subject::Death(dead) => registry.member(dead).is_some(),
-            Subject::Admission { address, run_id: life, .. } => {
-                registry.at(address).is_none_or(|member| member.life != life)
+            Subject::Admission { address, run_id, .. } => {
+                registry.at(address).is_none_or(|member| member.life != run_id)
             }
         };
         let votes =
             self.cast_votes.for_leader(cx.now, leader, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
         votes.into_iter().filter(is_open).collect()
+    }
+
+    // ---- hints and liveness checks ----
+
+    /// Handles a hint by probing the suspect in parallel with the jury, unless a probe is running or a recent result
+    /// applies.
+    pub(crate) fn handle_hint(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        suspect: MemberId,
+        cause: Cause,
+    ) {
+        // The suspect was removed, or its join is not applied here yet. A ballot will follow if needed.
+        let Some(member) = registry.member(suspect) else { return cx.count("hints_dropped") };
+        let target = target_of(member);
+        let is_known = |found: ProbeResult| found.is_reusable(cx.now, cause);
+        if self.probes.is_running(target) || self.probes.recent(cx.now, target).is_some_and(is_known) {
+            return;
+        }
+        let order = self.probe_order(cx, target, member.wire, conditions_for(cause));
+        if self.probe(cx, registry, order, ProbePurpose::Result) {
+            self.hinted.insert(target);
+        }
+    }
+
+    /// Returns the hinted suspects that are still being probed.
+    pub(crate) fn hinted(&self) -> &BTreeSet<ProbeTarget> {
+        &self.hinted
+    }
+
+    /// Probes a member that has been quiet for long. This is not a suspicion, and it opens no ballot.
+    pub(crate) fn check_liveness(&mut self, cx: &mut Context, registry: &Registry, member: &Member) {
+        let order = self.probe_order(cx, target_of(member), member.wire, ProbeConditions::NORMAL);
+        // If too many probes are running, the next check tries again.
+        let _ = self.probe(cx, registry, order, ProbePurpose::Result);
+    }
+
+    // ---- probes ----
+
+    fn probe_order(
+        &self,
+        cx: &Context,
+        target: ProbeTarget,
+        wire: Wire,
+        conditions: ProbeConditions,
+    ) -> ProbeOrder {
+        let timeouts = cx.config.timeouts();
+        let timeouts = if self.health.is_degraded(cx.now) { timeouts.when_degraded() } else { timeouts };
+        ProbeOrder::new(target, wire, timeouts, conditions)
+    }
+
+    fn allowance(&self, now: Instant, registry: &Registry) -> Allowance {
+        probes::allowance(registry.members().len(), self.health.score(now))
+    }
+
+    /// Starts a probe for `purpose`, or shares the one that is already running. Returns `false` if too many probes are
+    /// running.
+    fn probe(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        order: ProbeOrder,
+        purpose: ProbePurpose,
+    ) -> bool {
+        let allowance = self.allowance(cx.now, registry);
+        match self.probes.request(cx.now, order, purpose, allowance) {
+            Ok(None) => true,
+            Ok(Some(order)) => {
+                if order.effort == Effort::FirstOnly {
+                    cx.count("probes_of_one_connection");
+                }
+                cx.emit(Effect::Probe(order));
+                true
+            }
+            Err(_) => {
+                cx.count("probes_over_limit");
+                false
+            }
+        }
+    }
+
+    /// Handles the end of a probe, and returns one outcome per waiting purpose, in request order.
+    #[must_use]
+    pub(crate) fn handle_probe_result(
+        &mut self,
+        cx: &mut Context,
+        inputs: VoteInputs<'_>,
+        target: ProbeTarget,
+        finding: Finding,
+        host: HostEvidence,
+    ) -> Vec<ProbeOutcome> {
+        let VoteInputs { me, registry, .. } = inputs;
+        let now = cx.now;
+        // Remove the hint before voting, so that a ballot that passes does not wait for it.
+        self.hinted.remove(&target);
+        // Only a failure to probe a member counts against this seed. A joiner's address may simply be unroutable.
+        let is_member = registry.at(target.address).is_some();
+        match finding {
+            Finding::CannotProbe if is_member => {
+                self.health.record_probe_failure(now);
+                self.probes.record_failure(now);
+            }
+            Finding::CannotProbe => {}
+            Finding::Alive | Finding::Silent | Finding::Refused | Finding::OtherLife(_) => {
+                self.probes.record_success();
+            }
+        }
+        let (found, mut purposes) = self.probes.finish(now, target, finding, host, &self.health);
+        // A late result counts as having ended when it began. It is not retried, because this seed stalled and
+        // abstains.
+        if found.finding == Finding::CannotProbe && finding == Finding::Silent && found.ended > found.began {
+            purposes = self.retry_probe(cx, registry, target, purposes);
+        }
+        let ballot_time = cx.config.timeouts().scale(BALLOT_TIME_MAX.get());
+        while let Some((order, purpose)) = self.probes.next_joiner(now, ballot_time) {
+            self.probe(cx, registry, order, purpose);
+        }
+        let outcome = |purpose| match purpose {
+            ProbePurpose::Registration(leader, proposal) => {
+                let reply = vote_on_joiner(now, me, &proposal, found, None);
+                Some(ProbeOutcome::Vote { leader, reply })
+            }
+            ProbePurpose::Death(leader, proposal) => {
+                let found = found.unless_received(self.last_traffic(now, inputs, &proposal));
+                Some(ProbeOutcome::Vote { leader, reply: vote_on_death(now, me, &proposal, found) })
+            }
+            // An inconclusive probe changes nothing.
+            ProbePurpose::Result => {
+                let is_gone = found.finding.is_dead()?;
+                Some(ProbeOutcome::Checked { target, is_gone })
+            }
+        };
+        purposes.into_iter().filter_map(outcome).collect()
+    }
+
+    /// Repeats a probe that was limited to one connection and stayed silent, if a ballot waits for it and the budget
+    /// now allows a full probe. Returns the purposes that get no new probe.
+    fn retry_probe(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        target: ProbeTarget,
+        purposes: Vec<ProbePurpose>,
+    ) -> Vec<ProbePurpose> {
+        let allowance = self.allowance(cx.now, registry);
+        let may_probe = !self.health.is_silence_local(cx.now) && self.probes.has_capacity(cx.now, allowance);
+        let member = registry.at(target.address).filter(|member| member.life == target.run_id);
+        let Some(wire) = member.map(|member| member.wire).filter(|_| may_probe) else { return purposes };
+        let is_ballot = |purpose: &ProbePurpose| matches!(purpose, ProbePurpose::Death(..));
+        assert!(!self.probes.is_running(target), "a probe of {target:?} is still running");
+        let (ballots, others): (Vec<_>, Vec<_>) = purposes.into_iter().partition(is_ballot);
+        let order = self.probe_order(cx, target, wire, ProbeConditions::NORMAL);
+        for purpose in ballots {
+            self.probe(cx, registry, order, purpose);
+        }
+        others
     }
 
     // ---- leases ----
@@ -254,8 +419,8 @@ impl Voter {
     }
 
     /// Records the answer of the leader of `term` that no vote of this seed can still remove the member.
-    pub(crate) fn allow_grant(&mut self, now: Instant, query: (MemberId, u64), term: u64) {
-        self.leases.allow_grant(now, query, term);
+    pub(crate) fn allow_grant(&mut self, now: Instant, member: MemberId, query: u64, term: u64) {
+        self.leases.allow_grant(now, member, query, term);
     }
 
     /// Returns whether `member` may still hold a grant from this seed.
@@ -338,8 +503,8 @@ impl Voter {
 
     /// Records that `quiet` of this seed's `sessions` with members are quiet. If most went quiet at once, this seed
     /// raises its own health score.
-    pub(crate) fn record_quiet_sessions(&mut self, cx: &mut Context, (quiet, sessions): (usize, usize)) {
-        let timeout = cx.config.timeouts().probe_timeout(0.0, false);
+    pub(crate) fn record_quiet_sessions(&mut self, cx: &mut Context, quiet: usize, sessions: usize) {
+        let timeout = cx.config.timeouts().probe_timeout();
         if self.health.record_silence(cx.now, quiet, sessions, timeout) {
             cx.count("sessions_silent_together");
         }
@@ -347,14 +512,14 @@ impl Voter {
 
     /// Returns this seed's probe capacity, and whether it is cut off.
     pub(crate) fn probe_capacity(&self, cx: &Context, registry: &Registry) -> ProbeCapacity {
-        let allowance = probes::allowance(registry.members().len(), self.health.score(cx.now));
+        let allowance = self.allowance(cx.now, registry);
         let probes = u32::try_from(allowance.probes).unwrap_or(u32::MAX);
         ProbeCapacity { probes, is_cut_off: self.health.was_cut_off_within(cx.now, CUT_OFF_FOR.get()) }
     }
 
     /// Returns whether this seed has long been unable to probe for lack of local resources, and so cannot vote.
     pub(crate) fn cannot_probe(&self, now: Instant) -> bool {
-        self.probe_failures.is_persistent(now)
+        self.probes.keeps_failing(now)
     }
 
     /// Returns the number of running probes that count against the budget.
@@ -400,6 +565,11 @@ fn assert_reached(registry: &Registry, commit: u64) {
         "voting at index {} on a proposal from {commit}",
         registry.applied()
     );
+}
+
+/// Returns the conditions for probing a suspect. Unlike a peer, a seed measures no packet loss.
+fn conditions_for(cause: Cause) -> ProbeConditions {
+    ProbeConditions { after_break: cause.is_break(), ..ProbeConditions::NORMAL }
 }
 
 fn target_of(member: &Member) -> ProbeTarget {

@@ -6,15 +6,21 @@
 //!
 //! Probes of suspects share a budget. A quarter of it is reserved for ballots, which take priority over hints. Probes
 //! of joiners have a separate limit and queue.
+//!
+//! A probe fails if this seed lacks a file descriptor, a port or a route. A single failure only causes a ballot to be
+//! retried. A seed whose probes keep failing cannot vote, so it reports that it is not ready.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX, PROBE_REUSE_TIME, SEED_PROBES_MAX};
-use coterie_common::message::{DeathProposal, RegisterProposal, SeedId};
+use coterie_common::limits::{
+    BALLOTS_MAX, DEATH_GATHER_TIME, EVIDENCE_AGE_MAX, JOINERS_PROBED_MAX, SEED_PROBES_MAX,
+};
+use coterie_common::message::{Cause, DeathProposal, RegisterProposal, SeedId};
 use coterie_common::{
-    Address, Allowance, Budget, Effort, Finding, HostEvidence, Instant, PendingProbe, ProbeOrder, ProbeTarget,
+    Address, Allowance, Finding, HostEvidence, Instant, LocalHealth, PROBE_CONNECTIONS, ProbeOrder,
+    ProbeTable, ProbeTarget, RunningProbe, Timeouts,
 };
 
 /// The probe budget of a healthy seed with up to 1,280 members: 64 concurrent probes, and 16 connections per second for
@@ -25,6 +31,14 @@ const CONNECTIONS_PER_PROBE: Knob<usize> = Knob::new("CONNECTIONS_PER_PROBE", 16
 
 /// The minimum number of concurrent probes of a degraded seed.
 const PROBES_MIN: Knob<usize> = Knob::new("seed/probes/PROBES_MIN", 8);
+
+/// How long a member that was found alive after a broken connection is not probed again for another break. Its
+/// neighbours report the same break within this time.
+const BREAK_RESULT_TTL: Knob<Duration> = Knob::new("ANSWERS_BREAKS_FOR", Duration::from_millis(50));
+
+/// How long all probes must fail for the failure to count as lasting. A gap this long without a probe resets the
+/// streak.
+const UNABLE_FOR: Knob<Duration> = Knob::new("UNABLE_FOR", Duration::from_secs(10));
 
 /// Returns the probe budget for a cluster size and a health score.
 pub(super) fn allowance(members: usize, score: u32) -> Allowance {
@@ -48,6 +62,42 @@ pub(super) struct ProbeResult {
 }
 
 impl ProbeResult {
+    /// Returns the placeholder result for a target that was not probed. It must accompany a rejection, because a yes
+    /// vote needs a finding.
+    pub(super) fn unprobed(now: Instant) -> Self {
+        ProbeResult {
+            finding: Finding::CannotProbe,
+            host: HostEvidence::Unknown,
+            began: now,
+            ended: now,
+            follows_a_break: false,
+        }
+    }
+
+    /// Returns whether this earlier result answers a new suspicion.
+    ///
+    /// A dead result always does, and an alive result answers a suspicion of silence. For a broken connection, an
+    /// alive result applies only briefly, and only if its probe also followed a break. The earlier report may have been
+    /// false, and the member may have died since.
+    pub(super) fn is_reusable(self, now: Instant, cause: Cause) -> bool {
+        assert!(self.ended <= now, "at {now:?}, a probe result is from {:?}", self.ended);
+        match self.finding.is_dead() {
+            Some(true) => true,
+            Some(false) if cause.is_break() => {
+                self.follows_a_break && now.since(self.ended) <= BREAK_RESULT_TTL.get()
+            }
+            Some(false) => true,
+            None => false,
+        }
+    }
+
+    /// Returns whether this result will still be valid evidence when another seed finishes a probe that starts now.
+    /// Without this check, the seeds' results could expire in turns, and every round would be undecided.
+    pub(super) fn stays_fresh(self, now: Instant, timeouts: Timeouts) -> bool {
+        let others_need = timeouts.probe_timeout() + DEATH_GATHER_TIME.get();
+        now.since(self.ended) + others_need <= timeouts.scale(EVIDENCE_AGE_MAX.get())
+    }
+
     /// Turns a silent finding into an alive one if a message from the member has arrived since the probe began.
     pub(super) fn unless_received(self, last_received: Option<Instant>) -> Self {
         match last_received {
@@ -81,25 +131,21 @@ impl ProbePurpose {
     }
 }
 
-#[derive(Clone, Debug)]
-struct Running {
-    probe: PendingProbe,
-    /// Whether the probe was started for a joiner, and so is exempt from the budget.
-    is_joiner: bool,
-    /// The purposes that wait for the result, in request order.
-    waiting: Vec<ProbePurpose>,
+/// Returns whether a probe was started for a joiner, and so is exempt from the budget.
+fn is_for_joiner(running: &RunningProbe<Vec<ProbePurpose>>) -> bool {
+    matches!(running.waiters.first(), Some(ProbePurpose::Registration(..)))
 }
 
 /// The running probes and the recent results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeedProbes {
-    running: BTreeMap<ProbeTarget, Running>,
-    budget: Budget,
+    /// The waiters of each probe are in request order. Invariant: each probe has at least one.
+    table: ProbeTable<ProbeTarget, Vec<ProbePurpose>, ProbeResult>,
     /// The joiners that wait to be probed, and since when. At most `BALLOTS_MAX`. A joiner is dropped once it has
     /// waited for the duration of a ballot.
     joiners: VecDeque<(Instant, ProbeOrder, ProbePurpose)>,
-    /// The latest result for each target, until it expires.
-    ended: BTreeMap<ProbeTarget, ProbeResult>,
+    /// The times of the first and the last failure in the current streak of probes that could not be made.
+    failure_streak: Option<(Instant, Instant)>,
 }
 
 impl SeedProbes {
@@ -109,13 +155,13 @@ impl SeedProbes {
     pub(super) fn request(
         &mut self,
         now: Instant,
-        mut order: ProbeOrder,
+        order: ProbeOrder,
         purpose: ProbePurpose,
         allowance: Allowance,
     ) -> Result<Option<ProbeOrder>, ProbePurpose> {
         let target = order.target();
-        if let Some(running) = self.running.get_mut(&target) {
-            running.waiting.push(purpose);
+        if let Some(waiters) = self.table.waiters_mut(target) {
+            waiters.push(purpose);
             return Ok(None);
         }
         let share = purpose.share_of(allowance);
@@ -126,20 +172,14 @@ impl SeedProbes {
             }
             return Ok(None);
         }
-        if let Some(share) = share {
-            if self.running.len() >= SEED_PROBES_MAX.get() {
-                return Err(purpose);
-            }
-            order.effort = self.budget.begin(now, share, order.connect_schedule().len());
+        if share.is_some() && self.table.running().len() >= SEED_PROBES_MAX.get() {
+            return Err(purpose);
         }
-        let probe = PendingProbe::new(now, &order);
-        let running = Running { probe, is_joiner: share.is_none(), waiting: vec![purpose] };
-        self.running.insert(target, running);
-        Ok(Some(order))
+        Ok(Some(self.table.start(now, target, order, share, vec![purpose])))
     }
 
     fn joiners_probed(&self) -> usize {
-        self.running.values().filter(|running| running.is_joiner).count()
+        self.table.running().values().filter(|running| is_for_joiner(running)).count()
     }
 
     /// Returns the next queued joiner if another may be probed now. Drops those whose ballots have timed out.
@@ -156,67 +196,88 @@ impl SeedProbes {
         Some((order, purpose))
     }
 
-    /// Returns whether the budget allows a ballot's probe with this many connections now.
-    pub(super) fn has_capacity(&self, now: Instant, allowance: Allowance, connections: usize) -> bool {
-        self.budget.has_capacity(now, allowance, connections)
+    /// Returns whether the budget allows a full probe for a ballot now.
+    pub(super) fn has_capacity(&self, now: Instant, allowance: Allowance) -> bool {
+        self.table.budget().has_capacity(now, allowance, PROBE_CONNECTIONS)
     }
 
     /// Returns the cached result for `target`, unless it has expired or a running probe is about to replace it.
     pub(super) fn recent(&self, now: Instant, target: ProbeTarget) -> Option<ProbeResult> {
-        let fresh = |found: &&ProbeResult| now.since(found.ended) <= PROBE_REUSE_TIME.get();
-        self.ended.get(&target).filter(fresh).filter(|_| !self.running.contains_key(&target)).copied()
+        self.table.cached(now, target).filter(|_| !self.is_running(target))
     }
 
     /// Finishes a probe, and returns its result and the purposes that wait for it.
     ///
     /// A silent finding becomes `CannotProbe` if it is read long after the timeout, because this seed stalled. The same
     /// applies if this seed is cut off from most members, unless a connection broke.
-    pub(super) fn ended(
+    pub(super) fn finish(
         &mut self,
         now: Instant,
         target: ProbeTarget,
-        (finding, host): (Finding, HostEvidence),
-        is_cut_off: bool,
+        finding: Finding,
+        host: HostEvidence,
+        health: &LocalHealth,
     ) -> (ProbeResult, Vec<ProbePurpose>) {
-        let running = self.running.remove(&target);
-        let Some(running) = running else { panic!("no running probe of {target:?}") };
-        if !running.is_joiner {
-            self.budget.end(running.probe.effort());
-        }
+        let Some(running) = self.table.finish(target) else { panic!("no running probe of {target:?}") };
         let began = running.probe.began();
         let ended = running.probe.found_at(now);
         assert!(began <= ended, "a probe of {target:?} ended at {ended:?}, before it began at {began:?}");
         let follows_a_break = running.probe.follows_break();
-        let weighed = running.probe.evaluate(now, finding);
-        let is_inconclusive = weighed == Finding::Silent && is_cut_off && !follows_a_break;
-        let finding = if is_inconclusive { Finding::CannotProbe } else { weighed };
+        let evaluated = running.probe.evaluate(now, finding);
+        let is_inconclusive =
+            evaluated == Finding::Silent && health.is_silence_local(now) && !follows_a_break;
+        let finding = if is_inconclusive { Finding::CannotProbe } else { evaluated };
         let found = ProbeResult { finding, host, began, ended, follows_a_break };
-        self.ended.insert(target, found);
-        (found, running.waiting)
+        self.table.cache(target, ended, found);
+        (found, running.waiters)
+    }
+
+    /// Records a probe that could not be made.
+    pub(super) fn record_failure(&mut self, now: Instant) {
+        let streak = self.failure_streak.filter(|(_, last)| now.since(*last) < UNABLE_FOR.get());
+        self.failure_streak = Some((streak.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Records a probe that was made, whatever its finding.
+    pub(super) fn record_success(&mut self) {
+        self.failure_streak = None;
+    }
+
+    /// Returns whether probes have been failing for at least `UNABLE_FOR`.
+    pub(super) fn keeps_failing(&self, now: Instant) -> bool {
+        self.failure_streak.is_some_and(|(first, last)| {
+            assert!(
+                first <= last && last <= now,
+                "probes failed from {first:?} to {last:?}, but now is {now:?}"
+            );
+            last.since(first) >= UNABLE_FOR.get() && now.since(last) < UNABLE_FOR.get()
+        })
     }
 
     /// Returns whether `target` is being probed.
     pub(super) fn is_running(&self, target: ProbeTarget) -> bool {
-        self.running.contains_key(&target)
+        self.table.running().contains_key(&target)
     }
 
     /// Returns the addresses of the suspects being probed.
     pub(super) fn suspected(&self) -> impl Iterator<Item = Address> {
-        self.running.iter().filter(|(_, running)| !running.is_joiner).map(|(target, _)| target.address)
+        self.table
+            .running()
+            .iter()
+            .filter(|(_, running)| !is_for_joiner(running))
+            .map(|(target, _)| target.address)
     }
 
     /// Returns the number of running probes that count against the budget.
     pub(super) fn budget_in_use(&self) -> usize {
-        self.budget.in_flight()
+        self.table.budget().in_flight()
     }
 
     /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
-        let idle = self.running.iter().find(|(_, running)| running.waiting.is_empty());
+        let idle = self.table.running().iter().find(|(_, running)| running.waiters.is_empty());
         assert!(idle.is_none(), "running probe without a purpose: {idle:?}");
-        let is_whole = |running: &&Running| !running.is_joiner && running.probe.effort() == Effort::Whole;
-        let whole = self.running.values().filter(is_whole).count();
-        assert_eq!(whole, self.budget.in_flight(), "the budget miscounts the full probes");
+        self.table.verify();
         let waiting = self.joiners.len();
         let probed = self.joiners_probed();
         assert!(
@@ -227,14 +288,14 @@ impl SeedProbes {
 
     /// Drops expired results.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.ended.retain(|_, found| now.since(found.ended) <= PROBE_REUSE_TIME.get());
+        self.table.expire(now);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::{RunId, Wire};
+    use coterie_common::{Effort, RunId, Wire};
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -263,8 +324,13 @@ mod tests {
         assert_eq!(want(&mut probes, 1), Some(Effort::Whole));
         assert_eq!(want(&mut probes, 1), None);
         assert_eq!(probes.recent(Instant::START, target), None);
-        let refused = (Finding::Refused, HostEvidence::Unknown);
-        let (found, waiting) = probes.ended(Instant::START, target, refused, false);
+        let (found, waiting) = probes.finish(
+            Instant::START,
+            target,
+            Finding::Refused,
+            HostEvidence::Unknown,
+            &LocalHealth::default(),
+        );
         assert_eq!((found.finding, waiting.len()), (Finding::Refused, 2));
         assert_eq!(probes.recent(Instant::START + 500 * MS, target), Some(found));
         assert_eq!(probes.recent(Instant::START + 501 * MS, target), None);
@@ -275,11 +341,65 @@ mod tests {
         let mut probes = SeedProbes::default();
         assert!((1..=48).all(|port| want(&mut probes, port) == Some(Effort::Whole)));
         assert_eq!(want(&mut probes, 49), Some(Effort::FirstOnly));
-        let silent = (Finding::Silent, HostEvidence::Unknown);
-        let (found, _) = probes.ended(Instant::START, order(49).target(), silent, false);
+        let (found, _) = probes.finish(
+            Instant::START,
+            order(49).target(),
+            Finding::Silent,
+            HostEvidence::Unknown,
+            &LocalHealth::default(),
+        );
         assert_eq!(found.finding, Finding::CannotProbe, "one connection cannot prove silence");
         assert_eq!(allowance(9, 1).probes, 64);
         assert_eq!(allowance(10_000, 1), Allowance { probes: 500, connections: 8_000 });
         assert_eq!(allowance(9, 8).probes, 8);
+    }
+
+    /// A member falsely reports a broken connection. The suspect is found alive, and then dies.
+    #[test]
+    fn earlier_break_does_not_hide_later_one() {
+        let alive = ProbeResult {
+            finding: Finding::Alive,
+            follows_a_break: true,
+            ..ProbeResult::unprobed(Instant::START)
+        };
+        let later = Instant::START + 2 * BREAK_RESULT_TTL.get();
+        assert!(
+            alive.is_reusable(Instant::START, Cause::ConnectionLost),
+            "the same break, reported by another neighbour"
+        );
+        assert!(!alive.is_reusable(later, Cause::ConnectionLost), "another break");
+        assert!(alive.is_reusable(later, Cause::PingsMissed), "silence");
+    }
+
+    /// With a failure timeout of 100 ms, evidence is valid for 250 ms, although results are cached for 500 ms.
+    #[test]
+    fn nearly_stale_result_is_not_reused() {
+        let found = ProbeResult::unprobed(Instant::START);
+        let is_fresh_after = |timeout: u32, age: u32| {
+            found.stays_fresh(Instant::START + age * MS, Timeouts::new(timeout * MS))
+        };
+        assert!(is_fresh_after(800, 500) && is_fresh_after(100, 120) && !is_fresh_after(100, 121));
+    }
+
+    #[test]
+    fn failure_streak_lasts_until_a_success() {
+        let mut probes = SeedProbes::default();
+        let at = |seconds| Instant::START + Duration::from_secs(seconds);
+        for second in 0..10 {
+            probes.record_failure(at(second));
+            assert!(!probes.keeps_failing(at(second)), "after {second} s");
+        }
+        probes.record_failure(at(10));
+        assert!(probes.keeps_failing(at(10)));
+        assert!(!probes.keeps_failing(at(20)), "no probe was tried since");
+        // A failure after a long gap starts a new streak.
+        probes.record_failure(at(20));
+        assert!(!probes.keeps_failing(at(20)));
+        for second in 21..=30 {
+            probes.record_failure(at(second));
+        }
+        assert!(probes.keeps_failing(at(30)));
+        probes.record_success();
+        assert!(!probes.keeps_failing(at(30)));
     }
 }

@@ -1,21 +1,9 @@
 //! Construction of votes from probe results.
 
 use coterie_common::message::{BallotId, DeathProposal, RegisterProposal, SeedId, Subject, Vote, VoteReply};
-use coterie_common::{Finding, HostEvidence, Instant, RejectReason, Rejection};
+use coterie_common::{Finding, Instant, RejectReason, Rejection};
 
 use super::probes::ProbeResult;
-
-/// Returns the placeholder result for a target that was not probed. It must accompany a rejection, because a yes vote
-/// needs a finding.
-pub(super) fn unprobed_result(now: Instant) -> ProbeResult {
-    ProbeResult {
-        finding: Finding::CannotProbe,
-        host: HostEvidence::Unknown,
-        began: now,
-        ended: now,
-        follows_a_break: false,
-    }
-}
 
 /// Returns the vote on a join. The joiner must answer with its own run ID, because an unreachable member would be
 /// declared dead immediately.
@@ -41,12 +29,12 @@ pub(super) fn vote_on_joiner(
         Finding::CannotProbe => Some(RejectReason::CannotProbe.into()),
     });
     let subject = Subject::admission(&proposal.candidate, proposal.replaces);
-    vote(now, me, (proposal.ballot, subject), found, rejection)
+    vote(now, me, proposal.ballot, subject, found, rejection)
 }
 
 /// Returns an abstention on a death, for when no probe could be made.
 pub(super) fn abstain(now: Instant, me: SeedId, proposal: &DeathProposal) -> VoteReply {
-    vote_on_death(now, me, proposal, unprobed_result(now))
+    vote_on_death(now, me, proposal, ProbeResult::unprobed(now))
 }
 
 /// Returns the vote on a death. An inconclusive finding becomes an abstention.
@@ -61,14 +49,15 @@ pub(super) fn vote_on_death(
         Some(false) => Some(RejectReason::Alive.into()),
         None => Some(RejectReason::CannotProbe.into()),
     };
-    vote(now, me, (proposal.ballot, Subject::Death(proposal.dead)), found, rejection)
+    vote(now, me, proposal.ballot, Subject::Death(proposal.dead), found, rejection)
 }
 
 /// Builds a vote. It carries the age of the finding rather than a time, because clocks are never compared.
 pub(super) fn vote(
     now: Instant,
     me: SeedId,
-    (ballot, subject): (BallotId, Subject),
+    ballot: BallotId,
+    subject: Subject,
     found: ProbeResult,
     rejection: Option<Rejection>,
 ) -> VoteReply {

@@ -1,0 +1,64 @@
+//! The binary form of messages, stored data and signed values. No other module names bincode.
+
+use bytes::{BufMut, BytesMut};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::limits::MESSAGE_BYTES_MAX;
+
+/// An error in deserializing a value from its binary form.
+#[derive(Debug, thiserror::Error)]
+#[error("malformed message: {0}")]
+pub struct MalformedError(String);
+
+/// The limit on bincode's own byte count, which bounds the memory that a false length can make it reserve.
+///
+/// bincode counts integers at their size in memory, up to eight bytes per encoded byte. With a limit of
+/// `MESSAGE_BYTES_MAX`, a view of 20,000 members could be sent but not decoded.
+const COUNTED_MAX: usize = 8 * MESSAGE_BYTES_MAX;
+
+const CONFIG: bincode::config::Configuration<
+    bincode::config::LittleEndian,
+    bincode::config::Varint,
+    bincode::config::Limit<COUNTED_MAX>,
+> = bincode::config::standard().with_limit::<COUNTED_MAX>();
+
+/// Serializes a value in binary form, such as a log entry, a snapshot or an openraft message.
+///
+/// # Panics
+///
+/// Panics if the value cannot be serialized, which is a bug in its type.
+pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
+    let result = bincode::serde::encode_to_vec(value, bincode::config::standard());
+    match result {
+        Ok(bytes) => bytes,
+        Err(error) => panic!("cannot serialize a value: {error}"),
+    }
+}
+
+/// Appends the binary form of a message to `out`.
+pub(crate) fn append<T: Serialize>(message: &T, out: &mut BytesMut) {
+    let result = bincode::serde::encode_into_std_write(message, &mut out.writer(), CONFIG);
+    assert!(result.is_ok(), "cannot serialize a message: {result:?}");
+}
+
+/// Deserializes a value from untrusted `bytes`. Trailing bytes are an error.
+pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError> {
+    finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG))
+}
+
+/// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.
+pub fn from_trusted_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError> {
+    finish(bytes, bincode::serde::decode_from_slice(bytes, bincode::config::standard()))
+}
+
+fn finish<T>(
+    bytes: &[u8],
+    result: Result<(T, usize), bincode::error::DecodeError>,
+) -> Result<T, MalformedError> {
+    match result {
+        Ok((value, read)) if read == bytes.len() => Ok(value),
+        Ok((_, read)) => Err(MalformedError(format!("{} trailing bytes", bytes.len() - read))),
+        Err(error) => Err(MalformedError(error.to_string())),
+    }
+}
