@@ -64,7 +64,7 @@ pub(super) fn run(args: &CrowdArgs) -> Result<(), Failure> {
     in_directory(args.dir.as_deref(), |directory| {
         let peer_args = vec!["--messages".to_owned(), "0".to_owned()];
         let layout = Layout { peer_args, uid: args.uid, ..Layout::for_current_exe(SEEDS, args.peers)? };
-        let cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         let mut crowd = Crowd { cluster, events: Vec::new(), victim: None };
         let result = crowd.measure(args);
         crowd.cluster.stop_all();

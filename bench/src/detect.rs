@@ -73,7 +73,7 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         }
         let layout = Layout::for_current_exe(args.seeds, args.peers)?;
         let layout = Layout { seed_args, peer_args, secure: args.secure, ..layout };
-        let cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         let floor = Floor::prepare(directory).map_err(Failure::running)?;
         let mut bench = Bench { cluster, floor, pauses: args.stop, pause: args.pause };
         let result = bench.measure(args.rounds, args.readers);

@@ -54,7 +54,7 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let times = in_directory(args.dir.as_deref(), |directory| {
         let layout = Layout::for_current_exe(args.seeds, 0)?;
-        let cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         let mut bench = Failover { cluster, leader: None };
         let result = runtime.block_on(bench.measure(args));
         bench.cluster.stop_all();

@@ -18,7 +18,7 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 
-use super::held_process::{ANSWER_TIMEOUT, HeldProcess};
+use super::held_process::{ANSWER_TIMEOUT, HeldProcess, Pages};
 
 /// The number of round trips in the detection of a death.
 const ROUND_TRIPS: usize = 6;
@@ -53,7 +53,7 @@ impl Floor {
 
     /// Measures the floor once.
     pub(super) fn measure(&mut self) -> io::Result<Duration> {
-        Ok(HeldProcess::start(0, false)?.kill()? + self.round_trips()? + self.syncs()?)
+        Ok(HeldProcess::start(0, Pages::Default)?.kill()? + self.round_trips()? + self.syncs()?)
     }
 
     fn round_trips(&mut self) -> io::Result<Duration> {

@@ -68,7 +68,7 @@ pub(super) fn run(args: &FormArgs) -> Result<(), Failure> {
         let layout = Layout::for_current_exe(SEEDS, 0)?;
         let base_port = free_base_port(layout.ip, SEEDS + args.peers + args.newcomers)?;
         let layout = Layout { base_port: Some(base_port), ..layout };
-        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         let result =
             FormBench::start(&mut cluster, base_port, args).and_then(|mut bench| bench.measure(args));
         cluster.stop_all();
@@ -86,6 +86,13 @@ struct SeenViews {
     /// The time of the latest update.
     at: Instant,
     has_missed: bool,
+}
+
+/// Whether a peer keeps running when the benchmark stops part of the cluster.
+#[derive(Clone, Copy)]
+enum Fate {
+    Stays,
+    Stops,
 }
 
 /// A peer in this process. It runs until its runtime shuts down.
@@ -141,7 +148,7 @@ impl FormBench {
         let staying = args.peers - args.stopped;
         let began = self.clock.now();
         for index in 0..args.peers {
-            let watched = self.start_peer(index < staying)?;
+            let watched = self.start_peer(if index < staying { Fate::Stays } else { Fate::Stops })?;
             self.peers.push(watched);
         }
         self.wait_for_members(args.peers, "every view to contain all peers")?;
@@ -165,7 +172,7 @@ impl FormBench {
 
     fn add_newcomer(&mut self) -> Result<Duration, Failure> {
         let began = self.clock.now();
-        let watched = self.start_peer(true)?;
+        let watched = self.start_peer(Fate::Stays)?;
         let count = self.peers.len() + 1;
         self.wait(|| watched.seen().members >= count, "a new peer to join").map_err(Failure::running)?;
         let answered = watched.seen().at.since(began);
@@ -228,7 +235,7 @@ impl FormBench {
         self.peers.iter().map(|peer| (peer.address, of(peer))).collect()
     }
 
-    fn start_peer(&mut self, stays: bool) -> Result<WatchedPeer, Failure> {
+    fn start_peer(&mut self, fate: Fate) -> Result<WatchedPeer, Failure> {
         let address = self.next;
         self.next = Address::new(address.ip(), address.port().saturating_add(1));
         let options = peer::Options {
@@ -246,7 +253,10 @@ impl FormBench {
             core: Config::default(),
             auth: Authenticator::default(),
         };
-        let runtime = if stays { &self.staying } else { &self.stopping };
+        let runtime = match fate {
+            Fate::Stays => &self.staying,
+            Fate::Stops => &self.stopping,
+        };
         let _entered = runtime.enter();
         let listener = tcp::bind(address.socket())
             .map_err(|problem| Failure::running(format!("{address}: {problem}")))?;

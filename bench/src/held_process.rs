@@ -36,6 +36,14 @@ pub(super) fn hold(args: &HoldArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The size of the child's memory pages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pages {
+    Default,
+    /// 2 MiB.
+    Huge,
+}
+
 /// The parent's handle to the child. Dropping it kills the child.
 #[derive(Debug)]
 pub(super) struct HeldProcess {
@@ -44,12 +52,12 @@ pub(super) struct HeldProcess {
 }
 
 impl HeldProcess {
-    /// Starts a child and waits until it has filled `memory` MiB. If `huge` is set, it uses 2 MiB pages.
-    pub(super) fn start(memory: usize, huge: bool) -> io::Result<Self> {
+    /// Starts a child and waits until it has filled `memory` MiB.
+    pub(super) fn start(memory: usize, pages: Pages) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?.to_string();
         let mut command = Command::new(std::env::current_exe()?);
-        if huge {
+        if pages == Pages::Huge {
             command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1");
         }
         let child = command

@@ -44,7 +44,7 @@ pub(super) fn run(args: &IdleArgs) -> Result<(), Failure> {
             peer_args: args.times.for_quiet_peers(),
             ..Layout::for_current_exe(args.seeds, args.peers)?
         };
-        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         let result = measure(&mut cluster, args);
         cluster.stop_all();
         result

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use coterie_common::net::Failure;
 
-use super::held_process::HeldProcess;
+use super::held_process::{HeldProcess, Pages};
 use super::{Results, ResultsArgs, Series};
 
 /// Starts and kills a process of the given size in MiB, and returns the time until the connection closed.
@@ -16,10 +16,10 @@ type KillFn = fn(usize) -> io::Result<Duration>;
 
 /// The measured setups: the default, and two ways to reduce the delay.
 const SETUPS: [(&str, KillFn); 3] = [
-    ("pages of 4 KiB", |size| HeldProcess::start(size, false)?.kill()),
-    ("pages of 2 MiB", |size| HeldProcess::start(size, true)?.kill()),
+    ("pages of 4 KiB", |size| HeldProcess::start(size, Pages::Default)?.kill()),
+    ("pages of 2 MiB", |size| HeldProcess::start(size, Pages::Huge)?.kill()),
     ("with a sidecar", |size| {
-        HeldProcess::start(0, false)?.kill_after(Some(HeldProcess::start(size, false)?))
+        HeldProcess::start(0, Pages::Default)?.kill_after(Some(HeldProcess::start(size, Pages::Default)?))
     }),
 ];
 

@@ -17,15 +17,12 @@ use coterie_common::{Address, Role};
 use tokio::time::{sleep, timeout};
 
 use super::processes::CpuTracker;
-use super::stub_members::{RETURN_WITHIN, StubMembers};
+use super::stub_members::{RETURN_WITHIN, StubMembers, TIME_MAX};
 use super::stub_peer::StubPeers;
 use super::{Results, ResultsArgs, Series, in_directory};
 use coterie_local_cluster::{Cluster, Directory, Layout};
 
 const SEEDS: usize = 3;
-
-/// The timeout for each wait.
-pub(super) const TIME_MAX: Duration = Duration::from_secs(300);
 
 /// How long to watch for wrong removals after the restart. The absence check is suspended after an election.
 const ABSENCE_WATCH_TIME: Duration = Duration::from_secs(15);
@@ -59,7 +56,7 @@ pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     in_directory(args.dir.as_deref(), |directory| {
         let layout = Layout::for_current_exe(SEEDS, 0)?;
-        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         cluster.start_all()?;
         let result = measure(&mut cluster, args, &runtime);
         cluster.stop_all();
@@ -92,7 +89,7 @@ fn measure(
     let line = format_args!("all members have sessions with 2 of {} seeds after {took:.1} s", seeds.len());
     results.add("formed", line, &[("s", took)]);
     assert!(before.members == 0, "the new cluster already has members");
-    measure_cpu(cluster, (&crowd, args.members), runtime, &mut results)?;
+    measure_cpu(cluster, &crowd, args.members, runtime, &mut results)?;
 
     kill(cluster, up.clone());
     runtime.block_on(crowd.wait_for_served(0, "all sessions to end"))?;
@@ -132,7 +129,8 @@ fn measure(
 /// The two measurements alternate, because the machine's background load changes from minute to minute.
 fn measure_cpu(
     cluster: &Cluster,
-    (crowd, members): (&StubMembers, u32),
+    crowd: &StubMembers,
+    members: u32,
     runtime: &tokio::runtime::Runtime,
     results: &mut Results,
 ) -> Result<(), Failure> {

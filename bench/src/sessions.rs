@@ -67,7 +67,7 @@ pub(super) fn run(args: &SessionsArgs) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     in_directory(args.dir.as_deref(), |directory| {
         let layout = Layout::for_current_exe(SEEDS, 0)?;
-        let mut cluster = Cluster::prepare(Directory::open(directory, true)?, layout)?;
+        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
         cluster.start_all()?;
         let result = runtime.block_on(measure(&cluster, args));
         cluster.stop_all();

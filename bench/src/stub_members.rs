@@ -18,8 +18,10 @@ use tokio::net::TcpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::returns::TIME_MAX;
 use super::stub_peer::run_id_at;
+
+/// The timeout for each wait.
+pub(super) const TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The maximum number of concurrent registrations.
 const CONCURRENT_JOINS_MAX: usize = 64;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use coterie_bench::BenchArgs;
 use coterie_common::PublicKey;
@@ -388,8 +388,8 @@ impl Command {
                 ("coterie", change(seed, SeedChange::Replace { address, force }))
             }
             Command::Share { directory } => ("coterie", share::run(&directory)),
-            Command::Completions { shell } => ("coterie", manual::completions(shell)),
-            Command::Man { page } => ("coterie", manual::man(page.as_deref())),
+            Command::Completions { shell } => ("coterie", manual::completions(Cli::command(), shell)),
+            Command::Man { page } => ("coterie", manual::man(Cli::command(), page.as_deref())),
             Command::Bench(args) => ("coterie", coterie_bench::run(args)),
         };
         exit(name, result)
@@ -402,7 +402,6 @@ fn change(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
 
     use super::*;
 

@@ -2,22 +2,19 @@
 
 use std::io::{self, Write};
 
-use clap::CommandFactory;
+use clap::Command;
 use clap_complete::Shell;
 use coterie_common::net::Failure;
 
-use crate::command::Cli;
-
 /// Prints the completion script for `shell`.
-pub(crate) fn completions(shell: Shell) -> Result<(), Failure> {
+pub(crate) fn completions(mut program: Command, shell: Shell) -> Result<(), Failure> {
     let mut output = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "coterie", &mut output);
+    clap_complete::generate(shell, &mut program, "coterie", &mut output);
     write(&output)
 }
 
 /// Prints the man page of `command`, or of the whole program.
-pub(crate) fn man(command: Option<&str>) -> Result<(), Failure> {
-    let mut program = Cli::command();
+pub(crate) fn man(mut program: Command, command: Option<&str>) -> Result<(), Failure> {
     program.build();
     let page = match command {
         None => program,

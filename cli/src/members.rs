@@ -46,7 +46,8 @@ struct MemberWithDegree<'a> {
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, format } = args;
-    let (mut roster, status) = seed.members(linearizable).await?;
+    let (mut roster, status) =
+        if linearizable { seed.members_linearizable().await? } else { seed.members().await? };
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }

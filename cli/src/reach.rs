@@ -15,7 +15,7 @@ const CONCURRENT_CHECKS_MAX: usize = 64;
 
 /// Gets the seeds and members from one seed, checks each, and lists those that do not answer or are not ready.
 pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
-    let (roster, status) = seed.members(false).await?;
+    let (roster, status) = seed.members().await?;
     let seeds = status.seeds.into_iter().map(|(seed, _)| (seed, None));
     let members = roster.members.into_iter().map(|(member, _)| {
         let address = member.id.address;
@@ -33,7 +33,7 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
             let sent_at = clock.now();
             answers.spawn(async move {
                 let role = if member.is_some() { Role::Peer } else { Role::Seed };
-                (sent_at, check(&auth, role, (&node, member.unwrap_or(Identity::Seed(&node)))).await)
+                (sent_at, check(&auth, role, &node, member.unwrap_or(Identity::Seed(&node))).await)
             });
         }
         while let Some(answer) = answers.join_next().await {

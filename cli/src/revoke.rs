@@ -112,7 +112,7 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
 
 async fn resolve_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {
     let address = seed.resolve_node(member, "")?;
-    let (roster, _) = seed.members(false).await?;
+    let (roster, _) = seed.members().await?;
     let found = roster.members.iter().find(|(member, _)| member.id.address == address);
     let found =
         found.ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))?;

@@ -12,7 +12,7 @@ pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure>
     let resolve = |word: &str| seed.resolve_node(word, "");
     let from = resolve(&from)?;
     let to = resolve(&to)?;
-    let (roster, _) = seed.members(false).await?;
+    let (roster, _) = seed.members().await?;
     let member = |address: Address| {
         let mut members = roster.members.iter().map(|(member, _)| member);
         members
@@ -40,7 +40,7 @@ async fn measure_rtt(auth: &Authenticator, member: &Member, to: Address) -> Resu
         Message::Link(LinkMessage::RoundTrip(took)) => Some(took),
         _ => None,
     };
-    let took = request_node(auth, (&from.to_string(), target), &request, answer).await?;
+    let took = request_node(auth, &from.to_string(), target, &request, answer).await?;
     let took = took.ok_or_else(|| {
         Failure::running(format!("{from} got no answer from {to}; check the network between them"))
     })?;

@@ -87,7 +87,7 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
 }
 
 async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failure> {
-    let (roster, status) = seed.members(false).await?;
+    let (roster, status) = seed.members().await?;
     // Query concurrently, so that a silent seed does not delay the others.
     let mut queries = JoinSet::new();
     for (index, (name, _)) in status.seeds.into_iter().enumerate() {

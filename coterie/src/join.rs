@@ -6,17 +6,16 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
-use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::net::tcp::Bound;
 use coterie_common::network::NetworkKind;
-use coterie_common::{Tags, Timeouts, tag_bytes, timeouts};
+use coterie_common::{Timeouts, timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::shell::Options;
 
 use crate::error::Error;
-use crate::member::LocalMember;
+use crate::member::{LocalMember, check_tags};
 use crate::node_config::{NodeConfig, ResolvedNode};
-use crate::thread;
+use crate::thread::{run_member, spawn};
 
 /// Returns a builder that joins a cluster when it is awaited.
 ///
@@ -142,7 +141,7 @@ impl Join {
     }
 
     /// Validates the options, binds the listener, and returns it with the options for the peer.
-    pub(crate) async fn prepare(mut self) -> Result<(Bound, Options), Error> {
+    async fn prepare(mut self) -> Result<(Bound, Options), Error> {
         check_tags(&self.core.tags)?;
         if let Some(token) = self.token {
             let token = token.trim().parse();
@@ -167,19 +166,11 @@ impl Join {
     }
 }
 
-/// Checks the size limit for one member's tags. The limit exists because every member stores all tags.
-pub(crate) fn check_tags(tags: &Tags) -> Result<(), Error> {
-    match tag_bytes(tags) {
-        0..=TAG_BYTES_MAX => Ok(()),
-        bytes => Err(Error::TooLong { what: "tags", bytes, most: TAG_BYTES_MAX }),
-    }
-}
-
 impl IntoFuture for Join {
     type Output = Result<LocalMember, Error>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(thread::start(self))
+        Box::pin(spawn(async |started| run_member(self.prepare(), started).await))
     }
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::CONTENT_BYTES_MAX;
+use coterie_common::limits::{CONTENT_BYTES_MAX, TAG_BYTES_MAX};
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Address, Epoch, MemberId, Tags, View};
+use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
 use coterie_peer::shell::Handle;
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
@@ -17,7 +17,6 @@ use crate::changes::{Changes, ViewChange};
 use crate::error::Error;
 use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
-use crate::join::check_tags;
 use crate::messages::{Delivery, Messages};
 
 /// How long one seed may take to accept a connection and answer a request.
@@ -75,14 +74,25 @@ impl FeedItem for (Tags, String) {
     fn absorb_dropped(&mut self, _: &Self) {}
 }
 
+/// Checks the size limit for one member's tags. The limit exists because every member stores all tags.
+pub(crate) fn check_tags(tags: &Tags) -> Result<(), Error> {
+    match tag_bytes(tags) {
+        0..=TAG_BYTES_MAX => Ok(()),
+        bytes => Err(Error::TooLong { what: "tags", bytes, most: TAG_BYTES_MAX }),
+    }
+}
+
 impl LocalMember {
+    /// Creates the first handle. Call it on the runtime of the member's thread.
     pub(crate) fn new(
-        (address, auth): (Address, Authenticator),
+        address: Address,
+        auth: Authenticator,
         handle: Handle,
-        runtime: runtime::Handle,
-        (view, feeds): (watch::Receiver<Arc<View>>, Arc<Feeds>),
+        view: watch::Receiver<Arc<View>>,
+        feeds: Arc<Feeds>,
         alive: oneshot::Sender<()>,
     ) -> Self {
+        let runtime = runtime::Handle::current();
         LocalMember { address, auth, handle, runtime, view, feeds, _alive: Arc::new(alive) }
     }
 

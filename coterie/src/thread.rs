@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use coterie_common::net::tcp::Bound;
 use coterie_common::{Change, Epoch, View};
 use coterie_peer::shell::{self as peer, PeerEvent};
 #[cfg(not(coterie_simulated))]
@@ -16,19 +17,13 @@ use tokio::sync::{Mutex, oneshot, watch};
 use crate::changes::{ViewChange, ViewEvent};
 use crate::error::Error;
 use crate::feed::Feed;
-use crate::join::Join;
 use crate::member::{Feeds, LocalMember};
 use crate::messages::Delivery;
 
 /// Sends the started node, or the start-up error, to the caller.
 pub(crate) type Started<T> = oneshot::Sender<Result<T, Error>>;
 
-/// Starts a member on its own thread, and waits until it has joined.
-pub(crate) async fn start(join: Join) -> Result<LocalMember, Error> {
-    spawn(async |started| run_member(join, started).await).await
-}
-
-/// Runs `live` on a new thread with its own runtime, and returns the result that `live` sends.
+/// Runs `run` on a new thread with its own runtime, and returns the result that `run` sends.
 #[cfg(not(coterie_simulated))]
 pub(crate) async fn spawn<T: Send + 'static>(
     run: impl AsyncFnOnce(Started<T>) + Send + 'static,
@@ -48,20 +43,25 @@ pub(crate) async fn spawn<T: Send + 'static>(
     result.await.unwrap_or(Err(Error::Ended))
 }
 
-/// Runs `live` as a local task, because a simulation has only one thread.
+/// Runs `run` as a local task, because a simulation has only one thread.
 #[cfg(coterie_simulated)]
 pub(crate) async fn spawn<T: Send + 'static>(
-    live: impl AsyncFnOnce(Started<T>) + Send + 'static,
+    run: impl AsyncFnOnce(Started<T>) + Send + 'static,
 ) -> Result<T, Error> {
     let (started, result) = oneshot::channel();
-    tokio::task::spawn_local(live(started));
+    tokio::task::spawn_local(run(started));
     result.await.unwrap_or(Err(Error::Ended))
 }
 
 /// Joins the cluster, and runs the member until it leaves or its last handle is dropped.
-async fn run_member(join: Join, mut started: Started<LocalMember>) {
+///
+/// `prepare` binds the listener, so it must run on the member's runtime.
+pub(crate) async fn run_member(
+    prepare: impl Future<Output = Result<(Bound, peer::Options), Error>>,
+    mut started: Started<LocalMember>,
+) {
     let startup = async {
-        let (listener, options) = join.prepare().await?;
+        let (listener, options) = prepare.await?;
         let address = options.address;
         let auth = options.auth.clone();
         let (handle, running) = peer::start(listener, options).map_err(|e| Error::System(e.to_string()))?;
@@ -100,10 +100,8 @@ async fn run_member(join: Join, mut started: Started<LocalMember>) {
         return drop(started.send(Err(error)));
     }
     let (alive, abandoned) = oneshot::channel();
-    let runtime = tokio::runtime::Handle::current();
     let feeds = Arc::clone(&forwarder.feeds);
-    let member =
-        LocalMember::new((address, auth), handle, runtime, (forwarder.view.subscribe(), feeds), alive);
+    let member = LocalMember::new(address, auth, handle, forwarder.view.subscribe(), feeds, alive);
     if started.send(Ok(member)).is_err() {
         return;
     }

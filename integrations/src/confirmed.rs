@@ -69,14 +69,14 @@ async fn query_node(
         Identity::Member(address, identity, Wire::Native)
     });
     let request = Message::ConfirmedRequest(dead);
-    let (at, clock) = request_node(auth, (&node, target), &request, extract_answer).await.ok()?;
-    Some(Confirmation { node, at, ahead: ahead(clock, (sent_at, wall())) })
+    let (at, clock) = request_node(auth, &node, target, &request, extract_answer).await.ok()?;
+    Some(Confirmation { node, at, ahead: ahead(clock, sent_at, wall()) })
 }
 
 /// Returns the smallest offset from this host's clock, in microseconds, that explains the reading `clock`.
 ///
 /// The node read its clock at some moment between the request and the answer.
-fn ahead(clock: Timestamp, (sent_at, answered): (Timestamp, Timestamp)) -> i64 {
+fn ahead(clock: Timestamp, sent_at: Timestamp, answered: Timestamp) -> i64 {
     let nearest = clock.clamp(sent_at, answered.max(sent_at));
     clock.as_micros().wrapping_sub(nearest.as_micros()).cast_signed()
 }
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn offset_is_zero_within_the_round_trip() {
         let at = Timestamp::from_micros;
-        let ahead = [5, 10, 15, 20, 26].map(|clock| ahead(at(clock), (at(10), at(20))));
+        let ahead = [5, 10, 15, 20, 26].map(|clock| ahead(at(clock), at(10), at(20)));
         assert_eq!(ahead, [-5, 0, 0, 0, 6]);
     }
 }

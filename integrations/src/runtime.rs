@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::health::HookHealth;
 use crate::hooks::view_hooks::ViewHooks;
-use crate::http::server::{HttpOptions, serve};
+use crate::http::server::serve;
+use crate::http::state::HttpOptions;
 use crate::node::NodeApi;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
@@ -73,11 +74,10 @@ impl Integrations {
             )?;
         }
         if let Some(command) = self.on_death {
-            let seed_access = (auth.clone(), Arc::clone(&node));
             spawn_thread(
                 "on-death",
                 new_runtime()?,
-                command.follow(seed_access, known.subscribe(), Arc::clone(&hooks)),
+                command.follow(auth.clone(), Arc::clone(&node), known.subscribe(), Arc::clone(&hooks)),
             )?;
         }
         let runtime = new_runtime()?;

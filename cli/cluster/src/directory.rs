@@ -76,10 +76,15 @@ pub struct Directory {
     _lock: File,
 }
 
+/// Prefixes the message of `error` with `path`.
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
 impl Directory {
-    /// Creates the directory if necessary and locks it. If `fresh` is set, deletes the earlier cluster's files.
-    pub fn open(path: &Path, fresh: bool) -> io::Result<Self> {
-        let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
+    /// Creates the directory if necessary and locks it.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let named = |e| with_path(path, &e);
         fs::create_dir_all(path).map_err(named)?;
         let path = &path.canonicalize().map_err(named)?;
         let lock = lock(&path.join(LOCK)).map_err(named)?;
@@ -90,8 +95,14 @@ impl Directory {
                 format!("would overwrite a {SEEDS} that `coterie up` did not create; use another --dir");
             return Err(named(io::Error::new(io::ErrorKind::AlreadyExists, problem)));
         }
-        if fresh && !directory.nodes.is_empty() {
-            directory.clear().map_err(named)?;
+        Ok(directory)
+    }
+
+    /// Opens the directory like [`open`](Self::open), and deletes the earlier cluster's files.
+    pub fn open_fresh(path: &Path) -> io::Result<Self> {
+        let mut directory = Self::open(path)?;
+        if !directory.nodes.is_empty() {
+            directory.clear().map_err(|e| with_path(path, &e))?;
         }
         Ok(directory)
     }

@@ -29,7 +29,7 @@ pub use options::UpArgs;
 use remote_commands::RemoteCommands;
 use status::StatusBoard;
 use table::table;
-use timeline::{Fault, Timeline};
+use timeline::{Detail, Fault, Timeline};
 
 /// The interval between reads of the event logs.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -40,7 +40,7 @@ const DEATH_TIME_MAX: Duration = Duration::from_secs(15);
 /// Runs a cluster until `--for` expires, the user quits, or a stop signal arrives.
 pub async fn run(args: UpArgs) -> Result<(), Failure> {
     args.check()?;
-    let directory = Directory::open(&args.dir, args.fresh)?;
+    let directory = if args.fresh { Directory::open_fresh(&args.dir) } else { Directory::open(&args.dir) }?;
     args.check_against(&directory)?;
     let resumed = !directory.nodes().is_empty();
     let (seeds, peers) = args.counts();
@@ -234,8 +234,14 @@ impl Up {
             .collect();
         let node = &self.cluster.nodes[victim];
         if let (Role::Peer, Some(process)) = (node.record.role(), &node.process) {
-            let identity = (node.record.address, process.id());
-            let timeline = Timeline::new(fault, wall(), identity, survivors, self.board.leader());
+            let timeline = Timeline::new(
+                fault,
+                wall(),
+                node.record.address,
+                process.id(),
+                survivors,
+                self.board.leader(),
+            );
             self.death = Some((now, timeline));
         }
     }
@@ -248,7 +254,7 @@ impl Up {
             return Ok(());
         }
         let Some((_, mut timeline)) = self.death.take() else { return Ok(()) };
-        let mut lines = timeline.lines(self.screen.is_terminal());
+        let mut lines = timeline.lines(if self.screen.is_terminal() { Detail::Short } else { Detail::Full });
         if self.screen.is_terminal() {
             lines.push("type why for the full timeline".to_owned());
         }
@@ -266,7 +272,7 @@ impl Up {
         let is_match =
             |entry: &&mut Timeline| address.as_deref().is_none_or(|address| entry.dead() == address);
         let entry = self.timelines.iter_mut().rfind(is_match);
-        let lines = entry.map(|entry| entry.lines(false).join("\n"));
+        let lines = entry.map(|entry| entry.lines(Detail::Full).join("\n"));
         lines.ok_or_else(|| "no timeline yet; kill or stop a peer first, or use `coterie explain`".to_owned())
     }
 

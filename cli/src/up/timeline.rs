@@ -30,12 +30,21 @@ pub(super) struct Timeline {
 
 const DAY_MICROS: u64 = 86_400_000_000;
 
+/// The steps that a formatted timeline shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// The first step of each kind, and every seed's vote for the death, to show that no seed decides alone.
+    Short,
+    Full,
+}
+
 impl Timeline {
     /// Starts a timeline. It is complete when all `survivors` have confirmed the death.
     pub(super) fn new(
         fault: Fault,
         killed: Timestamp,
-        (dead, pid): (Address, u32),
+        dead: Address,
+        pid: u32,
         survivors: Vec<String>,
         leader: Option<String>,
     ) -> Self {
@@ -142,16 +151,13 @@ impl Timeline {
     }
 
     /// Formats the timeline as a table that ends with a summary line.
-    ///
-    /// If `is_short` is set, keeps only the first step of each kind. Every seed's vote for the death stays, to show
-    /// that no seed decides alone.
-    pub(super) fn lines(&mut self, is_short: bool) -> Vec<String> {
+    pub(super) fn lines(&mut self, detail: Detail) -> Vec<String> {
         self.rows.sort();
         let mut kinds = BTreeSet::from(["juror", "view"].map(str::to_owned));
         let mut is_wanted = |step: &str| {
             let word = step.split([' ', ',']).next().unwrap_or_default();
             let kind = if step.contains(": dead (") { step } else { word };
-            !is_short || kinds.insert(kind.to_owned())
+            detail == Detail::Full || kinds.insert(kind.to_owned())
         };
         let mut lines = vec![
             format!("timeline of the death of {}:", self.dead),
@@ -189,8 +195,8 @@ mod tests {
         let dead = "10.0.0.9:6000";
         let leader = "10.0.0.1:5000";
         let at = Timestamp::from_micros(0);
-        let identity = (dead.parse().unwrap(), 1);
-        let mut timeline = Timeline::new(Fault::Stop, at, identity, Vec::new(), Some(leader.to_owned()));
+        let mut timeline =
+            Timeline::new(Fault::Stop, at, dead.parse().unwrap(), 1, Vec::new(), Some(leader.to_owned()));
         for vote in ["vote=no reason=promised", "vote=yes probe=silent"] {
             for voter in 1..=3 {
                 let line = format!(
@@ -199,7 +205,7 @@ mod tests {
                 timeline.handle_event(&LogEvent::parse(&line).unwrap());
             }
         }
-        let output = timeline.lines(true).join("\n");
+        let output = timeline.lines(Detail::Short).join("\n");
         assert_eq!(
             ["(promised)", "(silent)"].map(|reason| output.matches(reason).count()),
             [1, 3],

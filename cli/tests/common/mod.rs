@@ -161,7 +161,7 @@ impl TestCluster {
 
     fn from_layout(files: tempfile::TempDir, layout: Layout) -> Self {
         let ip = layout.ip;
-        let directory = Directory::open(files.path(), false).expect("no other cluster uses the directory");
+        let directory = Directory::open(files.path()).expect("no other cluster uses the directory");
         let cluster = Cluster::prepare(directory, layout).expect("the cluster is prepared");
         TestCluster { cluster, seen: Vec::new(), ip, _files: files }
     }

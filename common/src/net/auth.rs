@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::connection::{dial, dial_host};
+use super::dial::{dial, dial_host};
 #[cfg(feature = "tls")]
 use super::plain::reject_plaintext;
 use super::stream::Stream;
@@ -269,7 +269,7 @@ fn with_run_id(mut message: Message, key: PublicKey) -> Message {
 #[cfg(not(feature = "tls"))]
 impl Authenticator {
     /// Creates an insecure authenticator. Fails if `seeds` have keys.
-    pub fn of(seeds: &[SeedEntry]) -> io::Result<Self> {
+    pub fn for_seeds(seeds: &[SeedEntry]) -> io::Result<Self> {
         if seeds.iter().any(|seed| seed.key.is_some()) {
             Err(io::Error::new(io::ErrorKind::Unsupported, NO_TLS))
         } else {
@@ -278,7 +278,7 @@ impl Authenticator {
     }
 
     /// Returns `false`, because a secure cluster requires the `tls` feature.
-    pub fn is_closed(&self) -> bool {
+    pub fn is_secure(&self) -> bool {
         false
     }
 
@@ -286,10 +286,10 @@ impl Authenticator {
     pub fn set_key(&self, _: &SeedKey) {}
 
     /// Does nothing without the `tls` feature.
-    pub fn carry(&self, _: Credentials) {}
+    pub fn set_credentials(&self, _: Credentials) {}
 
     /// Returns `None` without the `tls` feature.
-    pub(super) fn pass(&self) -> Option<Credentials> {
+    pub(super) fn credentials(&self) -> Option<Credentials> {
         None
     }
 
@@ -297,23 +297,23 @@ impl Authenticator {
     pub fn add_unknown_seeds(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
 
     /// Does nothing without the `tls` feature.
-    pub fn learn(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
+    pub fn update_seeds(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
 
     /// Does nothing without the `tls` feature.
-    pub fn know(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
+    pub fn replace_seeds(&self, _: impl IntoIterator<Item = (String, PublicKey)>) {}
 
     /// Returns the plain connection.
-    pub async fn dialled(&self, stream: TcpStream, _: Identity<'_>) -> io::Result<Stream> {
+    pub async fn secure_outbound(&self, stream: TcpStream, _: Identity<'_>) -> io::Result<Stream> {
         Ok(stream.into())
     }
 
     /// Returns the plain connection.
-    pub(super) async fn accepted(&self, stream: TcpStream) -> io::Result<Stream> {
+    pub(super) async fn secure_inbound(&self, stream: TcpStream) -> io::Result<Stream> {
         Ok(stream.into())
     }
 
     /// Accepts every message.
-    pub(super) fn hears(&self, _: Option<PublicKey>, message: Message) -> Result<Message, String> {
+    pub(super) fn verify_message(&self, _: Option<PublicKey>, message: Message) -> Result<Message, String> {
         Ok(message)
     }
 }

@@ -4,11 +4,12 @@ use super::request::request_node;
 use super::{Authenticator, Failure, Identity};
 use crate::{Message, Role, Wire};
 
-/// Pings the node at `text`, an `IP:PORT`. Fails unless the node matches `expected`, has `role` and is ready.
+/// Pings the node at `node`, an `IP:PORT`. Fails unless the node matches `expected`, has `role` and is ready.
 pub async fn check(
     auth: &Authenticator,
     role: Role,
-    (text, expected): (&str, Identity<'_>),
+    node: &str,
+    expected: Identity<'_>,
 ) -> Result<(), Failure> {
     // Only peers have run IDs or use JSON.
     let pong = |message| match message {
@@ -18,15 +19,15 @@ pub async fn check(
         }
         _ => None,
     };
-    match request_node(auth, (text, expected), &Message::Ping { nonce: 1 }, pong).await? {
+    match request_node(auth, node, expected, &Message::Ping { nonce: 1 }, pong).await? {
         (actual, _) if actual != role => {
             let actual = actual.lower();
             let role = role.lower();
-            Err(Failure::running(format!("{text}: is a {actual}, not a {role}; use `{actual} --check`")))
+            Err(Failure::running(format!("{node}: is a {actual}, not a {role}; use `{actual} --check`")))
         }
         (_, true) => Ok(()),
         (_, false) => {
-            Err(Failure::running(format!("{text} is running but not ready; see its stderr for the cause")))
+            Err(Failure::running(format!("{node} is running but not ready; see its stderr for the cause")))
         }
     }
 }

@@ -12,42 +12,23 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::auth::Authenticator;
-use super::outbox::{Outbox, Recall, write};
-use super::resolve;
+use super::outbox::{ConnectionEvent, Outbox, Recall, write};
 use super::stream::{Detached, ReadHalf, Stream};
-use super::tcp::{ACK_TIMEOUT, TcpStream, connect, notice_vanishing};
 use crate::codec::{self, Decoded};
 use crate::fragment::Reassembler;
 use crate::frame::Frames;
 use crate::limits::{FIRST_FRAME_TIME_MAX, FRAME_TIME_MAX};
 use crate::message::{LogHello, LogMessage};
-use crate::{Address, Message, PublicKey, Wire};
+use crate::{Address, Message, PublicKey};
 
 /// The bytes reserved for each read. The value is small because a node has thousands of connections.
 const READ_BYTES: usize = 4 << 10;
 
 /// How long to discard input after closing, so that the remote end reads the last frame instead of a reset.
 const LINGER: Duration = Duration::from_millis(500);
-
-/// An event on a connection.
-#[derive(Debug)]
-pub enum ConnectionEvent {
-    /// A message arrived.
-    Message {
-        /// The message's encoding.
-        wire: Wire,
-        /// The message.
-        message: Message,
-    },
-    /// Everything sent before [`Outbox::mark`] has been written.
-    Drained,
-    /// The connection ended. The text describes the remote end's protocol violation, if there was one.
-    Ended(Option<String>),
-}
 
 /// A Raft connection that moves to another runtime with its buffered input. Its first owner sees it end.
 #[derive(Debug)]
@@ -89,63 +70,6 @@ impl<K> Inbox<K> {
 impl<K> From<mpsc::Sender<(K, ConnectionEvent)>> for Inbox<K> {
     fn from(usual: mpsc::Sender<(K, ConnectionEvent)>) -> Self {
         Inbox { usual, seed_queues: None }
-    }
-}
-
-/// Opens a connection to `address`, or fails after `time_limit`.
-pub async fn dial(address: Address, time_limit: Duration) -> io::Result<TcpStream> {
-    let stream = timeout(time_limit, connect(address.socket())).await;
-    let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    stream.set_nodelay(true)?;
-    notice_vanishing(&stream, ACK_TIMEOUT);
-    Ok(stream)
-}
-
-/// The delay before dialling a host's next address while the previous dial is still pending.
-const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-
-/// Opens a connection to `host`, an IP address or a name, and `port`.
-///
-/// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and
-/// the first connection wins.
-pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
-    let mut addresses = resolve::resolve_all(host, port).await?.into_iter();
-    let mut dials = JoinSet::new();
-    let mut failed = None;
-    loop {
-        match addresses.next() {
-            Some(address) => drop(dials.spawn(dial(address, time_limit))),
-            None if dials.is_empty() => {
-                return Err(failed.unwrap_or_else(|| "does not resolve to an address".to_owned()));
-            }
-            None => {}
-        }
-        let pause = if addresses.len() > 0 { NEXT_ADDRESS_AFTER } else { time_limit };
-        match timeout(pause, dials.join_next()).await {
-            Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
-            Ok(Some(Ok(Err(error)))) => failed = Some(describe(&error)),
-            Ok(Some(Err(error))) => failed = Some(error.to_string()),
-            // Either the next address is due, or all dials are pending and will time out.
-            Ok(None) | Err(_) => {}
-        }
-    }
-}
-
-/// Returns whether the remote end accepted the connection and then closed it.
-///
-/// The error kind depends on timing: a killed process resets a connection with unread data, and a later write fails.
-/// TLS reports an unexpected end of file.
-pub fn is_hang_up(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
-    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof)
-}
-
-/// Describes a dial error for the user.
-fn describe(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::ConnectionRefused => "refused the connection".to_owned(),
-        io::ErrorKind::TimedOut => "does not answer".to_owned(),
-        _ => error.to_string(),
     }
 }
 
@@ -298,8 +222,9 @@ async fn expire(limit: &mut Option<Pin<Box<Sleep>>>) {
 #[cfg(test)]
 mod tests {
     use super::super::outbox::{Overflow, WRITE_BYTES};
-    use super::super::tcp::TcpListener;
+    use super::super::tcp::{TcpListener, TcpStream};
     use super::*;
+    use crate::Wire;
     use crate::limits::{INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
     use crate::message::{DirectoryState, MeshMessage, SeedId};
     use bytes::Bytes;

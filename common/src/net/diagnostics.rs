@@ -18,8 +18,9 @@ pub(super) fn open() -> io::Result<()> {
     let lost_line = |lost| format!("{lost} lines were dropped here\n");
     let sink = LineSink::start(
         "stderr".to_owned(),
-        (super::platform::stderr_without_buffer()?, None),
-        false,
+        super::platform::stderr_without_buffer()?,
+        None,
+        super::sink::Problems::Silent,
         lost_line,
     )?;
     let _ = STDERR.set(sink);

@@ -1,12 +1,11 @@
 //! The event log, which writes events in order to stdout and to files. Each destination has its own sink.
 
-use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::platform::stdout_without_buffer;
-use super::sink::{LineSink, open_append};
+use super::sink::{LineSink, Problems, open_append};
 use crate::address::file_name_part;
 use crate::clock::wall;
 use crate::{Address, EventLine, Instant, Role};
@@ -59,11 +58,20 @@ pub struct EventLog {
 impl EventLog {
     /// Opens the event log of the node at `own`. An error names the file that cannot be opened.
     pub fn open(role: Role, own: Address, options: &EventLogOptions) -> io::Result<Self> {
+        let format = options.format;
+        let lost_line = move |lines: u64| {
+            let line = EventLine::new("LOST").with("lines", lines);
+            match format {
+                Format::Text => line.to_text(wall(), role, &own.to_string()),
+                Format::Json => line.to_json(wall(), role, &own.to_string()),
+            }
+        };
+        let start = |name, file, path| LineSink::start(name, file, path, Problems::Logged, lost_line);
         let mut sinks = Vec::new();
         if options.events != Events::None {
             if options.stdout {
                 let stdout = stdout_without_buffer()?;
-                sinks.push(start("stdout".to_owned(), (stdout, None), (role, own, options.format))?);
+                sinks.push(start("stdout".to_owned(), stdout, None)?);
             }
             for pattern in &options.files {
                 let path = file_name(pattern, role, own);
@@ -71,14 +79,10 @@ impl EventLog {
                     io::Error::new(e.kind(), format!("cannot open log file {}: {e}", path.display()))
                 };
                 let file = open_append(&path).map_err(named)?;
-                sinks.push(start(
-                    path.display().to_string(),
-                    (file, Some(path)),
-                    (role, own, options.format),
-                )?);
+                sinks.push(start(path.display().to_string(), file, Some(path))?);
             }
         }
-        Ok(EventLog { role, own: own.to_string(), format: options.format, events: options.events, sinks })
+        Ok(EventLog { role, own: own.to_string(), format, events: options.events, sinks })
     }
 
     /// Writes `line` with the current time.
@@ -123,22 +127,6 @@ pub fn file_name(pattern: &str, role: Role, own: Address) -> PathBuf {
     PathBuf::from(
         named.fold(pattern.to_owned(), |name, (placeholder, value)| name.replace(placeholder, value)),
     )
-}
-
-/// Starts a sink that reports dropped lines in a `LOST` event.
-fn start(
-    name: String,
-    target: (File, Option<PathBuf>),
-    (role, own, format): (Role, Address, Format),
-) -> io::Result<Arc<LineSink>> {
-    let lost_line = move |lines: u64| {
-        let line = EventLine::new("LOST").with("lines", lines);
-        match format {
-            Format::Text => line.to_text(wall(), role, &own.to_string()),
-            Format::Json => line.to_json(wall(), role, &own.to_string()),
-        }
-    };
-    LineSink::start(name, target, true, lost_line)
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::connection::ConnectionEvent;
 use super::stream::WriteHalf;
 use crate::fragment::{Fragment, split};
 use crate::limits::{MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
@@ -23,6 +22,22 @@ pub(super) const WRITE_BYTES: usize = 64 << 10;
 
 /// The largest write buffer that an idle connection keeps. It is small because a node has thousands of connections.
 const KEPT_BYTES: usize = 4 << 10;
+
+/// An event on a connection.
+#[derive(Debug)]
+pub enum ConnectionEvent {
+    /// A message arrived.
+    Message {
+        /// The message's encoding.
+        wire: Wire,
+        /// The message.
+        message: Message,
+    },
+    /// Everything sent before [`Outbox::mark`] has been written.
+    Drained,
+    /// The connection ended. The text describes the remote end's protocol violation, if there was one.
+    Ended(Option<String>),
+}
 
 enum Out {
     Frames(Bytes),

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::auth::{Authenticator, Identity};
-use super::connection::is_hang_up;
+use super::dial::is_hang_up;
 use super::icmp::Pinger;
 use super::platform::is_own_shortage;
 use super::stream::Stream;

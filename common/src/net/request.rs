@@ -15,7 +15,8 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 /// Sends `request` to `expected` at `node`, a `host:port`. Returns the first value that `wanted` extracts from a reply.
 pub async fn request_node<T>(
     auth: &Authenticator,
-    (node, expected): (&str, Identity<'_>),
+    node: &str,
+    expected: Identity<'_>,
     request: &Message,
     wanted: impl Fn(Message) -> Option<T>,
 ) -> Result<T, Failure> {

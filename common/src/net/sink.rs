@@ -80,6 +80,15 @@ impl LineFile {
     }
 }
 
+/// Whether a sink logs its own problems as diagnostics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Problems {
+    Logged,
+    /// For the diagnostics sink itself.
+    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
+    Silent,
+}
+
 /// A buffer of lines that a dedicated thread writes to one destination.
 #[derive(Debug)]
 pub(super) struct LineSink {
@@ -91,8 +100,7 @@ pub(super) struct LineSink {
     /// one.
     wake: Alarm,
     done: Condvar,
-    /// Whether the sink logs its own problems as diagnostics. This is false for the diagnostics sink itself.
-    logs_problems: bool,
+    problems: Problems,
 }
 
 #[derive(Debug, Default)]
@@ -124,23 +132,18 @@ impl SinkState {
 impl LineSink {
     /// Starts a sink that writes to `file`, and reopens it at `path` after log rotation.
     ///
-    /// `lost_line` formats the count of dropped lines. `logs_problems` is whether the sink also logs warnings.
+    /// `lost_line` formats the count of dropped lines.
     pub(super) fn start(
         name: String,
-        (file, path): (File, Option<PathBuf>),
-        logs_problems: bool,
+        file: File,
+        path: Option<PathBuf>,
+        problems: Problems,
         lost_line: impl Fn(u64) -> String + Send + 'static,
     ) -> io::Result<Arc<Self>> {
         let wake = Alarm::new()?;
         let done = Condvar::new();
-        let sink = Arc::new(LineSink {
-            name,
-            path,
-            state: Mutex::new(SinkState::default()),
-            wake,
-            done,
-            logs_problems,
-        });
+        let sink =
+            Arc::new(LineSink { name, path, state: Mutex::new(SinkState::default()), wake, done, problems });
         let writer = Arc::clone(&sink);
         std::thread::Builder::new().name("sink".to_owned()).spawn(move || writer.run(file, lost_line))?;
         Ok(sink)
@@ -161,7 +164,7 @@ impl LineSink {
             state.lost += 1;
             let is_first = state.blocked.replace(STALLED.to_owned()).is_none();
             drop(state);
-            if is_first && self.logs_problems {
+            if is_first && self.problems == Problems::Logged {
                 tracing::warn!("{}: the write buffer is full; dropping log lines", self.name);
             }
             return;
@@ -252,7 +255,7 @@ impl LineSink {
         state.lost += lost;
         let is_first = state.blocked.replace(error.to_string()).is_none();
         drop(state);
-        if is_first && self.logs_problems {
+        if is_first && self.problems == Problems::Logged {
             tracing::warn!("{}: {error}; dropped {lost} log lines", self.name);
         }
     }
@@ -287,8 +290,11 @@ mod tests {
     use super::*;
 
     fn start(file: impl Into<OwnedFd>) -> Arc<LineSink> {
-        let target = (File::from(file.into()), None);
-        LineSink::start("a pipe".to_owned(), target, false, |lost| format!("LOST lines={lost}\n")).unwrap()
+        let file = File::from(file.into());
+        LineSink::start("a pipe".to_owned(), file, None, Problems::Silent, |lost| {
+            format!("LOST lines={lost}\n")
+        })
+        .unwrap()
     }
 
     fn pipe() -> (io::PipeReader, Arc<LineSink>) {

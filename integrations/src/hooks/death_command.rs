@@ -22,7 +22,7 @@ use crate::hooks::command::start;
 use crate::hooks::death_checkpoint::Checkpoint;
 use crate::hooks::health::HookHealth;
 use crate::http::deaths::{EndedJson, EvidenceJson};
-use crate::http::seed_client::SeedClient;
+use crate::http::seed_client::{Consistency, SeedClient};
 use crate::known::KnownMembers;
 use crate::node::NodeApi;
 
@@ -58,7 +58,8 @@ impl DeathCommand {
     /// Runs the command for each death, until the sender of `known` is dropped.
     pub(crate) async fn follow(
         mut self,
-        (auth, node): (Authenticator, Arc<dyn NodeApi>),
+        auth: Authenticator,
+        node: Arc<dyn NodeApi>,
         mut known: watch::Receiver<KnownMembers>,
         health: Arc<HookHealth>,
     ) {
@@ -94,10 +95,10 @@ impl DeathCommand {
     /// Runs the command for each death that is not handled yet, oldest first. `epoch` is that of the node's view.
     async fn handle_deaths(&mut self, seeds: SeedClient<'_>, epoch: Epoch) -> Result<(), String> {
         self.first.get_or_insert(epoch);
-        let mut record = seeds.departures(false).await.map_err(|problem| problem.1)?;
+        let mut record = seeds.departures(Consistency::Local).await.map_err(|problem| problem.1)?;
         if self.done.is_some_and(|done| done.cluster == record.cluster && !done.is_in(&record)) {
             // The seed may only be lagging.
-            record = seeds.departures(true).await.map_err(|problem| problem.1)?;
+            record = seeds.departures(Consistency::Linearizable).await.map_err(|problem| problem.1)?;
         }
         if record.epoch() < epoch {
             return Err(format!("the queried seed has not reached epoch {epoch}"));

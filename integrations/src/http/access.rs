@@ -22,7 +22,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// The IP addresses at both ends of a request's connection.
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
 use crate::http::seed_client::request_parts;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// A comparison of the views that the nodes hold.
 #[derive(Debug, Serialize, ToSchema)]

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::confirmed::query_confirmation_times;
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// A departure: a member that left, died or was replaced.
 #[derive(Debug, Serialize, ToSchema)]

@@ -6,7 +6,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// An epoch and its creation time.
 #[derive(Debug, Serialize, ToSchema)]

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::http::members::{MemberJson, ViewJson};
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 use crate::known::{KnownMembers, Step, Update};
 
 /// The delay before a change is sent to readers.

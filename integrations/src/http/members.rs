@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use crate::cursor::Cursor;
 use crate::http::deaths::EndedJson;
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 use crate::known::KnownMembers;
 
 /// How long a request may wait for a newer view.

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 
 use crate::hooks::health::HookHealth;
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 use crate::metric::{Metric, PREFIX};
 
 /// The start of the `Accept` header of a scraper that prefers OpenMetrics.

@@ -24,4 +24,5 @@ pub(crate) mod problem;
 pub(crate) mod seed_client;
 pub(crate) mod seeds;
 pub(crate) mod server;
+pub(crate) mod state;
 pub(crate) mod write_timeout;

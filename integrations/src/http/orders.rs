@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// The maximum size of a command line.
 const COMMAND_BYTES_MAX: usize = 1_000;

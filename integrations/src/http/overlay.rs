@@ -12,7 +12,7 @@ use coterie_common::net::observer::Observer;
 
 use crate::http::problem::Problem;
 use crate::http::seed_client::request_parts;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// Get the gossip overlay
 ///

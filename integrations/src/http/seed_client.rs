@@ -29,6 +29,14 @@ pub(crate) async fn request_parts<T>(
     Ok(all)
 }
 
+/// The consistency of a read from a seed.
+#[derive(Clone, Copy)]
+pub(crate) enum Consistency {
+    /// The seed's own state, which may be stale.
+    Local,
+    Linearizable,
+}
+
 /// A client that tries the node's seeds in turn until one answers.
 #[derive(Clone, Copy)]
 pub(crate) struct SeedClient<'a> {
@@ -79,15 +87,14 @@ impl SeedClient<'_> {
     }
 
     /// Fetches the departures from the first seed that answers.
-    pub(crate) async fn departures(self, is_linearizable: bool) -> Result<Departures, Problem> {
+    pub(crate) async fn departures(self, consistency: Consistency) -> Result<Departures, Problem> {
         let mut last_error = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
             let read = async {
                 let mut seed = Observer::open(self.auth, &seed).await?;
-                if is_linearizable {
-                    Departures::read_linearizable(&mut seed).await
-                } else {
-                    Departures::read(&mut seed).await
+                match consistency {
+                    Consistency::Local => Departures::read(&mut seed).await,
+                    Consistency::Linearizable => Departures::read_linearizable(&mut seed).await,
                 }
             };
             match read.await {

@@ -13,7 +13,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
-use crate::http::server::HttpState;
+use crate::http::state::HttpState;
 
 /// The seeds of the cluster and their status.
 #[derive(Debug, Serialize, ToSchema)]

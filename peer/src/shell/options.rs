@@ -12,7 +12,7 @@ use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::token_file::read_token;
-use coterie_common::net::{Authenticator, Identity, check, connection, resolve, tcp};
+use coterie_common::net::{Authenticator, Identity, check, dial, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList};
 use coterie_common::{Address, Backoff, Role, Tags, Token, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
@@ -88,7 +88,7 @@ impl PeerArgs {
     async fn run(self) -> Result<(), Failure> {
         if let Some(address) = &self.node.check {
             let auth = self.node.auth()?;
-            return check::check(&auth, Role::Peer, (address, Identity::Any(Wire::Native))).await;
+            return check::check(&auth, Role::Peer, address, Identity::Any(Wire::Native)).await;
         }
         let (place, list) = self.node.place(Role::Peer)?;
         let tags = self.tags()?;
@@ -163,7 +163,7 @@ async fn find_address(place: &HostPort, seeds: &[SeedEntry]) -> Result<Address, 
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     loop {
         for seed in seeds {
-            let dialled = connection::dial_host(&seed.host, seed.port, Duration::from_secs(2)).await;
+            let dialled = dial::dial_host(&seed.host, seed.port, Duration::from_secs(2)).await;
             let Ok(stream) = dialled else { continue };
             return Ok(Address::new(stream.local_addr()?.ip(), place.port));
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::net::resolve::resolve_all;
-use coterie_common::net::{Authenticator, Identity, Outbox, Stream, connection};
+use coterie_common::net::{Authenticator, Identity, Outbox, Stream, dial};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Message, Wire};
 use tokio::io::AsyncReadExt;
@@ -149,14 +149,14 @@ pub(super) async fn refuses_connections(seed: &SeedEntry) -> bool {
 async fn is_refused(address: Address) -> bool {
     for pause in PORT_RETRY_PAUSES_MS.map(Duration::from_millis) {
         tokio::time::sleep(pause).await;
-        match connection::dial(address, DIAL_TIMEOUT).await {
+        match dial::dial(address, DIAL_TIMEOUT).await {
             Ok(mut stream) => match timeout(CLOSES_WITHIN, stream.read_u8()).await {
                 Ok(Err(_)) => {}
                 // The process sent data or kept the connection open, so it is alive.
                 Ok(Ok(_)) | Err(_) => return false,
             },
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
-            Err(error) if connection::is_hang_up(&error) => {}
+            Err(error) if dial::is_hang_up(&error) => {}
             Err(_) => return false,
         }
     }

@@ -183,7 +183,7 @@ impl SeedArgs {
     async fn run(self) -> Result<(), Failure> {
         if let Some(address) = &self.node.check {
             let auth = self.node.auth()?;
-            return check::check(&auth, Role::Seed, (address, Identity::Any(Wire::Native))).await;
+            return check::check(&auth, Role::Seed, address, Identity::Any(Wire::Native)).await;
         }
         process::survive_file_size_limit()?;
         let (place, list) = self.node.place(Role::Seed)?;

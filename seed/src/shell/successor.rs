@@ -90,7 +90,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
 async fn find_ready_seed<'a>(auth: &Authenticator, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
     let first_ready = async {
         loop {
-            let check_seed = |seed: &'a str| check::check(auth, Role::Seed, (seed, Identity::Seed(seed)));
+            let check_seed = |seed: &'a str| check::check(auth, Role::Seed, seed, Identity::Seed(seed));
             let checked = join_all(seeds.iter().map(|seed| check_seed(seed))).await;
             if let Some(position) = checked.iter().position(Result::is_ok) {
                 return seeds[position];

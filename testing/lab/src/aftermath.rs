@@ -32,7 +32,7 @@ pub(super) struct Aftermath {
 
 impl Aftermath {
     /// Starts observing a fault that hit `victim`, one of `hosts` hosts, at `began`.
-    pub(super) fn new(began: Timestamp, (victim, address): (usize, Address), hosts: usize) -> Self {
+    pub(super) fn new(began: Timestamp, victim: usize, address: Address, hosts: usize) -> Self {
         let epochs = (0..hosts).filter(|index| *index != victim).map(|index| (index, Vec::new())).collect();
         let updates = Vec::new();
         let removals = BTreeMap::new();

@@ -178,7 +178,7 @@ impl Matrix {
         let victim = self.bench.pick_victim(victim)?;
         let address = self.bench.lab.hosts[victim].address;
         let stderr = self.bench.lab.stderr(victim).len();
-        let mut aftermath = Aftermath::new(wall(), (victim, address), self.bench.lab.hosts.len());
+        let mut aftermath = Aftermath::new(wall(), victim, address, self.bench.lab.hosts.len());
         fault.inject(&mut self.bench.lab, victim)?;
         let mut canary_result = Ok(());
         self.bench.wait("the canary's tag updates to reach every node", |index, event| {

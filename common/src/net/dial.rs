@@ -1,0 +1,68 @@
+//! Outbound TCP connections, to an address or a host name.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::resolve;
+use super::tcp::{ACK_TIMEOUT, TcpStream, connect, notice_vanishing};
+use crate::Address;
+
+/// Opens a connection to `address`, or fails after `time_limit`.
+pub async fn dial(address: Address, time_limit: Duration) -> io::Result<TcpStream> {
+    let stream = timeout(time_limit, connect(address.socket())).await;
+    let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    stream.set_nodelay(true)?;
+    notice_vanishing(&stream, ACK_TIMEOUT);
+    Ok(stream)
+}
+
+/// The delay before dialling a host's next address while the previous dial is still pending.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
+
+/// Opens a connection to `host`, an IP address or a name, and `port`.
+///
+/// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and
+/// the first connection wins.
+pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
+    let mut addresses = resolve::resolve_all(host, port).await?.into_iter();
+    let mut dials = JoinSet::new();
+    let mut failed = None;
+    loop {
+        match addresses.next() {
+            Some(address) => drop(dials.spawn(dial(address, time_limit))),
+            None if dials.is_empty() => {
+                return Err(failed.unwrap_or_else(|| "does not resolve to an address".to_owned()));
+            }
+            None => {}
+        }
+        let pause = if addresses.len() > 0 { NEXT_ADDRESS_AFTER } else { time_limit };
+        match timeout(pause, dials.join_next()).await {
+            Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
+            Ok(Some(Ok(Err(error)))) => failed = Some(describe(&error)),
+            Ok(Some(Err(error))) => failed = Some(error.to_string()),
+            // Either the next address is due, or all dials are pending and will time out.
+            Ok(None) | Err(_) => {}
+        }
+    }
+}
+
+/// Returns whether the remote end accepted the connection and then closed it.
+///
+/// The error kind depends on timing: a killed process resets a connection with unread data, and a later write fails.
+/// TLS reports an unexpected end of file.
+pub fn is_hang_up(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof)
+}
+
+/// Describes a dial error for the user.
+fn describe(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "refused the connection".to_owned(),
+        io::ErrorKind::TimedOut => "does not answer".to_owned(),
+        _ => error.to_string(),
+    }
+}
