@@ -25,7 +25,7 @@ use rustls::{
 };
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
-use super::certificate::{certificate, encode_raw_key, find_key};
+use super::certificate::{certificate, encode_raw_key, parse_key};
 use super::stream::DetachableTcp;
 use super::tcp::TcpStream;
 use crate::clock::entropy;
@@ -59,7 +59,8 @@ impl Tls {
         // The rotations take the place of the intermediate certificates in the chain.
         let changes = changes.iter().map(to_bytes);
         let raw = own([encode_raw_key(secret.public())].into_iter().chain(changes).collect());
-        let certified = Arc::new(SingleCertAndKey::from(own(vec![certificate(secret)])));
+        let certificate = certificate(secret).map_err(|error| Error::General(error.to_string()))?;
+        let certified = Arc::new(SingleCertAndKey::from(own(vec![certificate])));
         Ok(Tls {
             key: secret.public(),
             native: Configs::new(
@@ -143,7 +144,7 @@ pub(super) struct ProvenKey {
 
 fn presented(der: Option<&[CertificateDer<'_>]>) -> io::Result<ProvenKey> {
     let (key, changes) = der.and_then(<[_]>::split_first).unzip();
-    let key = key.and_then(|der| find_key(der));
+    let key = key.and_then(|der| parse_key(der));
     let key = key.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "presented no TLS key"))?;
     let changes = changes.unwrap_or_default().iter().filter_map(|change| from_bytes(change).ok());
     Ok(ProvenKey { key, changes: changes.collect() })
@@ -193,7 +194,7 @@ impl AnyKey {
     ) -> Result<HandshakeSignatureValid, Error> {
         let signature =
             Signature::from_slice(signed.signature()).filter(|_| signed.scheme == SignatureScheme::ED25519);
-        let is_proven = find_key(der).zip(signature).is_some_and(|(key, it)| key.has_signed(message, &it));
+        let is_proven = parse_key(der).zip(signature).is_some_and(|(key, it)| key.has_signed(message, &it));
         if is_proven {
             Ok(HandshakeSignatureValid::assertion())
         } else {
