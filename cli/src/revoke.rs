@@ -80,7 +80,7 @@ impl Progress {
             // The other seeds may have completed the revocation first.
             Ok(Err(rejection)) if rejection.reason == RejectReason::NotMember => self.is_gone = true,
             Ok(Err(rejection)) => {
-                diagnostics::print_line(&session.failure(&rejection.to_string()).to_string())
+                diagnostics::print_line(&session.failure(&rejection.to_string()).to_string());
             }
             Err(failure) => diagnostics::print_line(&failure.to_string()),
         }

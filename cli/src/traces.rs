@@ -55,7 +55,7 @@ pub(crate) fn shiviz(evidence: &Evidence) -> Vec<String> {
     const LEADER: &str = "leader";
     let mut lines = Vec::new();
     let mut add_event = |host: &str, clock: Value, description: String| {
-        lines.extend([format!("{host} {clock}"), description])
+        lines.extend([format!("{host} {clock}"), description]);
     };
     let dead = evidence.dead.address;
     let mut vector_clock = serde_json::Map::new();

@@ -86,7 +86,8 @@ pub(crate) fn hung_follower_disk_is_tolerated(kind: HostKind) {
     let mut hosts = on_real_disks(kind);
     let leader = hosts.leader();
     let follower = hosts.seeds().into_iter().find(|seed| *seed != leader).expect("three seeds");
-    assert_eq!(check_hung_disk_is_tolerated(&mut hosts, follower), [], "no election takes place");
+    let elected = check_hung_disk_is_tolerated(&mut hosts, follower);
+    assert!(elected.is_empty(), "no election takes place: {elected:?}");
 }
 
 /// The leader commits on the other seeds' disks until it has transferred leadership. It must learn of the new leader

@@ -120,7 +120,7 @@ impl History {
                 EventKind::Answer(Answer::Left) => tally.left += 1,
                 EventKind::Answer(Answer::Ended) => tally.told_ended += 1,
                 EventKind::Answer(Answer::Members(_)) if reads[&event.number] => {
-                    tally.linearizable_reads += 1
+                    tally.linearizable_reads += 1;
                 }
                 EventKind::Answer(Answer::Members(_)) => tally.local_reads += 1,
                 EventKind::Answer(Answer::Rejected(_)) => tally.refused += 1,
