@@ -198,9 +198,14 @@ impl Peer {
         self.failure.suspicions()
     }
 
-    /// Returns the health score, from 1 (healthy) to 8, and the number of running full probes.
-    pub fn health_score_and_probes(&self) -> (u32, usize) {
-        self.failure.health_score_and_probes(self.cx.now)
+    /// Returns the health score, from 1 (healthy) to 8.
+    pub fn health_score(&self) -> u32 {
+        self.failure.health_score(self.cx.now)
+    }
+
+    /// Returns the number of running probes that count against the budget.
+    pub fn full_probes(&self) -> usize {
+        self.failure.full_probes()
     }
 
     /// Returns the counters by name. Counters that are zero are absent.

@@ -13,11 +13,9 @@ const GAUGES: [Gauge; 4] = [
     ("links", "Number of neighbours that this peer is linked to", |status| status.neighbours.len()),
     ("suspicions", "Number of members that this peer suspects", |status| status.suspicions),
     ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
-        status.health_score_and_probes.0 as usize
+        status.health_score as usize
     }),
-    ("doubts_probes", "Number of running probes of suspected members", |status| {
-        status.health_score_and_probes.1
-    }),
+    ("doubts_probes", "Number of running probes of suspected members", |status| status.full_probes),
 ];
 
 const HISTOGRAMS: [&str; 2] = ["wake_delay", "link_round_trip"];

@@ -6,7 +6,6 @@ mod handle;
 mod inbound;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +13,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::clock::{Clock, entropy, wall};
 use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{ClusterId, Credentials, LinkMessage};
+use coterie_common::message::{ClusterId, Credentials};
 use coterie_common::net::Failure;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::limiter::ConnectionLimiter;
 use coterie_common::net::resources::resource_warnings;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{
-    Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Stream, Timer, listener,
+    Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Timer, listener,
 };
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{
-    Address, EventLine, Finding, HostEvidence, Instant, MemberId, Role, RunId, Wire, majority,
-};
-use tokio::sync::{broadcast, mpsc, oneshot};
+use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Wire, majority};
+use tokio::sync::{broadcast, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
 
@@ -37,6 +34,7 @@ use crate::core::{Config, ConnectionId, Input, Peer, SeedSlot};
 pub use handle::{Handle, PeerEvent, PeerStatus};
 
 use activity::ActivityClock;
+use handle::NodeEvent;
 
 /// The timeout for dialling a peer or a seed.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
@@ -73,21 +71,6 @@ pub struct Options {
     pub core: Config,
     /// The authenticator for all connections.
     pub auth: Authenticator,
-}
-
-#[derive(Debug)]
-enum NodeEvent {
-    Accepted(Stream),
-    SessionDialled(SeedSlot, u64, Result<Stream, String>),
-    Dialled(Address, Wire, io::Result<Stream>),
-    Probed(MemberId, Finding, HostEvidence),
-    JurorAnswered(Address, LinkMessage),
-    Status(oneshot::Sender<PeerStatus>),
-    Seeds(oneshot::Sender<Vec<String>>),
-    /// An input from the application.
-    Input(Input),
-    Warning(String, Option<String>),
-    Stop,
 }
 
 /// Identifies the connection on which an event occurred.

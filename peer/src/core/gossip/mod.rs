@@ -24,7 +24,14 @@ use rumors::{Receipt, Rumors};
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
-use crate::core::overlay::{LinkNumber, Overlay};
+use crate::core::overlay::{Link, LinkNumber, Overlay};
+
+/// The neighbour and the link from which a rumor arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RumorSource {
+    pub(crate) neighbour: Address,
+    pub(crate) link: LinkNumber,
+}
 
 /// The rumors that this peer has seen, and the sequence numbers of its own.
 #[derive(Clone, Debug, Default)]
@@ -36,8 +43,8 @@ pub(crate) struct Gossip {
     sequence: u64,
     /// The value that `sequence` starts from in each incarnation. 0 until the epochs are reset.
     sequence_base: u64,
-    /// Rumors whose origin is newer than the view, each with its arrival time, neighbour and link.
-    early: VecDeque<(Instant, Rumor, (Address, LinkNumber))>,
+    /// Rumors whose origin is newer than the view, each with its arrival time and source.
+    early: VecDeque<(Instant, Rumor, RumorSource)>,
 }
 
 impl Gossip {
@@ -102,12 +109,13 @@ impl Gossip {
     pub(crate) fn handle_rumor(
         &mut self,
         cx: &mut Context,
-        (members, overlay): (&Membership, &Overlay),
+        members: &Membership,
+        overlay: &Overlay,
         rumor: Rumor,
-        (from, link): (Address, LinkNumber),
+        source: RumorSource,
     ) {
         // Most rumors are duplicates, and a lookup is cheaper than hashing the content.
-        if self.rumors.mark_if_known(cx.now, &rumor, link) {
+        if self.rumors.mark_if_known(cx.now, &rumor, source.link) {
             return cx.count("gossip_duplicates");
         }
         if !rumor.has_valid_id() || !rumor.fits() {
@@ -118,41 +126,41 @@ impl Gossip {
             let origin = MemberId { address: rumor.origin, incarnation: rumor.incarnation };
             let known = members.run_id_of(origin);
             if known.is_none() && origin.incarnation.0 > members.view().epoch.0 {
-                return self.hold_early(cx, rumor, (from, link));
+                return self.hold_early(cx, rumor, source);
             }
             // If the origin ended before this peer joined, its signature cannot be verified.
             if known.is_none() || rumor.signer() != known {
                 return cx.count("gossip_forged");
             }
         }
-        match self.rumors.insert(cx.now, &rumor, Some(link)) {
+        match self.rumors.insert(cx.now, &rumor, Some(source.link)) {
             Receipt::Duplicate => return cx.count("gossip_duplicates"),
             Receipt::Replay => return cx.count("gossip_replays"),
             Receipt::New => cx.count("gossip_heard"),
         }
         let line = EventLine::new("GOSSIP").content(&rumor.content);
-        cx.log(with_via(line.with("origin", rumor.origin).with("from", from), &rumor));
+        cx.log(with_via(line.with("origin", rumor.origin).with("from", source.neighbour), &rumor));
         cx.emit(Effect::Deliver(rumor.clone()));
         self.forward(cx, overlay, rumor);
     }
 
     /// Holds a signed rumor whose origin is not in the view yet. Time and space per neighbour are bounded, because the
     /// origin may never appear.
-    fn hold_early(&mut self, cx: &mut Context, rumor: Rumor, (from, link): (Address, LinkNumber)) {
+    fn hold_early(&mut self, cx: &mut Context, rumor: Rumor, source: RumorSource) {
         self.early.retain(|(at, ..)| cx.now.since(*at) < HELLO_WAIT_MAX.get());
-        let of_neighbour = self.early.iter().filter(|(.., (neighbour, _))| *neighbour == from).count();
+        let of_neighbour = self.early.iter().filter(|(.., held)| held.neighbour == source.neighbour).count();
         let bytes: usize = self.early.iter().map(|(_, rumor, _)| rumor.bytes()).sum();
         let is_too_much = self.early.len() >= EARLY_RUMORS_MAX || of_neighbour >= EARLY_RUMORS_MAX / 8;
         if is_too_much || bytes + rumor.bytes() > HELD_BYTES_MAX.get() || rumor.signer().is_none() {
             return cx.count("gossip_early_over_limit");
         }
-        self.early.push_back((cx.now, rumor, (from, link)));
+        self.early.push_back((cx.now, rumor, source));
     }
 
     /// Retries the early rumors after the view changed.
-    pub(crate) fn retry_early(&mut self, cx: &mut Context, modules: (&Membership, &Overlay)) {
-        for (_, rumor, from) in std::mem::take(&mut self.early) {
-            self.handle_rumor(cx, modules, rumor, from);
+    pub(crate) fn retry_early(&mut self, cx: &mut Context, members: &Membership, overlay: &Overlay) {
+        for (_, rumor, source) in std::mem::take(&mut self.early) {
+            self.handle_rumor(cx, members, overlay, rumor, source);
         }
     }
 
@@ -191,18 +199,13 @@ impl Gossip {
     }
 
     /// Sends the rumors that a neighbour requested, except those that have crossed the link since.
-    pub(crate) fn handle_want(
-        &mut self,
-        cx: &mut Context,
-        ids: Vec<RumorId>,
-        (to, link): (ConnectionId, LinkNumber),
-    ) {
+    pub(crate) fn handle_want(&mut self, cx: &mut Context, ids: Vec<RumorId>, link: &Link) {
         for id in ids {
             // The rumor may have been evicted since it was offered.
             let Some(rumor) = self.rumors.get(cx.now, id).cloned() else { continue };
-            if self.rumors.mark_crossed(id, link) {
+            if self.rumors.mark_crossed(id, link.number) {
                 cx.count("gossip_repaired");
-                cx.send(to, Message::Link(LinkMessage::Gossip(rumor)));
+                cx.send(link.connection, Message::Link(LinkMessage::Gossip(rumor)));
             }
         }
     }

@@ -83,8 +83,7 @@ impl Rumors {
             known.crossed.extend(from);
             return Receipt::Duplicate;
         }
-        if rumor.sequence != 0 && !self.sequences_of((rumor.origin, rumor.incarnation)).insert(rumor.sequence)
-        {
+        if rumor.sequence != 0 && !self.sequences_of(rumor.origin, rumor.incarnation).insert(rumor.sequence) {
             self.record_replay(rumor.id);
             return Receipt::Replay;
         }
@@ -163,7 +162,8 @@ impl Rumors {
 
     /// Returns an origin's sequence numbers, adding the origin if it is new. That may evict the oldest origin, whose
     /// duplicates only the cache then detects.
-    fn sequences_of(&mut self, origin: (Address, Incarnation)) -> &mut SequenceSet {
+    fn sequences_of(&mut self, address: Address, incarnation: Incarnation) -> &mut SequenceSet {
+        let origin = (address, incarnation);
         if !self.sequences.contains_key(&origin) {
             self.origins.push_back(origin);
             if self.origins.len() > ORIGINS_MAX.get()

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use coterie_common::limits::FORMER_MEMBERS_KEPT;
 use coterie_common::{Change, MemberId, RunId, View};
 
-use super::{Membership, ViewDelta};
+use super::delta::ViewDelta;
 
 /// The run IDs of the members most recently affected by a change. Some may still be members.
 #[derive(Clone, Debug, Default)]
@@ -20,13 +20,9 @@ impl FormerMembers {
         self.0.drain(..forgotten);
         known
     }
-}
 
-impl Membership {
-    /// Returns the run ID of a current or recently removed member.
-    pub(crate) fn run_id_of(&self, id: MemberId) -> Option<RunId> {
-        let former =
-            || self.former.0.iter().rev().find(|(former, _)| *former == id).map(|(_, run_id)| *run_id);
-        self.view().get(id).map(|member| member.life).or_else(former)
+    /// Returns the run ID recorded for `id`.
+    pub(super) fn run_id_of(&self, id: MemberId) -> Option<RunId> {
+        self.0.iter().rev().find(|(former, _)| *former == id).map(|(_, run_id)| *run_id)
     }
 }

@@ -95,6 +95,11 @@ impl Membership {
         &self.view
     }
 
+    /// Returns the run ID of a current or recently removed member.
+    pub(crate) fn run_id_of(&self, id: MemberId) -> Option<RunId> {
+        self.view.get(id).map(|member| member.life).or_else(|| self.former.run_id_of(id))
+    }
+
     /// Returns the cluster that last admitted this peer, even after a removal.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
@@ -297,7 +302,9 @@ impl Membership {
             Event::Died(..) => Some(("DEAD_CONFIRMED", "dead")),
             Event::Left(_) => Some(("LEFT", "peer")),
         };
-        if let (Some((event, key)), true) = (log_entry, delta.was_known(id)) {
+        if let Some((event, key)) = log_entry
+            && delta.was_known(id)
+        {
             let line = EventLine::new(event).with(key, id.address).with("incarnation", id.incarnation);
             cx.log(line.with("epoch", change.epoch));
         }

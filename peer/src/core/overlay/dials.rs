@@ -48,12 +48,14 @@ pub(super) struct Dials {
 
 impl Dials {
     /// Records a new dial. Only one may be in flight per address.
-    pub(super) fn begin(&mut self, now: Instant, address: Address, is_repair: bool) {
+    pub(super) fn begin(&mut self, now: Instant, address: Address) {
         let other = self.in_flight.insert(address, now + DIAL_TIME_MAX.get());
         assert!(other.is_none(), "{address} is already being dialled");
-        if is_repair {
-            self.repairing.insert(address);
-        }
+    }
+
+    /// Records that the seeds ordered the dial to `address`.
+    pub(super) fn mark_repair(&mut self, address: Address) {
+        self.repairing.insert(address);
     }
 
     /// Returns the number of dials in flight.
@@ -157,7 +159,7 @@ mod tests {
     fn timed_out_dial_blocks_address_temporarily() {
         let address = Address::new([127, 0, 0, 1].into(), 1);
         let mut dials = Dials::default();
-        dials.begin(Instant::START, address, false);
+        dials.begin(Instant::START, address);
         assert!(!dials.may_begin(address));
         assert_eq!(dials.expire(Instant::START + DIAL_TIME_MAX.get()), [address]);
         assert!(!dials.may_begin(address));
@@ -175,7 +177,7 @@ mod tests {
             for port in 1..=FAILURES_BEFORE_BACKOFF.get() {
                 assert!(!dials.poll_pause(now, &mut rng), "{port}");
                 let address = Address::new([127, 0, 0, 1].into(), port as u16);
-                dials.begin(now, address, false);
+                dials.begin(now, address);
                 dials.block(now, address);
                 // Closing a link later is not a failed dial.
                 dials.block(now, address);

@@ -17,7 +17,7 @@ use coterie_common::limits::LINKS_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, Rumor};
 use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
 
-use super::link::{Hello, Link, LinkNumber, Purpose};
+use super::link::{Direction, Hello, Link, LinkNumber, Purpose};
 use super::pending_hellos::HeldHello;
 use super::{Linked, Overlay};
 use crate::core::context::Context;
@@ -55,8 +55,8 @@ impl Overlay {
         to: ConnectionId,
     ) -> Option<Linked> {
         let is_repair = self.dials.is_repair(address);
-        let member = members.view().at(address).cloned();
-        let (Some(member), Some(me), true) = (member, members.id(), self.dials.is_in_flight(address)) else {
+        let member = members.view().at(address).filter(|_| self.dials.is_in_flight(address));
+        let Some((member, me)) = member.zip(members.id()) else {
             // The member or this peer has ended since the dial began, or the dial timed out.
             self.dials.end(address);
             cx.emit(Effect::Close(to));
@@ -72,7 +72,7 @@ impl Overlay {
                 let id = member.id;
                 let run_id = member.life;
                 let hello = Hello { id, run_id, wire: Wire::Json, is_repair, cluster: None };
-                self.link_up(cx, hello, to, true)
+                self.link_up(cx, hello, to, Direction::Outbound)
             }
         }
     }
@@ -87,10 +87,10 @@ impl Overlay {
         hello: Hello,
     ) -> Option<Linked> {
         match self.connections.get(&connection) {
-            Some(Purpose::Handshake(id, hello_sent_at)) => {
-                let id = *id;
-                let hello_sent_at = *hello_sent_at;
-                self.handle_hello_answer(cx, members, connection, (id, hello_sent_at), hello)
+            Some(&Purpose::Handshake(id, hello_sent_at)) => {
+                let linked = self.handle_hello_answer(cx, members, connection, id, hello)?;
+                // The handshake is the link's first round-trip sample.
+                Some(Linked { hello_sent_at: Some(hello_sent_at), is_answered: true, ..linked })
             }
             Some(Purpose::Link(_)) => hello_out_of_place(cx),
             None if self.pending_hellos.get(connection).is_some() => hello_out_of_place(cx),
@@ -137,7 +137,7 @@ impl Overlay {
         cx: &mut Context,
         members: &Membership,
         connection: ConnectionId,
-        (id, hello_sent_at): (MemberId, Instant),
+        id: MemberId,
         hello: Hello,
     ) -> Option<Linked> {
         let is_repair = self.dials.is_repair(id.address);
@@ -166,9 +166,7 @@ impl Overlay {
             self.close(cx, connection, CloseReason::Full);
         } else {
             // A repair may exceed `max_neighbours`, because rejecting it would leave the overlay split.
-            let linked = self.link_up(cx, hello, connection, true)?;
-            // The handshake is the link's first round-trip sample.
-            return Some(Linked { hello_sent_at: Some(hello_sent_at), is_answered: true, ..linked });
+            return self.link_up(cx, hello, connection, Direction::Outbound);
         }
         None
     }
@@ -200,10 +198,11 @@ impl Overlay {
         }
         let is_native = hello.wire == Wire::Native;
         if is_native {
-            // `HELLO` must be the first frame on the link.
-            cx.send(connection, self::hello(members, me, false));
+            // `HELLO` must be the first frame on the link. Only the dialling end marks a repair.
+            let is_repair = false;
+            cx.send(connection, self::hello(members, me, is_repair));
         }
-        let linked = self.link_up(cx, hello, connection, false)?;
+        let linked = self.link_up(cx, hello, connection, Direction::Inbound)?;
         // The other end answers this `HELLO` with its recent rumor IDs.
         Some(Linked { hello_sent_at: is_native.then_some(cx.now), ..linked })
     }
@@ -226,7 +225,7 @@ impl Overlay {
         cx: &mut Context,
         hello: Hello,
         connection: ConnectionId,
-        dialled_by_us: bool,
+        direction: Direction,
     ) -> Option<Linked> {
         let Hello { id, run_id, wire, .. } = hello;
         self.dials.end(id.address);
@@ -240,7 +239,7 @@ impl Overlay {
             }
             self.links_made += 1;
             let number = LinkNumber(self.links_made);
-            let link = Link { id, run_id, wire, number, connection, older: Vec::new(), dialled_by_us };
+            let link = Link { id, run_id, wire, number, connection, older: Vec::new(), direction };
             self.links.insert(id.address, link);
             self.dials.reset_backoff();
             self.connections.insert(connection, Purpose::Link(id.address));
@@ -256,7 +255,8 @@ impl Overlay {
         assert_eq!(old.id, id, "the existing link is with another incarnation of {}", id.address);
         // Both ends must keep the same connection: the one that the lower address dialled. If one side dialled both,
         // keep the newer, because the older must have broken unnoticed.
-        let keep_new = dialled_by_us == old.dialled_by_us || dialled_by_us == (cx.me < id.address);
+        let preferred = if cx.me < id.address { Direction::Outbound } else { Direction::Inbound };
+        let keep_new = direction == old.direction || direction == preferred;
         cx.count("links_duplicate");
         if !keep_new {
             self.close(cx, connection, CloseReason::Duplicate);
@@ -266,7 +266,7 @@ impl Overlay {
         // Gossip on the old connection may have been lost, so the link gets a new number.
         self.links_made += 1;
         old.number = LinkNumber(self.links_made);
-        old.dialled_by_us = dialled_by_us;
+        old.direction = direction;
         self.connections.insert(connection, Purpose::Link(id.address));
         self.close(cx, previous, CloseReason::Duplicate);
         Some(linked)

@@ -31,9 +31,17 @@ pub(crate) struct Link {
     pub(crate) connection: ConnectionId,
     /// The older connections. Only a JSON link has any.
     pub(super) older: Vec<ConnectionId>,
-    /// Whether this peer dialled the connection. With the addresses, this decides which of two duplicates both ends
-    /// keep.
-    pub(super) dialled_by_us: bool,
+    /// The end that dialled the connection. With the addresses, this decides which of two duplicates both ends keep.
+    pub(super) direction: Direction,
+}
+
+/// The end that dialled a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    /// The neighbour dialled.
+    Inbound,
+    /// This peer dialled.
+    Outbound,
 }
 
 impl Link {

@@ -143,7 +143,7 @@ impl Overlay {
         for _ in 0..missing {
             let Some(address) = topology::choose(cx.config.overlay, &candidates, &mut cx.rng) else { break };
             candidates.retain(|(other, _)| *other != address);
-            self.dial(cx, members, address, false);
+            self.dial(cx, members, address);
             chosen.push(address);
         }
         chosen
@@ -155,14 +155,15 @@ impl Overlay {
         let is_known = members.view().at(address).is_some() && address != cx.me;
         let is_busy = self.links.contains_key(&address) || self.dials.is_in_flight(address);
         if is_known && members.is_member() && !is_busy {
-            self.dial(cx, members, address, true);
+            self.dial(cx, members, address);
+            self.dials.mark_repair(address);
         }
     }
 
-    fn dial(&mut self, cx: &mut Context, members: &Membership, address: Address, is_repair: bool) {
+    fn dial(&mut self, cx: &mut Context, members: &Membership, address: Address) {
         assert!(address != cx.me, "the peer dials its own address {address}");
         assert!(!self.links.contains_key(&address), "dialled {address}, which is already linked");
-        self.dials.begin(cx.now, address, is_repair);
+        self.dials.begin(cx.now, address);
         cx.emit(Effect::Dial { address, wire: members.wire_of(address) });
     }
 

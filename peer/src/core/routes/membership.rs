@@ -103,7 +103,7 @@ impl Peer {
         }
         let own = self.membership.id().filter(|_| self.membership.is_member());
         self.seeds.poll_history(&mut self.cx, own, self.membership.view());
-        let (health_score, _) = self.failure.health_score_and_probes(self.cx.now);
+        let health_score = self.failure.health_score(self.cx.now);
         self.seeds.poll(&mut self.cx, self.membership.incarnation(), health_score);
     }
 

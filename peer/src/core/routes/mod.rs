@@ -20,7 +20,7 @@ use neighbours::Channel;
 use super::Peer;
 use super::console::{self, ConsoleAction};
 use super::effect::{Effect, Input};
-use super::failure::{Raised, Requester, SeedNotice};
+use super::failure::{ProbeReport, SeedNotice};
 
 impl Peer {
     /// Dispatches one input. Work that becomes due is left to [`poll`](Self::poll), so that it runs once whatever
@@ -56,29 +56,29 @@ impl Peer {
                 }
             }
             Input::SessionUp { seed } => self.seeds.handle_opened(&self.cx, seed),
-            Input::SessionDown { seed, reason: why } => self.seeds.handle_lost(&mut self.cx, seed, why),
+            Input::SessionDown { seed, reason } => self.seeds.handle_lost(&mut self.cx, seed, reason),
             Input::Session { seed, message } => self.handle_session_frame(seed, message),
             Input::Probed { target, finding, host } => {
                 let has_seed = self.seeds.may_report(self.cx.now);
-                let found = (finding, host);
-                if self.failure.handle_probe_result(&mut self.cx, &self.membership, has_seed, target, found) {
+                let result = ProbeReport { target, finding, host };
+                if self.failure.handle_probe_result(&mut self.cx, &self.membership, has_seed, result) {
                     // The member was cooling down, but this probe proves that it is dead.
                     self.suspect(target, Cause::ConnectRefused);
                 }
             }
             Input::JurorAnswered { juror, message } => {
-                self.handle_link_message(Channel::VoteRequest(juror), message)
+                self.handle_link_message(Channel::VoteRequest(juror), message);
             }
             Input::Console(line) => match console::interpret(self, &line) {
                 ConsoleAction::Print(lines) => {
-                    lines.into_iter().for_each(|line| self.cx.emit(Effect::Print(line)))
+                    lines.into_iter().for_each(|line| self.cx.emit(Effect::Print(line)));
                 }
                 ConsoleAction::Broadcast(content) => self.broadcast(content, None),
             },
             Input::Broadcast(content) => self.broadcast(content, None),
-            Input::Complain { member, reason: why } => {
+            Input::Complain { member, reason } => {
                 if self.membership.id() != Some(member) && self.membership.view().get(member).is_some() {
-                    self.cx.log(EventLine::new("COMPLAINT").with("of", member.address).with("why", why));
+                    self.cx.log(EventLine::new("COMPLAINT").with("of", member.address).with("why", reason));
                     self.suspect(member, Cause::Complaint);
                 }
             }
@@ -112,15 +112,9 @@ impl Peer {
 
     // ---- suspicions ----
 
-    /// Raises a suspicion and starts this peer's probe. Every cause of a suspicion passes through here.
+    /// Raises a suspicion and starts this peer's probe.
     fn suspect(&mut self, id: MemberId, cause: Cause) {
-        let requester = match self.failure.suspect(&mut self.cx, &self.membership, id, cause) {
-            Raised::Nothing => return,
-            Raised::Suspicion => Requester::Local,
-            Raised::Recheck => Requester::Recheck,
-        };
-        // If the probe cannot start, the suspicion retries it.
-        let _ = self.failure.probe(&mut self.cx, &self.membership, &self.overlay, (id, cause), requester);
+        self.failure.suspect(&mut self.cx, &self.membership, &self.overlay, id, cause);
     }
 
     /// Advances every suspicion and sends its hints and reports to the seeds.
@@ -136,8 +130,8 @@ impl Peer {
                     SeedNotice::Hint(cause) => {
                         self.seeds.send_to_all(&mut self.cx, &SessionMessage::Hint { suspect: id, cause });
                     }
-                    SeedNotice::Report { attempt: turn, report } => {
-                        self.seeds.send_round_robin(&mut self.cx, turn, SessionMessage::Report(report));
+                    SeedNotice::Report { attempt, report } => {
+                        self.seeds.send_round_robin(&mut self.cx, attempt, SessionMessage::Report(report));
                     }
                 }
             }

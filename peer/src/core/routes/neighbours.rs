@@ -9,7 +9,8 @@ use rand::seq::IndexedRandom;
 use crate::core::Peer;
 use crate::core::effect::{ConnectionId, DialFailure, SeedSlot};
 use crate::core::failure::VoteRequest;
-use crate::core::overlay::{Hello, Linked};
+use crate::core::gossip::RumorSource;
+use crate::core::overlay::{Hello, Link, Linked};
 
 /// The connection on which a link message arrived.
 #[derive(Clone, Copy, Debug)]
@@ -21,31 +22,18 @@ pub(super) enum Channel {
 }
 
 /// Identifies a juror by its connection, because the responder named in a message could be forged.
-fn juror_address<N>(channel: Channel, link: Option<(Address, N, ConnectionId)>) -> Option<Address> {
+fn juror_address(channel: Channel, link: Option<&Link>) -> Option<Address> {
     match channel {
         Channel::VoteRequest(juror) => Some(juror),
-        Channel::Connection(_) => link.map(|(address, ..)| address),
+        Channel::Connection(_) => link.map(|link| link.id.address),
     }
 }
 
 impl Peer {
     /// Handles a frame on any connection other than a session.
     pub(super) fn handle_frame(&mut self, connection: ConnectionId, wire: Wire, message: Message) {
-        // Any frame shows that the neighbour is alive.
         if let Some(link) = self.overlay.link_on(connection) {
-            // Only a `PONG` also proves which run ID is answering.
-            let pong = match &message {
-                Message::Pong { nonce, run_id, .. } => Some((*nonce, *run_id)),
-                Message::Ping { .. }
-                | Message::Close(_)
-                | Message::Link(_)
-                | Message::Session(_)
-                | Message::Mesh(_)
-                | Message::Log(_)
-                | Message::ConfirmedRequest(_)
-                | Message::ConfirmedAt { .. } => None,
-            };
-            self.failure.handle_frame(&mut self.cx, &self.membership, link, pong);
+            self.failure.handle_frame(&mut self.cx, &self.membership, link, &message);
         }
         match message {
             Message::Ping { nonce } => {
@@ -58,7 +46,7 @@ impl Peer {
             Message::Close(reason) => self.handle_close(connection, &reason),
             Message::Link(LinkMessage::Hello { address, run_id, incarnation, is_repair, cluster }) => {
                 let id = MemberId { address, incarnation };
-                let hello = Hello { id, run_id, wire, is_repair: is_repair, cluster };
+                let hello = Hello { id, run_id, wire, is_repair, cluster };
                 let linked = self.overlay.handle_hello(&mut self.cx, &self.membership, connection, hello);
                 self.handle_linked(linked);
             }
@@ -142,8 +130,6 @@ impl Peer {
             Channel::VoteRequest(_) => None,
         };
         let link = connection.and_then(|c| self.overlay.link_on(c));
-        // Copy the fields to release the borrow of the overlay.
-        let link = link.map(|link| (link.id.address, link.number, link.connection));
         match (message, link) {
             // Do not vote, because the incarnation refers to another cluster's Raft log.
             (LinkMessage::SuspectRequest { cluster, .. }, _) if self.membership.is_other_cluster(cluster) => {
@@ -178,17 +164,17 @@ impl Peer {
                     self.overlay.mark_request_connection(connection);
                     let members = &self.membership;
                     let overlay = &self.overlay;
-                    self.failure.handle_round_trip_query(&mut self.cx, (members, overlay), connection, to);
+                    self.failure.handle_round_trip_query(&mut self.cx, members, overlay, connection, to);
                 }
             }
-            (LinkMessage::Gossip(rumor), Some((from, number, _))) => {
-                let modules = (&self.membership, &self.overlay);
-                self.gossip.handle_rumor(&mut self.cx, modules, rumor, (from, number));
+            (LinkMessage::Gossip(rumor), Some(link)) => {
+                let source = RumorSource { neighbour: link.id.address, link: link.number };
+                self.gossip.handle_rumor(&mut self.cx, &self.membership, &self.overlay, rumor, source);
             }
-            (LinkMessage::Recent(ids), Some((.., to))) => self.gossip.handle_recent(&mut self.cx, ids, to),
-            (LinkMessage::Want(ids), Some((_, number, to))) => {
-                self.gossip.handle_want(&mut self.cx, ids, (to, number));
+            (LinkMessage::Recent(ids), Some(link)) => {
+                self.gossip.handle_recent(&mut self.cx, ids, link.connection);
             }
+            (LinkMessage::Want(ids), Some(link)) => self.gossip.handle_want(&mut self.cx, ids, link),
             (LinkMessage::Gossip(rumor), None) => match connection {
                 Some(connection) => self.overlay.hold_rumor(&mut self.cx, connection, rumor),
                 None => self.cx.count("frames_out_of_place"),

@@ -3,13 +3,13 @@
 //! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
 //! arrive late, so each is compared with the view's epoch.
 
-use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
+use coterie_common::message::{CloseReason, SessionMessage};
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
 use crate::core::membership::{ViewDelta, ended_member, joined_member};
-use crate::core::seeds::ClusterSwitch;
+use crate::core::seeds::{ClusterSwitch, SeedCluster};
 
 impl Peer {
     /// Handles a frame on a session. Any frame except a close shows that the seed is alive.
@@ -50,7 +50,8 @@ impl Peer {
     /// cluster, or that it is at capacity.
     fn handle_session_closed(&mut self, seed: SeedSlot, reason: &CloseReason) {
         if let CloseReason::OtherCluster(cluster) | CloseReason::Recovered(cluster) = reason {
-            return self.handle_seed_cluster(seed, (*cluster, matches!(reason, CloseReason::Recovered(_))));
+            let is_successor = matches!(reason, CloseReason::Recovered(_));
+            return self.handle_seed_cluster(seed, SeedCluster { id: *cluster, is_successor });
         }
         if let CloseReason::Ended(epoch) = reason
             && self.end_contradicts_view(seed, *epoch)
@@ -72,21 +73,18 @@ impl Peer {
     }
 
     /// Records a seed's cluster ID. Closes the session if it is another cluster, because its epochs are not comparable.
-    fn handle_seed_cluster(&mut self, seed: SeedSlot, (cluster, is_successor): (ClusterId, bool)) {
-        if self.seeds.handle_cluster_id(
-            &mut self.cx,
-            self.membership.cluster(),
-            seed,
-            (cluster, is_successor),
-        ) {
-            self.seeds.close(&mut self.cx, seed, &format!("belongs to another cluster, {cluster}"));
+    fn handle_seed_cluster(&mut self, seed: SeedSlot, cluster: SeedCluster) {
+        if self.seeds.handle_cluster_id(&mut self.cx, self.membership.cluster(), seed, cluster) {
+            self.seeds.close(&mut self.cx, seed, &format!("belongs to another cluster, {}", cluster.id));
         }
     }
 
     /// Dispatches a session message. The match has no wildcard, so a new message cannot be overlooked.
     fn handle_session_message(&mut self, seed: SeedSlot, message: SessionMessage) {
         match message {
-            SessionMessage::Cluster(Some(cluster)) => self.handle_seed_cluster(seed, (cluster, false)),
+            SessionMessage::Cluster(Some(id)) => {
+                self.handle_seed_cluster(seed, SeedCluster { id, is_successor: false });
+            }
             SessionMessage::Registered(registration) => self.handle_registration(seed, registration),
             SessionMessage::Changes { epoch, previous, changes } => {
                 self.handle_changes(seed, previous, epoch, changes);
@@ -107,7 +105,7 @@ impl Peer {
             }
             SessionMessage::Broadcast { content, via } => self.broadcast(content, Some(via)),
             SessionMessage::Seeds { since, seeds, .. } => {
-                self.seeds.handle_seed_list(&mut self.cx, since, &seeds)
+                self.seeds.handle_seed_list(&mut self.cx, since, &seeds);
             }
             SessionMessage::SilenceMax(limit) => self.seeds.set_session_timeout(&mut self.cx, seed, limit),
             SessionMessage::TagsRejected { tags, rejection } => {
@@ -180,7 +178,7 @@ impl Peer {
             }
         }
         self.membership.log_view(&mut self.cx, &delta);
-        self.gossip.retry_early(&mut self.cx, (&self.membership, &self.overlay));
+        self.gossip.retry_early(&mut self.cx, &self.membership, &self.overlay);
         let removal = self.membership.id().and_then(|me| {
             let end = delta.changes().iter().find(|change| ended_member(change) == Some(me))?;
             Some((end.epoch, me.incarnation, delta.ended_count()))

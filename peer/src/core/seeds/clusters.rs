@@ -43,6 +43,14 @@ struct ClusterClaim {
     at: Instant,
 }
 
+/// The cluster that a seed names as its own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SeedCluster {
+    pub(crate) id: ClusterId,
+    /// Whether an operator recovered this peer's cluster as this one.
+    pub(crate) is_successor: bool,
+}
+
 /// A pending move to another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterSwitch {
@@ -186,8 +194,9 @@ impl Clusters {
 }
 
 /// Formats the warning about a seed of another cluster.
-pub(super) fn report(seed: &str, own: ClusterId, (cluster, is_successor): (ClusterId, bool)) -> String {
-    if is_successor {
+pub(super) fn other_cluster_warning(seed: &str, own: ClusterId, other: SeedCluster) -> String {
+    let cluster = other.id;
+    if other.is_successor {
         format!("seed {seed}: an operator recovered cluster {own} as cluster {cluster}")
     } else {
         format!("seed {seed} belongs to another cluster, {cluster}; this peer belongs to {own}")

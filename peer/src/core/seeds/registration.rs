@@ -95,7 +95,8 @@ impl RegistrationAttempt {
 
     /// Stops waiting for a seed whose session has ended.
     pub(super) fn end_at(&mut self, seed: SeedSlot) {
-        let _ = self.handle_answer(seed, false);
+        self.timed_out.remove(&seed);
+        self.in_flight.take_if(|(at, _)| *at == seed);
     }
 
     /// Abandons all attempts when the run ID changes. Returns the timed-out seeds that may still answer.

@@ -48,7 +48,12 @@ fn registration_fails_over_to_another_seed() {
     for seed in opened(&poll(&mut sessions, &mut cx, 0)) {
         sessions.handle_opened(&cx, seed);
         assert_eq!(sessions.poll_registration(&cx, None), None, "no majority has named a cluster");
-        assert!(!sessions.handle_cluster_id(&mut cx, None, seed, (cluster, false)));
+        assert!(!sessions.handle_cluster_id(
+            &mut cx,
+            None,
+            seed,
+            SeedCluster { id: cluster, is_successor: false }
+        ));
     }
     let first = sessions.poll_registration(&cx, None).unwrap();
     assert_eq!(sessions.poll_registration(&cx, None), None);
@@ -56,7 +61,12 @@ fn registration_fails_over_to_another_seed() {
     assert_eq!(sessions.poll_registration(&cx, None), None, "two of five are not a majority");
     for seed in opened(&poll(&mut sessions, &mut cx, 1)) {
         sessions.handle_opened(&cx, seed);
-        assert!(!sessions.handle_cluster_id(&mut cx, None, seed, (cluster, false)));
+        assert!(!sessions.handle_cluster_id(
+            &mut cx,
+            None,
+            seed,
+            SeedCluster { id: cluster, is_successor: false }
+        ));
     }
     let second = sessions.poll_registration(&cx, None).unwrap();
     assert_ne!(first, second);
@@ -125,7 +135,12 @@ fn silent_session_is_pinged_then_closed() {
     let (mut sessions, mut cx) = five_seeds();
     let seed = opened(&poll(&mut sessions, &mut cx, 0))[0];
     sessions.handle_opened(&cx, seed);
-    assert!(!sessions.handle_cluster_id(&mut cx, None, seed, (ClusterId([1; 16]), false)));
+    assert!(!sessions.handle_cluster_id(
+        &mut cx,
+        None,
+        seed,
+        SeedCluster { id: ClusterId([1; 16]), is_successor: false }
+    ));
     // The nonce encodes the send time.
     let ping =
         |millis: u64| Effect::SendToSeed { seed, message: Message::Ping { nonce: millis * 1_000_000 } };
@@ -149,7 +164,12 @@ fn follows_cluster_of_initial_seed_list() {
     sessions.handle_seed_list(&mut cx, 9, &["10.0.9.1:1".to_owned()]);
     for index in 0..3 {
         sessions.handle_opened(&cx, SeedSlot(index));
-        assert!(sessions.handle_cluster_id(&mut cx, Some(own), SeedSlot(index), (other, false)));
+        assert!(sessions.handle_cluster_id(
+            &mut cx,
+            Some(own),
+            SeedSlot(index),
+            SeedCluster { id: other, is_successor: false }
+        ));
     }
     let followed = sessions.to_follow(at(60_000), own);
     assert!(followed.is_none(), "the claims have expired");
@@ -157,7 +177,12 @@ fn follows_cluster_of_initial_seed_list() {
     assert!(!effects.is_empty(), "the new list and the other cluster are reported");
     cx.begin_step(at(60_000));
     for index in 0..3 {
-        assert!(sessions.handle_cluster_id(&mut cx, Some(own), SeedSlot(index), (other, false)));
+        assert!(sessions.handle_cluster_id(
+            &mut cx,
+            Some(own),
+            SeedSlot(index),
+            SeedCluster { id: other, is_successor: false }
+        ));
     }
     assert_eq!(sessions.to_follow(at(60_000), own).map(|followed| followed.cluster), Some(other));
 }

@@ -1,7 +1,6 @@
 //! Performs the core's effects. Slow work starts in other tasks, so nothing here blocks.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::io;
 use std::time::Duration;
 
@@ -42,7 +41,7 @@ impl Node {
                 }
             }
             Effect::RequestVote { juror, wire, message, timeout: time_limit } => {
-                self.request_vote(juror, wire, message, time_limit)
+                self.request_vote(juror, wire, message, time_limit);
             }
             Effect::Print(text) => diagnostics::print_line(&text),
             Effect::Warn(text) => tracing::warn!("{text}"),
@@ -83,7 +82,7 @@ impl Node {
             let Some(connection) = self.connections.get(id) else { continue };
             if is_gossip && connection.outbox.has_backlog(GOSSIP_BACKLOG_MAX) {
                 self.core.note("gossip_left_out");
-                self.mark_congested(*id, true);
+                self.mark_congested(*id).dropped_gossip = true;
                 continue;
             }
             let wire = connection.wire;
@@ -92,7 +91,7 @@ impl Node {
             if connection.outbox.send(frames, message.is_urgent()).is_err() {
                 cut_off.push(*id);
             } else if connection.outbox.has_backlog(BROADCAST_BACKLOG_MAX) {
-                self.mark_congested(*id, false);
+                self.mark_congested(*id);
             }
         }
         for id in cut_off {
@@ -105,16 +104,14 @@ impl Node {
     }
 
     /// Marks a connection as congested, and requests an event when its queue drains.
-    fn mark_congested(&mut self, id: ConnectionId, dropped_gossip: bool) {
-        match self.app.congested.entry(id) {
-            Entry::Occupied(mut entry) => entry.get_mut().dropped_gossip |= dropped_gossip,
-            Entry::Vacant(entry) => {
-                entry.insert(CongestedLink { since: self.clock.now(), dropped_gossip });
-                if let Some(connection) = self.connections.get(&id) {
-                    connection.outbox.mark();
-                }
+    fn mark_congested(&mut self, id: ConnectionId) -> &mut CongestedLink {
+        self.app.congested.entry(id).or_insert_with(|| {
+            let since = self.clock.now();
+            if let Some(connection) = self.connections.get(&id) {
+                connection.outbox.mark();
             }
-        }
+            CongestedLink { since, dropped_gossip: false }
+        })
     }
 
     pub(super) fn send_to_seed(&mut self, seed: SeedSlot, message: &Message) {

@@ -1,16 +1,19 @@
 //! The in-process interface to a running peer.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::message::Rumor;
-use coterie_common::{Change, Epoch, Histogram, Incarnation, MemberId, Tags, View};
+use coterie_common::message::{LinkMessage, Rumor};
+use coterie_common::net::Stream;
+use coterie_common::{
+    Address, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, View, Wire,
+};
 use tokio::sync::{broadcast, mpsc, oneshot};
 
-use super::NodeEvent;
 use super::activity::ActiveUntil;
-use crate::core::Input;
+use crate::core::{Input, SeedSlot};
 
 /// An event that a peer sends to its subscribers.
 #[derive(Clone, Debug)]
@@ -53,12 +56,30 @@ pub struct PeerStatus {
     pub neighbours: Vec<MemberId>,
     /// The number of suspected members.
     pub suspicions: usize,
-    /// The health score, from 1 (healthy) to 8, and the number of running full probes.
-    pub health_score_and_probes: (u32, usize),
+    /// The health score, from 1 (healthy) to 8.
+    pub health_score: u32,
+    /// The number of running probes that count against the budget.
+    pub full_probes: usize,
     /// The counters by name.
     pub counters: BTreeMap<&'static str, u64>,
     /// The latency histograms by name.
     pub histograms: BTreeMap<&'static str, Histogram>,
+}
+
+/// An event for the node's task, from a [`Handle`] or a background task.
+#[derive(Debug)]
+pub(super) enum NodeEvent {
+    Accepted(Stream),
+    SessionDialled(SeedSlot, u64, Result<Stream, String>),
+    Dialled(Address, Wire, io::Result<Stream>),
+    Probed(MemberId, Finding, HostEvidence),
+    JurorAnswered(Address, LinkMessage),
+    Status(oneshot::Sender<PeerStatus>),
+    Seeds(oneshot::Sender<Vec<String>>),
+    /// An input from the application.
+    Input(Input),
+    Warning(String, Option<String>),
+    Stop,
 }
 
 /// A handle to a peer that runs in this process.

@@ -16,7 +16,7 @@ impl Node {
         match event {
             NodeEvent::Accepted(stream) => self.handle_accepted(stream),
             NodeEvent::SessionDialled(seed, number, stream) => {
-                self.handle_session_dialled(seed, number, stream)
+                self.handle_session_dialled(seed, number, stream);
             }
             NodeEvent::Dialled(address, wire, Ok(stream)) => {
                 self.limiter.add_outbound(self.last_number + 1, host_of(&stream));
@@ -42,7 +42,8 @@ impl Node {
                     incarnation: self.core.incarnation(),
                     neighbours: self.core.neighbours().collect(),
                     counters: self.core.counters().clone(),
-                    health_score_and_probes: self.core.health_score_and_probes(),
+                    health_score: self.core.health_score(),
+                    full_probes: self.core.full_probes(),
                     suspicions: self.core.suspicions().len(),
                     histograms: self.core.histograms().clone(),
                 });

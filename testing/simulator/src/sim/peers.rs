@@ -142,7 +142,8 @@ impl Simulation {
             let is_session =
                 |id: &u64| connections.get(*id).is_some_and(|it| matches!(it.purpose, Purpose::Session(_)));
             let sessions = connections.of(host).iter().filter(|id| is_session(id)).count();
-            let (health_score, probes) = core.health_score_and_probes();
+            let health_score = core.health_score();
+            let probes = core.full_probes();
             format!("sessions={sessions} probes={probes} unwell={health_score}")
         });
     }

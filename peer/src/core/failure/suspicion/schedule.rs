@@ -1,4 +1,4 @@
-//! Decides when a peer sends vote requests about a suspect.
+//! Decides when a peer sends vote requests about a suspect, and when it repeats its report.
 //!
 //! All neighbours of a dead peer notice at once, and parallel juries slow each other down. On two cores they took
 //! longer than the rest of the removal. So a peer whose connection broke probes first. If it receives another
@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use coterie_common::Instant;
 use coterie_common::knob::Knob;
+use coterie_common::{Backoff, Instant};
+use rand::{Rng, RngExt};
 
 /// How long a peer probes alone after its connection to the suspect broke. It also limits a deferral once the peer has
 /// found the suspect dead. A guess: both take a few milliseconds if the process is gone.
@@ -74,5 +75,50 @@ impl JurySchedule {
             (Some((_, until)), None) => until,
             (None, _) => Instant::START,
         }
+    }
+}
+
+/// The retry state of an unanswered report. A report can be lost with its session or with the leader.
+#[derive(Clone, Debug)]
+pub(super) struct ReportRetry {
+    next: Instant,
+    backoff: Backoff,
+    sent: usize,
+}
+
+impl ReportRetry {
+    /// Creates a schedule whose first report is due at `now`.
+    pub(super) fn new(now: Instant) -> Self {
+        // The first retry leaves the seeds time for a ballot on a healthy network (a guess).
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+        ReportRetry { next: now, backoff, sent: 0 }
+    }
+
+    /// Returns whether a report is due, and if so counts it and schedules the next. The delay has jitter, because many
+    /// peers report the same death.
+    pub(super) fn poll(&mut self, now: Instant, rng: &mut impl Rng) -> bool {
+        let due = now >= self.next;
+        if due {
+            self.next = now + self.backoff.next_delay_with_jitter(rng.random());
+            self.sent += 1;
+            assert!(self.next > now, "the report backoff is zero");
+        }
+        due
+    }
+
+    /// Makes the next report due by `at`, and resets the backoff.
+    pub(super) fn retry_by(&mut self, at: Instant) {
+        self.next = self.next.min(at);
+        self.backoff.reset();
+    }
+
+    /// Returns when the next report is due.
+    pub(super) fn next(&self) -> Instant {
+        self.next
+    }
+
+    /// Returns the number of reports sent.
+    pub(super) fn sent(&self) -> usize {
+        self.sent
     }
 }

@@ -25,8 +25,7 @@ use coterie_common::message::{Cause, JurorVote};
 use coterie_common::{Address, Backoff, Instant, MemberId, Timeouts, Timestamp, Wire, majority};
 use rand::Rng;
 
-use super::asking::JurySchedule;
-use super::reporting::ReportRetry;
+use super::schedule::{JurySchedule, ReportRetry};
 use crate::core::context::Context;
 
 /// The initial and maximum backoff between inconclusive probes. Half of it is jitter, so that peers that failed
@@ -47,6 +46,13 @@ pub(super) enum JuryResult {
     Undecided,
 }
 
+/// A juror's finding about the suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Vote {
+    Alive,
+    Dead,
+}
+
 /// A member that was sent a vote request.
 #[derive(Clone, Debug)]
 struct Juror {
@@ -55,8 +61,7 @@ struct Juror {
     wire: Wire,
     /// When the juror is replaced if it has not voted.
     until: Instant,
-    /// The vote: `true` for dead.
-    vote: Option<bool>,
+    vote: Option<Vote>,
     /// When the vote arrived. Meaningless while `vote` is `None`.
     voted_at: Instant,
     /// Whether the juror answered that it is undecided.
@@ -79,13 +84,13 @@ enum OwnVote {
     Probing,
     /// The probe was inconclusive, and is retried at this time.
     Undecided(Instant),
-    /// This peer's ID, whether it found the suspect dead, and when.
-    Voted(MemberId, bool, Instant),
+    /// This peer's ID, its vote, and the time of the vote.
+    Voted(MemberId, Vote, Instant),
 }
 
 /// A suspicion, from its start until the suspect is removed or found alive.
 #[derive(Clone, Debug)]
-pub(super) struct Suspicion {
+pub(in crate::core::failure) struct Suspicion {
     /// The suspected member.
     pub(super) suspect: MemberId,
     /// The event that raised the suspicion.
@@ -177,7 +182,7 @@ impl Suspicion {
             OwnVote::Probing if self.cause.is_break() => {
                 self.schedule.deferred_until(None).max(self.schedule.own_probe_deadline())
             }
-            OwnVote::Voted(_, true, found) if self.cause.is_break() => {
+            OwnVote::Voted(_, Vote::Dead, found) if self.cause.is_break() => {
                 self.schedule.deferred_until(Some(found))
             }
             OwnVote::Probing | OwnVote::Undecided(_) | OwnVote::Voted(..) => {
@@ -241,8 +246,8 @@ impl Suspicion {
     }
 
     /// Records the result of this peer's own probe, replacing any earlier one.
-    pub(super) fn record_own_vote(&mut self, now: Instant, me: MemberId, dead: bool) {
-        self.own = OwnVote::Voted(me, dead, now);
+    pub(super) fn record_own_vote(&mut self, now: Instant, me: MemberId, vote: Vote) {
+        self.own = OwnVote::Voted(me, vote, now);
     }
 
     /// Schedules a retry after this peer's probe was inconclusive or could not start.
@@ -270,7 +275,7 @@ impl Suspicion {
         self.cause = cause;
         self.schedule = JurySchedule::new(self.since);
         self.own = OwnVote::Probing;
-        for juror in self.jurors.values_mut().filter(|juror| juror.vote == Some(false)) {
+        for juror in self.jurors.values_mut().filter(|juror| juror.vote == Some(Vote::Alive)) {
             juror.vote = None;
             juror.replaced = true;
         }
@@ -288,10 +293,10 @@ impl Suspicion {
 
     /// Records a vote and returns whether it counts. Only the first vote of a requested juror counts, so that
     /// unsolicited votes cannot decide the jury.
-    pub(super) fn record_vote(&mut self, now: Instant, juror: Address, dead: bool) -> bool {
+    pub(super) fn record_vote(&mut self, now: Instant, juror: Address, vote: Vote) -> bool {
         match self.jurors.get_mut(&juror) {
             Some(juror) if juror.vote.is_none() => {
-                juror.vote = Some(dead);
+                juror.vote = Some(vote);
                 juror.voted_at = now;
                 // The juror takes its slot back, which avoids a needless replacement.
                 juror.replaced = false;
@@ -303,13 +308,13 @@ impl Suspicion {
 
     /// Returns the number of dead votes, at most the size of the jury.
     pub(super) fn dead_votes(&self) -> usize {
-        self.votes().filter(|(_, dead, _)| *dead).count().min(self.jury)
+        self.votes().filter(|(_, vote, _)| *vote == Vote::Dead).count().min(self.jury)
     }
 
-    /// Returns each vote as the voter, whether it voted dead, and the time.
-    fn votes(&self) -> impl Iterator<Item = (MemberId, bool, Instant)> + '_ {
+    /// Returns each vote as the voter, the vote and its time.
+    fn votes(&self) -> impl Iterator<Item = (MemberId, Vote, Instant)> + '_ {
         let own = match self.own {
-            OwnVote::Voted(me, dead, at) => Some((me, dead, at)),
+            OwnVote::Voted(me, vote, at) => Some((me, vote, at)),
             OwnVote::Probing | OwnVote::Undecided(_) => None,
         };
         let others = self.jurors.values().filter_map(|juror| Some((juror.id, juror.vote?, juror.voted_at)));
@@ -318,7 +323,7 @@ impl Suspicion {
 
     /// Returns the votes with wall-clock times. If there are more than the jury's size, alive votes are dropped first.
     pub(super) fn votes_for_report(&self, wall: impl Fn(Instant) -> Timestamp) -> Vec<JurorVote> {
-        let vote = |(juror, dead, at)| JurorVote { juror, dead, at: wall(at) };
+        let vote = |(juror, vote, at)| JurorVote { juror, dead: vote == Vote::Dead, at: wall(at) };
         let mut votes: Vec<JurorVote> = self.votes().map(vote).collect();
         votes.sort_by_key(|vote| !vote.dead);
         votes.truncate(self.jury);
@@ -328,11 +333,11 @@ impl Suspicion {
     /// Returns the number of alive votes that can stop a report. A JSON member may have checked only the host, so its
     /// vote fills a slot but does not count here.
     fn alive_votes(&self) -> usize {
-        let own = usize::from(matches!(self.own, OwnVote::Voted(_, false, _)));
+        let own = usize::from(matches!(self.own, OwnVote::Voted(_, Vote::Alive, _)));
         own + self
             .jurors
             .values()
-            .filter(|juror| juror.vote == Some(false) && juror.wire == Wire::Native)
+            .filter(|juror| juror.vote == Some(Vote::Alive) && juror.wire == Wire::Native)
             .count()
     }
 
@@ -381,7 +386,7 @@ impl Suspicion {
     }
 
     /// Returns the jurors whose answers are awaited. A JSON juror may answer nothing else while it probes.
-    pub(super) fn awaited_jurors(&self) -> impl Iterator<Item = Address> + '_ {
+    pub(in crate::core::failure) fn awaited_jurors(&self) -> impl Iterator<Item = Address> + '_ {
         self.jurors.iter().filter(|(_, juror)| juror.is_awaited()).map(|(address, _)| *address)
     }
 
@@ -437,15 +442,15 @@ mod tests {
     fn dead_majority_decides_jury() {
         let mut suspicion = suspicion(8, Wire::Native);
         assert_eq!((suspicion.jury, suspicion.votes_needed()), (7, 4));
-        suspicion.record_own_vote(at(0), id(100), true);
+        suspicion.record_own_vote(at(0), id(100), Vote::Dead);
         assert!(
-            suspicion.record_vote(at(0), id(1).address, true)
-                && !suspicion.record_vote(at(0), id(1).address, true)
+            suspicion.record_vote(at(0), id(1).address, Vote::Dead)
+                && !suspicion.record_vote(at(0), id(1).address, Vote::Dead)
         );
-        assert!(!suspicion.record_vote(at(0), id(77).address, true), "77 is not a juror");
-        suspicion.record_vote(at(0), id(2).address, true);
+        assert!(!suspicion.record_vote(at(0), id(77).address, Vote::Dead), "77 is not a juror");
+        suspicion.record_vote(at(0), id(2).address, Vote::Dead);
         assert_eq!(suspicion.result(at(1)), JuryResult::Pending);
-        suspicion.record_vote(at(0), id(3).address, true);
+        suspicion.record_vote(at(0), id(3).address, Vote::Dead);
         assert_eq!(suspicion.result(at(1)), JuryResult::Dead);
     }
 
@@ -453,7 +458,7 @@ mod tests {
     fn tracks_awaited_and_replaced_jurors() {
         let mut suspicion = suspicion(8, Wire::Native);
         assert_eq!(suspicion.awaited_jurors().count(), 6);
-        assert!(suspicion.record_vote(at(0), id(1).address, false));
+        assert!(suspicion.record_vote(at(0), id(1).address, Vote::Alive));
         assert!(suspicion.awaited_jurors().all(|address| address != id(1).address));
         assert!(!suspicion.has_replaced());
         suspicion.add_juror(id(50), Wire::Native, at(900));
@@ -463,7 +468,7 @@ mod tests {
     #[test]
     fn sole_survivor_decides_alone() {
         let mut suspicion = suspicion(1, Wire::Native);
-        suspicion.record_own_vote(at(0), id(100), true);
+        suspicion.record_own_vote(at(0), id(100), Vote::Dead);
         assert_eq!(suspicion.result(at(0)), JuryResult::Dead);
     }
 
@@ -471,10 +476,10 @@ mod tests {
     fn only_native_alive_votes_drop_suspicion() {
         for (wire, expected) in [(Wire::Native, JuryResult::Alive), (Wire::Json, JuryResult::Undecided)] {
             let mut suspicion = suspicion(3, wire);
-            suspicion.record_own_vote(at(0), id(100), true);
+            suspicion.record_own_vote(at(0), id(100), Vote::Dead);
             suspicion.mark_exhausted();
-            suspicion.record_vote(at(0), id(1).address, false);
-            suspicion.record_vote(at(0), id(2).address, false);
+            suspicion.record_vote(at(0), id(1).address, Vote::Alive);
+            suspicion.record_vote(at(0), id(2).address, Vote::Alive);
             assert_eq!(suspicion.result(at(1)), expected, "{wire:?}");
         }
     }
@@ -482,7 +487,7 @@ mod tests {
     #[test]
     fn silent_jurors_are_replaced_until_timeout() {
         let mut suspicion = suspicion(4, Wire::Native);
-        suspicion.record_own_vote(at(0), id(100), true);
+        suspicion.record_own_vote(at(0), id(100), Vote::Dead);
         assert_eq!(suspicion.poll_open_slots(at(399)), 0);
         assert_eq!(suspicion.poll_open_slots(at(400)), 3);
         assert_eq!(suspicion.result(at(1999)), JuryResult::Pending);
