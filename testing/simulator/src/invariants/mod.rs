@@ -7,7 +7,7 @@ mod agreement;
 mod calm;
 mod comeback;
 mod completeness;
-mod delivered_as_said;
+mod delivered_as_sent;
 mod delivered_once;
 mod delivered_to_all;
 mod departures;
@@ -24,7 +24,7 @@ mod one_history;
 mod overlay;
 mod proportion;
 mod restores;
-mod seats;
+mod seed_directories;
 
 pub(crate) use overlay::overlay_components;
 
@@ -51,7 +51,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<completeness::Completeness>::default(),
         Box::<restores::Restores>::default(),
         Box::new(comeback::Comeback),
-        Box::new(delivered_as_said::DeliveredAsSaid),
+        Box::new(delivered_as_sent::DeliveredAsSent),
         Box::<delivered_once::DeliveredOnce>::default(),
         Box::<delivered_to_all::DeliveredToAll>::default(),
         Box::<epochs::Epochs>::default(),
@@ -62,7 +62,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(overlay::Overlay),
         Box::<departures::Departures>::default(),
         Box::<proportion::Proportion>::default(),
-        Box::<seats::Seats>::default(),
+        Box::<seed_directories::SeedDirectories>::default(),
         Box::<one_history::OneHistory>::default(),
         Box::<not_silent::NotSilent>::default(),
         Box::<followers::Followers>::default(),

@@ -208,7 +208,8 @@ impl ReplicatedLog {
     /// Appends a leader's entries from index `from` on. Returns the number of conflicting entries that were truncated.
     pub(crate) fn append_from_leader(
         &mut self,
-        (leader, term): (SeedId, u64),
+        leader: SeedId,
+        term: u64,
         from: usize,
         entries: &[Rc<LogSlot>],
     ) -> usize {

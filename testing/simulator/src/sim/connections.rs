@@ -1,15 +1,20 @@
 //! Opens, writes, reads and closes simulated connections.
+//!
+//! Frames that a busy node does not read queue up in the sender's bounded outbox.
+//!
+//! As in the shells, a congested link skips gossip and catches up later, and a connection with a full outbox is closed.
+//! The ratios match `common/src/limits.rs`, but the sizes are scaled down.
 
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::message::{MeshMessage, SeedId};
+use coterie_common::message::{LinkMessage, MeshMessage, SeedId};
 use coterie_common::{Address, Instant, Message, Wire};
 use coterie_peer::core::{ConnectionId, DialFailure, Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Input as SeedInput, SessionId};
 
-use super::seeds::REDIAL;
-use super::{SimEvent, Simulation};
+use super::Simulation;
+use super::queue::SimEvent;
 use crate::check::observed::{Observed, is_suspicion_traffic};
 use crate::model::host::Host;
 use crate::model::tcp::{Packet, Purpose, TcpEnd, UNACKNOWLEDGED_MAX};
@@ -17,8 +22,20 @@ use crate::model::tcp::{Packet, Purpose, TcpEnd, UNACKNOWLEDGED_MAX};
 /// How long a shell waits for a connection to be opened.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// How long a seed waits before it dials another again.
+const REDIAL: Duration = Duration::from_millis(250);
+
 /// The time that a seed takes to find that a port refuses connections.
 const REFUSES_AFTER: Duration = Duration::from_micros(200);
+
+/// The number of queued inputs at which a node stops reading.
+const INBOX_MAX: usize = 64;
+
+/// Divisors of the outbox size. A link skips gossip when its outbox is 1/4 full, and catches up below 1/16.
+const GOSSIP_DIVISORS: (usize, usize) = (4, 16);
+
+/// The time that a process takes to write a frame to its kernel.
+const WRITTEN_AFTER: Duration = Duration::from_micros(20);
 
 /// Displays the variant name of a message.
 struct MessageName<'a>(&'a Message);
@@ -57,21 +74,23 @@ impl Simulation {
             return;
         }
         let ends_here = matches!(packet, Packet::End);
-        let to = connection.ends[1 - side].host;
-        let waits = connection.is_stalled(side);
-        self.transmit(id, side, (from, to), packet, waits);
+        self.transmit(id, side, packet);
         if ends_here {
             self.traffic.connections.close(id, side);
         }
     }
 
     /// Schedules the arrival of a packet, or holds it back if the path is cut or earlier packets are held back.
-    fn transmit(&mut self, id: u64, side: usize, (from, to): (Host, Host), packet: Packet, waits: bool) {
+    fn transmit(&mut self, id: u64, side: usize, packet: Packet) {
+        let Some(connection) = self.traffic.connections.get(id) else { return };
+        let from = connection.ends[side].host;
+        let to = connection.ends[1 - side].host;
+        let waits = connection.is_stalled(side);
         let here = from.address();
         let there = to.address();
         if self.traffic.network.resets(here, there) && self.traffic.network.refuses(here, there) {
             self.tally.marks.hit("connections_reset");
-            self.send_reset(id, side, (from, to));
+            self.send_reset(id, side, from, to);
         }
         let passes = self.traffic.network.passes(here, there) && !self.is_powered_off(to);
         let delay = self.traffic.network.delay(here, there, &mut self.rng);
@@ -95,11 +114,7 @@ impl Simulation {
     /// Resends the packets that were held back, after a partition heals.
     pub(super) fn release_stalled(&mut self) {
         for (id, side, packet) in self.traffic.connections.unstall() {
-            let Some(connection) = self.traffic.connections.get(id) else { continue };
-            let from = connection.ends[side].host;
-            let to = connection.ends[1 - side].host;
-            let waits = connection.is_stalled(side);
-            self.transmit(id, side, (from, to), packet, waits);
+            self.transmit(id, side, packet);
         }
     }
 
@@ -116,12 +131,12 @@ impl Simulation {
         if is_reachable || self.traffic.network.healed_at() > since || !connection.is_open(side) {
             return;
         }
-        let end = (here.host, here.start, connection.purpose);
+        let purpose = connection.purpose;
         let is_there = here.start == self.start_of(here.host) && self.has_process(here.host);
         let dialler = connection.ends[0].host;
         self.traffic.connections.abandon(id, side);
         if is_there {
-            self.handle_connection_end(id, side, end, dialler);
+            self.handle_connection_end(id, side, here, purpose, dialler);
         }
     }
 
@@ -157,9 +172,9 @@ impl Simulation {
 
     // ---- reading ----
 
-    pub(super) fn read(&mut self, id: u64, side: usize, packet: Packet) {
+    fn read(&mut self, id: u64, side: usize, packet: Packet) {
         let Some(connection) = self.traffic.connections.get(id) else { return };
-        let TcpEnd { host, start } = connection.ends[side];
+        let end @ TcpEnd { host, start } = connection.ends[side];
         let purpose = connection.purpose;
         if self.is_powered_off(host) {
             return;
@@ -181,24 +196,19 @@ impl Simulation {
             Packet::End => {
                 let dialler = connection.ends[0].host;
                 self.traffic.connections.close(id, side);
-                self.handle_connection_end(id, side, (host, start, purpose), dialler);
+                self.handle_connection_end(id, side, end, purpose, dialler);
             }
-            Packet::Message(message) => self.handle_message(id, side, (host, start, purpose), *message),
+            Packet::Message(message) => self.handle_message(id, side, end, purpose, *message),
         }
     }
 
     /// Notifies the process at one end that the connection has ended.
-    pub(super) fn handle_connection_end(
-        &mut self,
-        id: u64,
-        side: usize,
-        (host, start, purpose): (Host, u64, Purpose),
-        dialler: Host,
-    ) {
+    fn handle_connection_end(&mut self, id: u64, side: usize, end: TcpEnd, purpose: Purpose, dialler: Host) {
+        let TcpEnd { host, start } = end;
         match (host, purpose) {
             (Host::Peer(index), Purpose::Session(slot)) => {
-                if self.traffic.sessions.get(&(index, slot)) == Some(&id) {
-                    self.traffic.sessions.remove(&(index, slot));
+                if self.traffic.session(index, slot) == Some(id) {
+                    self.traffic.remove_session(index, slot);
                     self.step_peer(
                         index,
                         start,
@@ -210,8 +220,8 @@ impl Simulation {
                 self.step_peer(index, start, PeerInput::ConnectionEnded { connection: ConnectionId(id) });
             }
             (Host::Seed(index), Purpose::Mesh(slot, other)) if side == 0 => {
-                if self.traffic.mesh.get(&(index, slot)) == Some(&id) {
-                    self.traffic.mesh.remove(&(index, slot));
+                if self.traffic.mesh(index, slot) == Some(id) {
+                    self.traffic.remove_mesh(index, slot);
                     self.step_seed(index, start, SeedInput::SeedDown(other));
                     let there = Host::Seed(slot);
                     let is_answered = !self.is_powered_off(there)
@@ -249,16 +259,11 @@ impl Simulation {
         self.mesh_host(id).map(|index| self.seeds[index].id)
     }
 
-    fn handle_message(
-        &mut self,
-        id: u64,
-        side: usize,
-        (host, start, purpose): (Host, u64, Purpose),
-        message: Message,
-    ) {
+    fn handle_message(&mut self, id: u64, side: usize, end: TcpEnd, purpose: Purpose, message: Message) {
+        let TcpEnd { host, start } = end;
         match (host, purpose, message) {
             (Host::Peer(index), Purpose::Session(seed), message) => {
-                if self.traffic.sessions.get(&(index, seed)) == Some(&id) {
+                if self.traffic.session(index, seed) == Some(id) {
                     self.step_peer(index, start, PeerInput::Session { seed, message });
                 }
             }
@@ -292,7 +297,7 @@ impl Simulation {
         if let Some((target, interception)) = target.zip(self.interception(host, address))
             && self.start_of(host) == start
         {
-            let input = match self.open_intercepted((host, target), Purpose::Link, interception) {
+            let input = match self.open_intercepted(host, target, Purpose::Link, interception) {
                 Some(id) => PeerInput::Dialled { address, connection: ConnectionId(id) },
                 None => PeerInput::DialFailed { address, failure: DialFailure::Refused },
             };
@@ -315,7 +320,7 @@ impl Simulation {
         self.step_peer(from, start, input);
     }
 
-    pub(super) fn open_session(&mut self, (from, start): (usize, u64), slot: SeedSlot, address: Address) {
+    pub(super) fn open_session(&mut self, from: usize, start: u64, slot: SeedSlot, address: Address) {
         let host = Host::Peer(from);
         let Some(seed) = Host::at(address) else { return };
         if self.start_of(host) != start || !self.has_process(host) {
@@ -323,9 +328,9 @@ impl Simulation {
         }
         let interception = self.interception(host, address);
         if let Some(id) =
-            interception.and_then(|it| self.open_intercepted((host, seed), Purpose::Session(slot), it))
+            interception.and_then(|it| self.open_intercepted(host, seed, Purpose::Session(slot), it))
         {
-            self.traffic.sessions.insert((from, slot), id);
+            self.traffic.insert_session(from, slot, id);
             return self.step_peer(from, start, PeerInput::SessionUp { seed: slot });
         }
         if !self.traffic.network.connects(host.address(), seed.address()) || self.is_powered_off(seed) {
@@ -335,7 +340,7 @@ impl Simulation {
         let input = if self.has_process(seed) {
             let ends = [self.end(host), self.end(seed)];
             let id = self.traffic.connections.open(ends, Purpose::Session(slot));
-            self.traffic.sessions.insert((from, slot), id);
+            self.traffic.insert_session(from, slot, id);
             PeerInput::SessionUp { seed: slot }
         } else {
             PeerInput::SessionDown { seed: slot, reason: "is down".to_owned() }
@@ -363,7 +368,7 @@ impl Simulation {
         }
         let ends = [self.end(host), self.end(target)];
         let id = self.traffic.connections.open(ends, Purpose::Mesh(to, other));
-        self.traffic.mesh.insert((from, to), id);
+        self.traffic.insert_mesh(from, to, id);
         let directory_id = self.seeds[to].directory_id;
         let address = target.address().to_string();
         self.step_seed(
@@ -371,5 +376,119 @@ impl Simulation {
             start,
             SeedInput::SeedUp { seed: other, directory_id, address, key_changes: Vec::new() },
         );
+    }
+
+    // ---- backpressure: receiving ----
+
+    /// Delivers an arriving packet, or leaves it unread if the node is busy.
+    pub(super) fn handle_packet(&mut self, id: u64, side: usize, packet: Packet) {
+        let Some(connection) = self.traffic.connections.get(id) else { return };
+        let host = connection.ends[side].host;
+        // Mesh messages have their own queue.
+        let may_wait = self.load.has_contention() && !matches!(connection.purpose, Purpose::Mesh(..));
+        let is_behind = connection.has_unread(side) || self.is_inbox_full(host);
+        if !may_wait {
+            return self.read(id, side, packet);
+        }
+        if !connection.is_open(side) || !is_behind {
+            self.read(id, side, packet);
+            return self.notify_drained(id, 1 - side);
+        }
+        self.traffic.leave_unread(id, side, packet);
+    }
+
+    fn is_inbox_full(&self, host: Host) -> bool {
+        let waiting = match host {
+            Host::Peer(index) => self.peers[index].waiting(),
+            Host::Seed(index) => self.seeds[index].process.waiting(),
+        };
+        waiting >= INBOX_MAX
+    }
+
+    /// Reads from a node's connections in round-robin order until its inbox is full.
+    pub(super) fn resume_reading(&mut self, host: Host) {
+        while !self.is_inbox_full(host) {
+            let Some((id, side, packet)) = self.traffic.next_unread(host) else { return };
+            self.read(id, side, packet);
+            self.notify_drained(id, 1 - side);
+        }
+    }
+
+    // ---- backpressure: sending ----
+
+    /// Applies the outbox limits, and returns whether `message` must be dropped. Skips gossip on a congested link.
+    /// Closes a connection whose outbox is full, because a node never waits for a slow reader.
+    fn enforce_outbox_limit(&mut self, id: u64, from: Host, message: &Message) -> bool {
+        let Some(limit) = self.plan.swarm.cpu_model.as_ref().map(|prices| prices.outbox) else {
+            return false;
+        };
+        let Some(connection) = self.traffic.connections.get_mut(id) else { return false };
+        let side = connection.side(from);
+        let queued = connection.outbox_len(side);
+        if matches!(message, Message::Link(LinkMessage::Gossip(_))) && queued >= limit / GOSSIP_DIVISORS.0 {
+            connection.awaits(side).capacity = true;
+            self.tally.marks.hit("gossip_left_out");
+            return true;
+        }
+        if queued < limit || !connection.is_open(side) {
+            return false;
+        }
+        let end = connection.ends[side];
+        let purpose = connection.purpose;
+        let dialler = connection.ends[0].host;
+        self.tally.marks.hit("connections_cut_off");
+        self.send(id, from, Packet::End);
+        match (from, purpose) {
+            (Host::Peer(index), Purpose::Link | Purpose::VoteRequest(_)) => {
+                self.step_peer(
+                    index,
+                    end.start,
+                    PeerInput::SendQueueOverflowed { connection: ConnectionId(id) },
+                );
+            }
+            (Host::Peer(_) | Host::Seed(_), _) => {
+                self.handle_connection_end(id, side, end, purpose, dialler);
+            }
+        }
+        true
+    }
+
+    /// Arranges to notify a seed when its push has been written.
+    pub(super) fn await_drained(&mut self, session: SessionId, index: usize, start: u64) {
+        if self.load.has_contention()
+            && let Some(connection) = self.traffic.connections.get_mut(session.0)
+        {
+            let side = connection.side(Host::Seed(index));
+            if connection.outbox_len(side) > 0 {
+                connection.awaits(side).drained = true;
+                return;
+            }
+        }
+        let drained = Box::new(SeedInput::SessionDrained(session));
+        self.after(WRITTEN_AFTER, SimEvent::Seed(index, start, drained));
+    }
+
+    /// Sends the notifications that `side` is waiting for, if its outbox has drained enough.
+    fn notify_drained(&mut self, id: u64, side: usize) {
+        let limit = self.plan.swarm.cpu_model.as_ref().map_or(0, |prices| prices.outbox);
+        let Some(connection) = self.traffic.connections.get_mut(id) else { return };
+        let queued = connection.outbox_len(side);
+        let end = connection.ends[side];
+        let awaits = connection.awaits(side);
+        let is_drained = queued == 0 && std::mem::take(&mut awaits.drained);
+        let has_capacity = queued < limit / GOSSIP_DIVISORS.1 && std::mem::take(&mut awaits.capacity);
+        match end.host {
+            Host::Seed(index) if is_drained => {
+                self.step_seed(index, end.start, SeedInput::SessionDrained(SessionId(id)));
+            }
+            Host::Peer(index) if has_capacity => {
+                self.step_peer(
+                    index,
+                    end.start,
+                    PeerInput::SendQueueDrained { connection: ConnectionId(id) },
+                );
+            }
+            Host::Seed(_) | Host::Peer(_) => {}
+        }
     }
 }

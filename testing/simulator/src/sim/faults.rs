@@ -8,7 +8,8 @@ use coterie_common::message::SeedId;
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 
-use super::{SimEvent, Simulation};
+use super::Simulation;
+use super::queue::SimEvent;
 use crate::check::observed::Observed;
 use crate::model::host::Host;
 use crate::model::tcp::Packet;
@@ -172,7 +173,7 @@ impl Simulation {
                 if let Some(core) = self.peers[index].core.take() {
                     self.tally.marks.add_counters(core.counters());
                 }
-                self.traffic.sessions.retain(|(peer, _), _| *peer != index);
+                self.traffic.forget_dialled(host);
                 self.update_reached(index);
             }
             Host::Seed(index) => {
@@ -181,7 +182,7 @@ impl Simulation {
                 }
                 self.seeds[index].replica.crash();
                 self.seeds[index].participates = false;
-                self.traffic.mesh.retain(|(from, _), _| *from != index);
+                self.traffic.forget_dialled(host);
             }
         }
     }
@@ -233,9 +234,8 @@ impl Simulation {
     /// Makes a peer send a broadcast if it is a member, and returns the content.
     pub(super) fn broadcast(&mut self, index: usize) -> Option<Bytes> {
         self.peers[index].core.as_ref()?.incarnation()?;
-        self.broadcasts.count += 1;
         let start = self.peers[index].start;
-        let content = Bytes::from(format!("message {}", self.broadcasts.count));
+        let content = self.broadcasts.next_content("message");
         self.step_peer(index, start, PeerInput::Broadcast(content.clone()));
         Some(content)
     }

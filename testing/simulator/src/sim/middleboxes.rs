@@ -7,7 +7,8 @@ use coterie_common::{Address, RunId};
 use coterie_seed::core::Input as SeedInput;
 use rand::RngExt;
 
-use super::{SimEvent, Simulation};
+use super::Simulation;
+use super::queue::SimEvent;
 use crate::model::host::Host;
 use crate::model::middlebox::{Interception, Proxy};
 use crate::model::tcp::{Packet, Purpose};
@@ -34,7 +35,8 @@ impl Simulation {
     /// Opens a connection that ends at a middlebox, and returns its ID. Returns `None` if the middlebox refuses it.
     pub(super) fn open_intercepted(
         &mut self,
-        (from, to): (Host, Host),
+        from: Host,
+        to: Host,
         purpose: Purpose,
         interception: Interception,
     ) -> Option<u64> {
@@ -48,13 +50,13 @@ impl Simulation {
         };
         let id = self.traffic.connections.open_dead_end([self.end(from), self.end(to)], purpose);
         if is_closed {
-            self.send_reset(id, 0, (from, to));
+            self.send_reset(id, 0, from, to);
         }
         Some(id)
     }
 
     /// Ends the connection at `from` after one round trip to `to`. The process at `to` notices nothing.
-    pub(super) fn send_reset(&mut self, id: u64, side: usize, (from, to): (Host, Host)) {
+    pub(super) fn send_reset(&mut self, id: u64, side: usize, from: Host, to: Host) {
         let at = self.now + self.handshake(from, to.address());
         let Some(connection) = self.traffic.connections.get_mut(id) else { return };
         let at = connection.queue(side, at);
@@ -65,7 +67,7 @@ impl Simulation {
     pub(super) fn start_impostor(&mut self, peer: usize) {
         let run_id = RunId(self.rng.random());
         self.traffic.network.set_impostor(Host::Peer(peer).address(), run_id);
-        self.operator.impersonated.insert(peer);
+        self.operator.record_impostor(peer);
         self.register_impostor(peer, run_id);
     }
 

@@ -1,58 +1,57 @@
-//! The simulation: its state and its event loop. The submodules perform the cores' effects and apply faults.
+//! The simulation and its event loop.
+//!
+//! [`Simulation`] consists of parts that own their state: `queue`, `traffic`, `load`, `seed_host`, `operator`,
+//! `broadcasts` and `tally`. The other submodules handle events, which involves several parts: they perform the cores'
+//! effects, model Raft and apply faults.
 
-mod backups;
-mod bootstrap;
+mod broadcasts;
 mod byzantine;
 mod connections;
-mod directories;
-mod elections;
 mod faults;
-mod garbling;
-mod measuring;
+mod load;
+mod mesh;
 mod middleboxes;
-mod outboxes;
+mod operations;
+mod operator;
 mod peers;
 mod phases;
 mod probing;
 mod queue;
-mod reads;
-mod replication;
-mod revocations;
+mod raft;
 mod scheduler;
-mod seed_set;
+mod seed_host;
 mod seeds;
+mod tally;
 mod tampering;
+mod traffic;
 mod triggers;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::{DirectoryState, SeedId};
 use coterie_common::{Address, EventLine, Instant};
-use coterie_peer::core::{Input as PeerInput, Peer, SeedSlot};
-use coterie_seed::core::directories::KnownDirectories;
-use coterie_seed::core::{Input as SeedInput, Seed};
+use coterie_peer::core::{Input as PeerInput, Peer};
+use coterie_seed::core::Input as SeedInput;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
-use backups::Backup;
-use directories::DirectoryCopy;
+use broadcasts::Broadcasts;
+use load::Load;
+use operator::Operator;
 use phases::RunPhase;
 use queue::{Queue, SimEvent};
-use triggers::Load;
+use raft::GlobalRaftState;
+use seed_host::SeedHost;
+use tally::RunTally;
+use traffic::Traffic;
 
 use crate::check::checker::Checker;
-use crate::check::marks::Marks;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
 use crate::check::report::{RunReport, Violation};
 use crate::model::host::Host;
 use crate::model::network::Network;
 use crate::model::process::Process;
-use crate::model::replicated_log::ReplicatedLog;
-use crate::model::tcp::TcpConnections;
 use crate::plan::Plan;
 use crate::plan::fault::SPARE_SEEDS;
 use crate::plan::injected_bug::InjectedBug;
@@ -61,41 +60,6 @@ use crate::sink::Sink;
 /// The minimum number of events between two checks of all processes. With more peers than this, the interval is the
 /// number of peers, because a check visits each peer.
 const CHECK_EVERY: u64 = 100;
-
-/// A seed's host: its process and its disk.
-#[derive(Debug)]
-struct SeedHost {
-    process: Process<Seed, SeedInput>,
-    id: SeedId,
-    /// The ID of the data directory on its disk.
-    directory_id: u64,
-    replica: ReplicatedLog,
-    /// Whether the seed participates in Raft: it votes and receives entries.
-    participates: bool,
-    /// Whether this host is an initial seed or was added as one.
-    is_listed: bool,
-    /// Whether the seed exited because it was removed or its data directory was rejected. It does not restart by
-    /// itself.
-    is_lost: bool,
-    notified_leader: Option<(Option<SeedId>, u64)>,
-    /// The disk write in progress: the process's start number, the last term and the log length.
-    write_in_progress: Option<(u64, u64, usize)>,
-    /// What this seed knows about the other seeds' data directories. It is stored on disk.
-    known: KnownDirectories,
-    /// The number of starts on this data directory. It is stored on disk.
-    run: u64,
-    /// The time and content of the last directory state that this seed sent.
-    sent_directory: Option<(Instant, DirectoryState)>,
-    /// An operator's copy of the data directory.
-    copy: Option<DirectoryCopy>,
-    /// The seed's own data directory, while a foreign cluster's is in its place.
-    own_directory: Option<DirectoryCopy>,
-    /// Whether the seed runs on an old copy. It exits when it meets a seed that saw a newer state, so the operator does
-    /// not rely on it.
-    is_restored: bool,
-    /// The number of its last start before the latest restore of all seeds; 0 without a restore.
-    last_start_before_restore: u64,
-}
 
 /// One run in progress: all nodes, their environment, the event queue and the checker.
 pub struct Simulation {
@@ -107,66 +71,13 @@ pub struct Simulation {
     seeds: Vec<SeedHost>,
     traffic: Traffic,
     load: Load,
-    log: GlobalRaftState,
+    raft: GlobalRaftState,
     operator: Operator,
     broadcasts: Broadcasts,
     checker: Checker,
     tally: RunTally,
     phase: RunPhase,
     sink: Sink,
-}
-
-/// The network and its connections.
-#[derive(Debug)]
-struct Traffic {
-    network: Network,
-    connections: TcpConnections,
-    /// The connection of each session, by peer index and seed slot.
-    sessions: BTreeMap<(usize, SeedSlot), u64>,
-    /// The mesh connections, by the indices of the dialling and the accepting seed.
-    mesh: BTreeMap<(usize, usize), u64>,
-}
-
-/// The global state of Raft, which no single seed knows.
-#[derive(Debug, Default)]
-struct GlobalRaftState {
-    /// The number of committed entries.
-    committed: usize,
-    leaderless_since: Option<Instant>,
-    /// The time of the last successful election.
-    elected: Instant,
-}
-
-/// The state of the simulated operator, who manages data directories and changes the set of seeds.
-#[derive(Debug)]
-struct Operator {
-    /// The ID of the most recently created data directory.
-    directory_ids: u64,
-    /// The time of the last request to remove a seed.
-    removed_at: Option<Instant>,
-    /// The seed that was started on a foreign cluster's data directory in this run.
-    foreign_directory_at: Option<usize>,
-    /// The latest backup of all seeds.
-    backup: Option<Backup>,
-    /// The peers at whose address a second process was started.
-    impersonated: BTreeSet<usize>,
-}
-
-/// The broadcasts that the simulation has made peers send.
-#[derive(Debug, Default)]
-struct Broadcasts {
-    count: u64,
-    /// The final broadcasts, which every peer must receive.
-    last: Vec<(Address, Bytes)>,
-}
-
-/// The statistics of the run so far.
-#[derive(Debug, Default)]
-struct RunTally {
-    events: u64,
-    steps: u64,
-    marks: Marks,
-    digest: DefaultHasher,
 }
 
 impl Simulation {
@@ -181,21 +92,10 @@ impl Simulation {
             queue: Queue::default(),
             peers: (0..swarm.peers).map(|i| Process::new(Host::Peer(i).address())).collect(),
             seeds: (0..swarm.seeds + SPARE_SEEDS).map(SeedHost::new).collect(),
-            traffic: Traffic {
-                network: Network::new(swarm.latency),
-                connections: TcpConnections::default(),
-                sessions: BTreeMap::new(),
-                mesh: BTreeMap::new(),
-            },
+            traffic: Traffic::new(Network::new(swarm.latency)),
             load: Load::new(swarm.cpu_model.as_ref()),
-            log: GlobalRaftState::default(),
-            operator: Operator {
-                directory_ids: (swarm.seeds + SPARE_SEEDS) as u64,
-                removed_at: None,
-                foreign_directory_at: None,
-                backup: None,
-                impersonated: BTreeSet::new(),
-            },
+            raft: GlobalRaftState::default(),
+            operator: Operator::new(swarm.seeds + SPARE_SEEDS),
             broadcasts: Broadcasts::default(),
             checker,
             tally: RunTally::default(),
@@ -235,9 +135,9 @@ impl Simulation {
         let _turned = self.turn_knobs();
         while let Some((at, event)) = self.queue.pop_until(end) {
             self.now = at;
-            self.tally.events += 1;
+            let events = self.tally.count_event();
             self.handle_event(event);
-            if self.tally.events.is_multiple_of(CHECK_EVERY.max(self.peers.len() as u64)) {
+            if events.is_multiple_of(CHECK_EVERY.max(self.peers.len() as u64)) {
                 self.check_state();
             }
             if let Some(violation) = self.checker.take_violation() {
@@ -259,7 +159,7 @@ impl Simulation {
             }
             SimEvent::Dial { from, start, address } => self.dial(from, start, address),
             SimEvent::OpenSession { from, start, slot, address } => {
-                self.open_session((from, start), slot, address);
+                self.open_session(from, start, slot, address);
             }
             SimEvent::OpenMesh { from, start, to } => self.open_mesh(from, start, to),
             SimEvent::ProbeArrives { from, target, order, until } => {
@@ -272,11 +172,9 @@ impl Simulation {
                 self.handle_probe_end(from, target, order, finding);
             }
             SimEvent::Written { seed, start, term, len } => self.handle_written(seed, start, term, len),
-            SimEvent::Append { from, to, to_start, term, first_index, entries, committed } => {
-                self.handle_append((from, term), (to, to_start), (first_index, entries), committed);
-            }
+            SimEvent::Append(append) => self.handle_append(append),
             SimEvent::Ack { from, to, to_start, term, written } => {
-                self.handle_ack(from, (to, to_start), term, written);
+                self.handle_ack(from, to, to_start, term, written);
             }
             SimEvent::ProposalFailed { seed, start, entry } => {
                 self.step_seed(seed, start, SeedInput::ProposalFailed(*entry));
@@ -323,9 +221,7 @@ impl Simulation {
     }
 
     fn record_line(&mut self, host: Host, line: &EventLine) {
-        self.now.as_nanos().hash(&mut self.tally.digest);
-        line.body().hash(&mut self.tally.digest);
-        self.tally.marks.record_line(line);
+        self.tally.record_line(self.now, line);
         self.observe(&Observed::Logged { by: host, line });
         self.sink.write_line(format_args!(
             "{:>12.3} {host} {}",
@@ -335,12 +231,17 @@ impl Simulation {
     }
 
     fn check_state(&mut self) {
-        let processes = processes(&self.peers, &self.seeds, &self.broadcasts.last, &self.plan);
+        let processes = processes(&self.peers, &self.seeds, self.broadcasts.finals(), &self.plan);
         self.checker.check_state(self.now, &processes);
     }
 
     fn find_unconverged(&self) -> Option<(&'static str, String)> {
-        self.checker.find_unconverged(&processes(&self.peers, &self.seeds, &self.broadcasts.last, &self.plan))
+        self.checker.find_unconverged(&processes(
+            &self.peers,
+            &self.seeds,
+            self.broadcasts.finals(),
+            &self.plan,
+        ))
     }
 
     /// Returns the report of the run so far.
@@ -351,14 +252,7 @@ impl Simulation {
         for core in self.seeds.iter().filter_map(|seed| seed.process.core.as_ref()) {
             self.tally.marks.add_counters(core.counters());
         }
-        RunReport {
-            simulated: self.now.since(Instant::START),
-            events: self.tally.events,
-            steps: self.tally.steps,
-            epoch: self.checker.truth().registry().epoch().0,
-            digest: self.tally.digest.finish(),
-            marks: self.tally.marks,
-        }
+        self.tally.into_report(self.now, self.checker.truth().registry().epoch())
     }
 
     fn has_process(&self, host: Host) -> bool {
@@ -396,28 +290,5 @@ fn processes<'a>(
         seeds: participating.filter_map(|seed| Some((seed.id, seed.process.core.as_ref()?))).collect(),
         final_broadcasts,
         max_neighbours: plan.swarm.max_neighbours,
-    }
-}
-
-impl SeedHost {
-    fn new(index: usize) -> Self {
-        SeedHost {
-            process: Process::new(Host::Seed(index).address()),
-            id: SeedId(index as u64),
-            directory_id: index as u64 + 1,
-            replica: ReplicatedLog::default(),
-            participates: false,
-            is_listed: false,
-            is_lost: false,
-            notified_leader: None,
-            write_in_progress: None,
-            known: KnownDirectories::default(),
-            run: 0,
-            sent_directory: None,
-            copy: None,
-            own_directory: None,
-            is_restored: false,
-            last_start_before_restore: 0,
-        }
     }
 }

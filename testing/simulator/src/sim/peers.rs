@@ -9,9 +9,12 @@ use coterie_common::{
 use coterie_peer::core::{Activity, Config, Effect, Input, Peer, SeedSlot};
 use rand::{Rng, RngExt};
 
+use super::Simulation;
+use super::queue::SimEvent;
 use super::scheduler::work_of_peer;
+use super::seed_host::SeedHost;
 use super::tampering::tamper_with_reports;
-use super::{SeedHost, SimEvent, Simulation, Traffic};
+use super::traffic::Traffic;
 use crate::check::observed::Observed;
 use crate::model::host::Host;
 use crate::model::machine::Work;
@@ -73,7 +76,7 @@ impl Simulation {
         if process.is_paused {
             return process.held.push(input);
         }
-        if self.load.machines.is_some() {
+        if self.load.has_contention() {
             process.enqueue(input);
             return self.queue_turn(Host::Peer(index));
         }
@@ -87,7 +90,7 @@ impl Simulation {
         let session_slot = if let Input::Session { seed, .. } = &input { Some(*seed) } else { None };
         let local = process.local(self.now);
         let Some(core) = &mut process.core else { return Work::default() };
-        self.tally.steps += 1;
+        self.tally.count_step();
         let mut from = core.view().epoch;
         let run_id = core.run_id();
         let member = core.incarnation();
@@ -104,7 +107,7 @@ impl Simulation {
         }
         if view.epoch != from {
             let source_cluster =
-                session_slot.and_then(|slot| session_cluster(&self.traffic, &self.seeds, (index, slot)));
+                session_slot.and_then(|slot| session_cluster(&self.traffic, &self.seeds, index, slot));
             let observed = Observed::ViewChanged { peer, start, from, view, source_cluster };
             self.checker.observe(self.now, &observed);
         }
@@ -188,7 +191,7 @@ impl Simulation {
                 if let Message::Session(request) = &message {
                     self.observe(&Observed::Requested { peer: host.address(), request });
                 }
-                if let Some(id) = self.traffic.sessions.get(&(index, seed)).copied() {
+                if let Some(id) = self.traffic.session(index, seed) {
                     self.send_message(id, host, message);
                 }
             }
@@ -197,7 +200,7 @@ impl Simulation {
                     Input::Session { seed: of, .. } | Input::SessionDown { seed: of, .. } => *of == seed,
                     _ => false,
                 });
-                if let Some(id) = self.traffic.sessions.remove(&(index, seed)) {
+                if let Some(id) = self.traffic.remove_session(index, seed) {
                     self.send(id, host, Packet::End);
                 }
             }
@@ -212,7 +215,7 @@ impl Simulation {
                 // Corrupt messages from a seed can convince a peer that it cannot join.
                 let is_misled = self.plan.garbled.is_some();
                 let in_use = RejectReason::AddressInUse.as_str();
-                let is_displaced = self.operator.impersonated.contains(&index)
+                let is_displaced = self.operator.has_impersonated(index)
                     && result.as_ref().is_err_and(|reason| reason.contains(in_use));
                 assert!(result.is_ok() || is_misled || is_displaced, "{host} gave up: {result:?}");
                 self.end_process(host);
@@ -267,8 +270,8 @@ impl Simulation {
 }
 
 /// Returns the cluster of the seed at the other end of a peer's session, if that process still runs.
-fn session_cluster(traffic: &Traffic, seeds: &[SeedHost], session: (usize, SeedSlot)) -> Option<ClusterId> {
-    let end = traffic.connections.get(*traffic.sessions.get(&session)?)?.ends[1];
+fn session_cluster(traffic: &Traffic, seeds: &[SeedHost], peer: usize, slot: SeedSlot) -> Option<ClusterId> {
+    let end = traffic.connections.get(traffic.session(peer, slot)?)?.ends[1];
     let Host::Seed(index) = end.host else { return None };
     let seed = seeds.get(index).filter(|seed| seed.process.start == end.start)?;
     seed.process.core.as_ref()?.registry().cluster()

@@ -6,7 +6,8 @@ use coterie_common::{Effort, Finding, HostEvidence, Instant, MemberId, ProbeOrde
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 
-use super::{SimEvent, Simulation};
+use super::Simulation;
+use super::queue::SimEvent;
 use crate::check::observed::Observed;
 use crate::model::host::{Host, ProcessId};
 use crate::model::middlebox::{Interception, Proxy};
@@ -167,11 +168,12 @@ impl Simulation {
 
     pub(super) fn handle_probe_end(
         &mut self,
-        (from, start): ProcessId,
+        prober: ProcessId,
         target: Option<MemberId>,
         order: ProbeOrder,
         finding: Finding,
     ) {
+        let (from, start) = prober;
         let host = HostEvidence::Unknown;
         match (from, target) {
             (Host::Peer(index), Some(target)) => {

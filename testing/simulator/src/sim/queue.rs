@@ -82,15 +82,7 @@ pub(super) enum SimEvent {
         term: u64,
         len: usize,
     },
-    Append {
-        from: usize,
-        to: usize,
-        to_start: u64,
-        term: u64,
-        first_index: usize,
-        entries: Vec<Rc<LogSlot>>,
-        committed: usize,
-    },
+    Append(Append),
     Ack {
         from: SeedId,
         to: usize,
@@ -114,6 +106,18 @@ pub(super) enum SimEvent {
     LogTick,
     Resume(Host),
     Fault(Fault),
+}
+
+/// A leader's AppendEntries request.
+#[derive(Debug)]
+pub(super) struct Append {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    pub(super) to_start: u64,
+    pub(super) term: u64,
+    pub(super) first_index: usize,
+    pub(super) entries: Vec<Rc<LogSlot>>,
+    pub(super) committed: usize,
 }
 
 /// A priority queue of events, earliest first.

@@ -7,7 +7,8 @@ use coterie_common::{Instant, Message};
 use coterie_peer::core::Effect as PeerEffect;
 use coterie_seed::core::Effect as SeedEffect;
 
-use super::{SimEvent, Simulation};
+use super::Simulation;
+use super::queue::SimEvent;
 use crate::model::host::Host;
 use crate::model::machine::Work;
 
@@ -18,7 +19,7 @@ impl Simulation {
             Host::Peer(index) => self.peers[index].queue_turn(),
             Host::Seed(index) => self.seeds[index].process.queue_turn(),
         };
-        let (Some(start), Some(machines)) = (start, &mut self.load.machines) else { return };
+        let (Some(start), Some(machines)) = (start, self.load.machines_mut()) else { return };
         if let Some((machine, at)) = machines.queue((host, start)) {
             self.schedule(at, SimEvent::Turn(machine));
         }
@@ -27,11 +28,10 @@ impl Simulation {
     /// Runs one step of the next node in a machine's run queue.
     pub(super) fn take_turn(&mut self, machine: usize) {
         let now = self.now;
-        if let Some(at) = self.load.machines.as_ref().and_then(|machines| machines.busy_until(machine, now)) {
+        if let Some(at) = self.load.machines().and_then(|machines| machines.busy_until(machine, now)) {
             return self.schedule(at, SimEvent::Turn(machine));
         }
-        let Some((host, start)) = self.load.machines.as_mut().and_then(|machines| machines.next(machine))
-        else {
+        let Some((host, start)) = self.load.machines_mut().and_then(|machines| machines.next(machine)) else {
             return;
         };
         let work = match host {
@@ -44,12 +44,12 @@ impl Simulation {
                 next.map(|input| self.take_seed_step(index, input))
             }
         };
-        if let (Some(work), Some(machines)) = (work, &mut self.load.machines) {
+        if let (Some(work), Some(machines)) = (work, self.load.machines_mut()) {
             let until = machines.occupy(host, self.now, work);
             self.schedule(until, SimEvent::StepEnds(host, start));
             self.resume_reading(host);
         }
-        if let Some(at) = self.load.machines.as_mut().and_then(|machines| machines.schedule_next(machine)) {
+        if let Some(at) = self.load.machines_mut().and_then(|machines| machines.schedule_next(machine)) {
             self.schedule(at, SimEvent::Turn(machine));
         }
     }
@@ -59,7 +59,7 @@ impl Simulation {
     pub(super) fn work_on_log(&mut self, index: usize) -> Instant {
         let host = Host::Seed(index);
         let now = self.now;
-        self.load.machines.as_mut().map_or(now, |machines| machines.occupy(host, now, Work::default()))
+        self.load.machines_mut().map_or(now, |machines| machines.occupy(host, now, Work::default()))
     }
 
     /// Ends a node's step, and queues the node again if it has more input.
@@ -75,7 +75,7 @@ impl Simulation {
 
     /// Processes a node's pending input, immediately if the run has no CPU contention.
     pub(super) fn process_pending(&mut self, host: Host) {
-        if self.load.machines.is_some() {
+        if self.load.has_contention() {
             return self.queue_turn(host);
         }
         match host {
@@ -96,7 +96,7 @@ impl Simulation {
 
     /// Estimates how long a new input would wait at a node. Each queued input needs one turn.
     pub(super) fn backlog(&self, host: Host) -> Duration {
-        let Some(machines) = &self.load.machines else { return Duration::ZERO };
+        let Some(machines) = self.load.machines() else { return Duration::ZERO };
         let before = match host {
             Host::Peer(index) => self.peers[index].waiting(),
             Host::Seed(index) => self.seeds[index].process.waiting(),

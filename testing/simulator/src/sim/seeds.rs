@@ -1,22 +1,19 @@
 //! Starts and steps seeds, and performs their effects.
 
-use std::time::Duration;
-
 use coterie_common::message::{MeshMessage, Registration, SeedId, SessionMessage};
 use coterie_common::{Instant, MemberId, Message, Timestamp};
 use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
 use rand::RngExt;
 
+use super::Simulation;
+use super::queue::SimEvent;
 use super::scheduler::work_of_seed;
-use super::{SeedHost, SimEvent, Simulation};
+use super::seed_host::SeedHost;
 use crate::check::observed::Observed;
 use crate::model::host::Host;
 use crate::model::machine::Work;
 use crate::model::tcp::Packet;
 use crate::plan::injected_bug::InjectedBug;
-
-/// How long a seed waits before it dials another again.
-pub(super) const REDIAL: Duration = Duration::from_millis(250);
 
 /// The average number of members that `Seed::verify` may visit per step.
 const MEMBERS_VERIFIED_PER_STEP: u64 = 64;
@@ -49,10 +46,7 @@ impl Simulation {
             started: Timestamp::default().after(self.now.since(Instant::START)),
             keys,
         };
-        seed.participates = seed.replica.history().is_some();
-        seed.notified_leader = None;
-        seed.sent_directory = None;
-        seed.run += 1;
+        seed.prepare_start();
         let was_powered_off = seed.process.is_powered_off;
         seed.process.begin(self.now, Seed::new(config, registry, rng_seed), drift);
         let host = Host::Seed(index);
@@ -85,7 +79,7 @@ impl Simulation {
         if process.is_paused {
             return process.held.push(input);
         }
-        if self.load.machines.is_some() {
+        if self.load.has_contention() {
             process.enqueue(input);
             return self.queue_turn(Host::Seed(index));
         }
@@ -98,14 +92,14 @@ impl Simulation {
         let start = process.start;
         let local = process.local(self.now);
         let Some(core) = &mut process.core else { return Work::default() };
-        self.tally.steps += 1;
+        let steps = self.tally.count_step();
         let applied = core.registry().applied();
         let effects = core.step(local, input);
         let deadline = core.next_deadline();
         let members = core.registry().members().len();
         // `verify` visits every member. In a large cluster it would cost far more than the step, so it runs less often.
         let has_applied = core.registry().applied() != applied;
-        if has_applied || self.tally.steps.is_multiple_of(1 + members as u64 / MEMBERS_VERIFIED_PER_STEP) {
+        if has_applied || steps.is_multiple_of(1 + members as u64 / MEMBERS_VERIFIED_PER_STEP) {
             core.verify();
         }
         if core.registry().applied() != applied {
@@ -140,7 +134,7 @@ impl Simulation {
             Effect::Push { to, message } => {
                 for session in to {
                     self.send_to_session(session, host, message.clone());
-                    self.await_drained(session, (index, start));
+                    self.await_drained(session, index, start);
                 }
             }
             Effect::Close { session, reason } => {
@@ -185,7 +179,7 @@ impl Simulation {
             }
         }
         let Some(slot) = self.slot_of(index, to) else { return };
-        if let Some(id) = self.traffic.mesh.get(&(index, slot)).copied() {
+        if let Some(id) = self.traffic.mesh(index, slot) {
             self.send_message(id, Host::Seed(index), Message::Mesh(message));
         }
     }

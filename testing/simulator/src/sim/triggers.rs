@@ -1,18 +1,17 @@
 //! Starts and ends triggers, and checks that the cluster recovers from them.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coterie_common::message::{Cause, LinkMessage};
 use coterie_common::{Instant, Message};
 use coterie_peer::core::Input as PeerInput;
 
+use super::Simulation;
 use super::phases::RunPhase;
-use super::{SimEvent, Simulation};
+use super::queue::SimEvent;
 use crate::check::observed::Observed;
 use crate::check::report::Violation;
 use crate::model::host::Host;
-use crate::model::machine::{CpuModel, Machines};
 use crate::model::tcp::Purpose;
 use crate::plan::fault::Fault;
 use crate::plan::trigger::Trigger;
@@ -30,49 +29,13 @@ const VOTE_REQUESTS_PER_UNIT: usize = 20;
 /// The largest backlog at which a node counts as idle.
 const IDLE_BACKLOG: Duration = Duration::from_millis(50);
 
-/// The state of CPU contention and of the active trigger.
-#[derive(Debug)]
-pub(super) struct Load {
-    /// The CPU schedulers, if the run models CPU contention.
-    pub(super) machines: Option<Machines>,
-    active_trigger: Option<Trigger>,
-    /// Each node's connections with unread packets, in reading order.
-    pub(super) unread: BTreeMap<Host, VecDeque<u64>>,
-    /// The factor by which disks are slowed down, if they are.
-    pub(super) disks_slowed: Option<u32>,
-}
-
-impl Load {
-    pub(super) fn new(cpu_model: Option<&CpuModel>) -> Self {
-        Load {
-            machines: cpu_model.map(Machines::new),
-            active_trigger: None,
-            unread: BTreeMap::new(),
-            disks_slowed: None,
-        }
-    }
-
-    pub(super) fn has_trigger(&self) -> bool {
-        self.active_trigger.is_some()
-    }
-
-    /// Returns whether the active trigger can make a node too busy to answer.
-    pub(super) fn can_starve(&self) -> bool {
-        matches!(self.active_trigger, Some(Trigger::Steal(..) | Trigger::Flood(_) | Trigger::MassJoin))
-    }
-}
-
 impl Simulation {
     pub(super) fn trigger(&mut self, trigger: &Trigger) {
         self.tally.marks.hit(trigger.name());
-        self.load.active_trigger = Some(trigger.clone());
+        self.load.start_trigger(trigger);
         let peers = self.peers.len();
         match trigger {
-            Trigger::Steal(times, _) => {
-                if let Some(machines) = &mut self.load.machines {
-                    machines.slow_down(*times);
-                }
-            }
+            Trigger::Steal(..) | Trigger::SlowDisks(..) => {}
             Trigger::StopAll(time) => {
                 let seeds = (0..self.seeds.len()).map(Host::Seed);
                 for host in seeds.chain((0..peers).map(Host::Peer)).collect::<Vec<_>>() {
@@ -84,9 +47,7 @@ impl Simulation {
                     for index in 0..peers {
                         let at = Duration::from_millis(u64::from(message));
                         let start = self.peers[index].start;
-                        self.broadcasts.count += 1;
-                        let broadcast =
-                            PeerInput::Broadcast(format!("flood {}", self.broadcasts.count).into());
+                        let broadcast = PeerInput::Broadcast(self.broadcasts.next_content("flood"));
                         if self.peers[index].core.as_ref().is_some_and(|core| core.incarnation().is_some()) {
                             self.after(at, SimEvent::Peer(index, start, broadcast));
                         }
@@ -98,7 +59,6 @@ impl Simulation {
             }
             Trigger::MassDeath(dead) => dead.iter().for_each(|index| self.end_process(Host::Peer(*index))),
             Trigger::MassJoin => (0..peers).for_each(|index| self.start_peer(index)),
-            Trigger::SlowDisks(times, _) => self.load.disks_slowed = Some(*times),
             Trigger::UplinkGone(_) => {
                 let seeds = (0..self.seeds.len()).map(Host::Seed).collect();
                 self.apply_fault(&Fault::Partition(seeds, (0..peers).map(Host::Peer).collect()));
@@ -129,20 +89,9 @@ impl Simulation {
     }
 
     pub(super) fn end_trigger(&mut self, trigger: &Trigger) {
-        match trigger {
-            Trigger::Steal(..) => {
-                if let Some(machines) = &mut self.load.machines {
-                    machines.slow_down(1);
-                }
-            }
-            Trigger::SlowDisks(..) => self.load.disks_slowed = None,
-            Trigger::UplinkGone(_) => self.heal_network(),
-            // These end by themselves.
-            Trigger::StopAll(_)
-            | Trigger::Flood(_)
-            | Trigger::Questions(_)
-            | Trigger::MassDeath(_)
-            | Trigger::MassJoin => {}
+        self.load.end_slowdown(trigger);
+        if matches!(trigger, Trigger::UplinkGone(_)) {
+            self.heal_network();
         }
         // Wait first, because the trigger's last messages are still in flight.
         self.after(IDLE_BACKLOG, SimEvent::DrainCheck { deadline: self.now + DRAINS_WITHIN });
@@ -153,11 +102,10 @@ impl Simulation {
     pub(super) fn poll_drained(&mut self, deadline: Instant) {
         let nodes = (0..self.peers.len()).map(Host::Peer).chain((0..self.seeds.len()).map(Host::Seed));
         let waits = nodes.map(|host| self.backlog(host)).max().unwrap_or_default();
-        let is_unread = self.load.unread.values().any(|connections| !connections.is_empty());
-        if (is_unread || waits > IDLE_BACKLOG) && self.now < deadline {
+        if (self.traffic.has_unread() || waits > IDLE_BACKLOG) && self.now < deadline {
             return self.after(IDLE_BACKLOG, SimEvent::DrainCheck { deadline });
         }
-        self.load.active_trigger = None;
+        self.load.clear_trigger();
         (0..self.peers.len()).for_each(|index| self.update_reached(index));
         self.update_calm();
         self.after(RECOVERS_WITHIN, SimEvent::RecoveryDue);

@@ -7,9 +7,9 @@ use crate::check::invariant::Invariant;
 use crate::check::observed::{FORGED, Observed};
 use crate::check::truth::Truth;
 
-pub(super) struct DeliveredAsSaid;
+pub(super) struct DeliveredAsSent;
 
-impl Invariant for DeliveredAsSaid {
+impl Invariant for DeliveredAsSent {
     fn name(&self) -> &'static str {
         "delivered_as_said"
     }

@@ -10,13 +10,13 @@ use crate::check::observed::Observed;
 use crate::check::truth::Truth;
 
 #[derive(Default)]
-pub(super) struct Seats {
+pub(super) struct SeedDirectories {
     directory_ids: BTreeMap<SeedId, u64>,
     /// `directory_ids` at the latest backup of all seeds. After a restore the later seed IDs are free again.
     backed_up: BTreeMap<SeedId, u64>,
 }
 
-impl Invariant for Seats {
+impl Invariant for SeedDirectories {
     fn name(&self) -> &'static str {
         "seats"
     }
