@@ -13,7 +13,7 @@ use coterie_common::{Address, Incarnation, MemberId, SecretKey};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
 use coterie_seed::raft::network::Transport;
-use coterie_seed::raft::{Consensus, Notice, Options, Store};
+use coterie_seed::raft::{Consensus, Notice, Options, Owner, Store};
 use redb::backends::InMemoryBackend;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -121,9 +121,11 @@ async fn slow_disks_elect_and_keep_leader() {
         let store = Store::open_on(SlowDisk(InMemoryBackend::new(), Arc::clone(&sync_ms))).unwrap();
         let (notices, noticed) = mpsc::channel(64);
         let cable = Arc::new(LocalCarrier(*seed, Arc::clone(&connected)));
-        let start = (*seed, &Options::default());
         let (owner, applied) = spawn_registry_owner(&store);
-        let log = Consensus::start(start, store, owner, cable, Some(seeds.clone()), notices).await.unwrap();
+        let owner = Owner { requests: owner, notices };
+        let log = Consensus::start(*seed, &Options::default(), store, owner, cable, Some(seeds.clone()))
+            .await
+            .unwrap();
         all_applied.insert(*seed, applied);
         connected.lock().unwrap().insert(*seed, log);
         all_leaders.insert(*seed, watch_leaders(noticed));

@@ -166,7 +166,7 @@ async fn received_snapshot_counts_as_history() {
         SeedRecord { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
     assert_eq!((history.cluster, history.seeds), (ClusterId([3; 16]), [(SeedId(0), expected_record)].into()));
     // The snapshot was acknowledged, so it must count even if the seed is killed before its log catches up.
-    let state = |store: &Store| store.directory_state((1, 1));
+    let state = |store: &Store| store.directory_state(1, 1);
     assert_eq!((state(&store).last.index, state(&store).committed.index), (1, 1));
     drop((machine, store));
     let store = Store::open(directory.path()).unwrap();

@@ -199,7 +199,7 @@ async fn released_store_formats_open() {
     assert_eq!(record.directory_id, Some(identity.directory_id));
     let vote = store.read_vote().await.unwrap().unwrap();
     assert!(vote.leader_id.term > 0 && vote.committed, "{vote}");
-    let last = store.directory_state((2, 1)).last.index;
+    let last = store.directory_state(2, 1).last.index;
     let entries = store.try_get_log_entries(0..=last).await.unwrap();
     let kinds = entries.iter().map(|entry| match &entry.payload {
         EntryPayload::Blank => "blank".to_owned(),

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, InitializeError, RaftError};
 use openraft::raft::WriteResult;
 use openraft::{ChangeMembers, Instant, RaftMetrics, ReadPolicy};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::machine::{Machine, StateRequest};
@@ -22,7 +21,8 @@ use super::network::{RaftNetwork, Server, Transport, request_read_index};
 use super::options::Options;
 use super::runtime::scope;
 use super::store::Store;
-use super::{LogId, Raft, Types, pulse, ticks};
+use super::transfer::Leadership;
+use super::{LogId, Notice, Raft, Types, leader_watchdog, ticks};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
 
@@ -39,30 +39,21 @@ const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a learner to catch up before it becomes a voter.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The timeout for a leadership transfer. An ordinary failover takes about as long.
-const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The number of entries by which a seed may lag and still become a voter or the target of a leadership transfer. The
-/// target starts its election only after it has caught up, which must fit well within [`TRANSFER_TIMEOUT`]. The value
+/// target starts its election only after it has caught up, which must fit well within `TRANSFER_TIMEOUT`. The value
 /// is not measured.
 const LAG_MAX: u64 = 64;
 
 /// The results of a batch of proposals, in order.
 type BatchResults = Result<BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, Fatal<Types>>;
 
-/// A notification from Raft to the shell.
-#[derive(Debug)]
-pub enum Notice {
-    /// The known leader, if any, and the term.
-    Leader(Option<SeedId>, u64),
-    /// The entry was rejected and will never be in the log.
-    Failed(Entry),
-    /// The outcome of the proposal is unknown. The next leader may still commit the entry.
-    Lost(Entry),
-    /// The leader watchdog's check that the core's task is responsive. The task replies on the channel.
-    Watchdog(oneshot::Sender<()>),
-    /// Raft has stopped permanently, usually because of a disk error.
-    Fatal(String),
+/// The channels from Raft to the task that owns the core.
+#[derive(Clone, Debug)]
+pub struct Owner {
+    /// Requests that concern the registry. Raft waits for each reply.
+    pub requests: mpsc::Sender<StateRequest>,
+    /// Notifications, such as a change of leader.
+    pub notices: mpsc::Sender<Notice>,
 }
 
 /// A handle to this seed's running Raft instance.
@@ -73,8 +64,7 @@ pub struct Consensus {
     server: Server,
     transport: Arc<dyn Transport>,
     proposals: mpsc::UnboundedSender<Vec<Entry>>,
-    /// The last term in which this seed began to transfer its leadership, or 0.
-    transferred_in: Arc<AtomicU64>,
+    leadership: Leadership,
 }
 
 impl std::fmt::Debug for Consensus {
@@ -87,14 +77,15 @@ impl Consensus {
     /// Starts Raft on seed `me`. If `initial_voters` is set, bootstraps a cluster of those seeds. A log that is already
     /// initialised ignores it.
     pub async fn start(
-        (me, options): (SeedId, &Options),
+        me: SeedId,
+        options: &Options,
         store: Store,
-        owner: mpsc::Sender<StateRequest>,
+        owner: Owner,
         transport: Arc<dyn Transport>,
         initial_voters: Option<Vec<SeedId>>,
-        notices: mpsc::Sender<Notice>,
     ) -> io::Result<Self> {
-        let machine = Machine::new(owner, store.clone())?;
+        let Owner { requests, notices } = owner;
+        let machine = Machine::new(requests, store.clone())?;
         let network = RaftNetwork { me, transport: Arc::clone(&transport) };
         let raft = Raft::new(me.0, options.config()?, network, store.clone(), machine);
         let raft = scope(raft).await.map_err(io::Error::other)?;
@@ -111,9 +102,9 @@ impl Consensus {
         tokio::spawn(notify_leader_changes(me, raft.clone(), server.latest_leader(), notices.clone()));
         tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
         tokio::spawn(ticks::drive(raft.clone(), options.clone(), server.leader_contact()));
-        let consensus = Consensus { me, server, raft, transport, proposals, transferred_in: Arc::default() };
-        tokio::spawn(pulse::watch(consensus.clone(), store, options.heartbeat, notices));
-        Ok(consensus)
+        let leadership = Leadership::new(me, raft.clone(), server.clone());
+        tokio::spawn(leader_watchdog::run(leadership.clone(), store, options.heartbeat, notices));
+        Ok(Consensus { me, raft, server, transport, proposals, leadership })
     }
 
     /// Proposes entries in order. Later entries may overtake those that are retried. An entry that fails comes back as
@@ -172,7 +163,7 @@ impl Consensus {
     /// Returns the learners that `is_seed` rejects, if this seed leads and no change of voters is in progress. A seed
     /// that was added and then removed before it became a voter stays behind as a learner.
     pub fn stale_learners(&self, is_seed: impl Fn(SeedId) -> bool) -> BTreeSet<SeedId> {
-        if !self.leads() {
+        if !self.leadership.leads() {
             return BTreeSet::new();
         }
         let metrics = self.raft.metrics();
@@ -209,7 +200,7 @@ impl Consensus {
     /// Returns the time since a quorum last acknowledged this leader, or `None` if this seed does not lead or is the
     /// only voter.
     pub fn unacknowledged_for(&self) -> Option<Duration> {
-        if !self.leads() {
+        if !self.leadership.leads() {
             return None;
         }
         let metrics = self.raft.metrics();
@@ -222,9 +213,7 @@ impl Consensus {
     /// Whether this seed still leads in a term in which it began to transfer its leadership. openraft never cancels a
     /// transfer, so the seed accepts no entries until another seed is elected.
     pub fn is_transferring(&self) -> bool {
-        self.leads()
-            && self.transferred_in.load(Ordering::Relaxed)
-                == self.raft.metrics().borrow_watched().current_term
+        self.leadership.is_transferring()
     }
 
     /// Returns the entries that a follower has acknowledged. Only a leader knows them.
@@ -246,58 +235,10 @@ impl Consensus {
         let _ = self.raft.trigger().snapshot().await;
     }
 
-    /// Whether this seed leads and has received nothing from a later leader.
-    pub(super) fn leads(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let latest_leader = *self.server.latest_leader().borrow();
-        let metrics = metrics.borrow_watched();
-        metrics.current_leader == Some(self.me.0)
-            && latest_leader.is_none_or(|(term, _)| term < metrics.current_term)
-    }
-
-    /// Waits until this seed is the leader, or is not if `leads` is false. Returns false if Raft has stopped.
-    pub(super) async fn wait_for_role(&self, leads: bool) -> bool {
-        let mut metrics = self.raft.server_metrics();
-        while (metrics.borrow_watched().current_leader == Some(self.me.0)) != leads {
-            if metrics.changed().await.is_err() {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// If this seed leads, transfers leadership to the voter with the longest log, provided that it lags by at most
-    /// `lag_max` entries. Returns when this seed has stepped down, or after `TRANSFER_TIMEOUT`.
-    pub(super) async fn transfer_leadership(&self, lag_max: u64) {
-        let Some(transfer_target) = self.transfer_target(lag_max) else { return };
-        self.transferred_in.store(self.metrics().current_term, Ordering::Relaxed);
-        let transferred = async {
-            let _ = self.raft.trigger().transfer_leader(transfer_target).await;
-            self.wait_for_role(false).await
-        };
-        let _ = timeout(TRANSFER_TIMEOUT, transferred).await;
-    }
-
     /// Transfers leadership and shuts Raft down.
     pub async fn stop(&self) {
-        self.transfer_leadership(LAG_MAX).await;
+        self.leadership.transfer(LAG_MAX).await;
         let _ = self.raft.shutdown().await;
-    }
-
-    /// Picks the voter with the longest log, because it is most likely alive. A transfer to a dead seed would leave the
-    /// cluster without a leader for longer than an ordinary failover. A learner cannot be elected, and a seed that is
-    /// losing its vote would have to step down again.
-    fn transfer_target(&self, lag_max: u64) -> Option<u64> {
-        if !self.leads() {
-            return None;
-        }
-        let metrics = self.metrics();
-        let replication = metrics.replication?;
-        let voters = metrics.membership_config.membership().get_joint_config().last()?;
-        let others = replication.into_iter().filter(|(id, _)| *id != self.me.0 && voters.contains(id));
-        let (transfer_target, matched) = others.max_by_key(|(_, matched)| matched.map(|id| id.index))?;
-        let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
-        (lag <= lag_max).then_some(transfer_target)
     }
 }
 

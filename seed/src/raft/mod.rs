@@ -7,24 +7,41 @@
 //! This module makes no membership decisions, and no other module names an openraft type.
 
 mod consensus;
-mod hung_disk;
+mod leader_watchdog;
 pub mod machine;
 pub mod network;
 mod options;
-mod pulse;
 mod runtime;
-mod starvation;
 pub mod store;
 mod ticks;
+mod transfer;
 mod vote_timeout;
+
+use coterie_common::message::SeedId;
+use tokio::sync::oneshot;
 
 use crate::core::Entry;
 
-pub use consensus::{Consensus, Notice};
+pub use consensus::{Consensus, Owner};
 pub use machine::StateRequest;
 pub use options::{HEARTBEAT, Options};
 pub use runtime::RaftThread;
 pub use store::Store;
+
+/// A notification from Raft to the shell.
+#[derive(Debug)]
+pub enum Notice {
+    /// The known leader, if any, and the term.
+    Leader(Option<SeedId>, u64),
+    /// The entry was rejected and will never be in the log.
+    Failed(Entry),
+    /// The outcome of the proposal is unknown. The next leader may still commit the entry.
+    Lost(Entry),
+    /// The leader watchdog's check that the core's task is responsive. The task replies on the channel.
+    Watchdog(oneshot::Sender<()>),
+    /// Raft has stopped permanently, usually because of a disk error.
+    Fatal(String),
+}
 
 openraft::declare_raft_types!(
     /// Coterie's type configuration for openraft.

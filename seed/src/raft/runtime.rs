@@ -175,26 +175,26 @@ mod simulated {
     impl<T: Send + 'static> Writer<T> {
         /// Spawns a task that calls `work` with batches of at most `batch_max` queued items.
         pub(in crate::raft) fn start(
-            most: usize,
+            batch_max: usize,
             mut work: impl FnMut(Vec<T>) + Send + 'static,
         ) -> io::Result<Self> {
             let (queue, mut waiting) = mpsc::unbounded_channel();
             tokio::spawn(async move {
                 while let Some(first) = waiting.recv().await {
-                    let [pace, chance, more, ..] = entropy();
-                    let hangs = chance == 0 && more < 16;
-                    let pace = if hangs { HANG_MS } else { LATENCIES_MS[usize::from(pace % 8)] };
-                    sleep(Duration::from_millis(pace)).await;
+                    let [choice, first_byte, second_byte, ..] = entropy();
+                    let hangs = first_byte == 0 && second_byte < 16;
+                    let latency = if hangs { HANG_MS } else { LATENCIES_MS[usize::from(choice % 8)] };
+                    sleep(Duration::from_millis(latency)).await;
                     let more = std::iter::from_fn(|| waiting.try_recv().ok());
-                    work([first].into_iter().chain(more).take(most).collect());
+                    work([first].into_iter().chain(more).take(batch_max).collect());
                 }
             });
             Ok(Writer { queue })
         }
 
         /// Queues an item. Returns false if the worker has stopped.
-        pub(in crate::raft) fn send(&self, it: T) -> bool {
-            self.queue.send(it).is_ok()
+        pub(in crate::raft) fn send(&self, item: T) -> bool {
+            self.queue.send(item).is_ok()
         }
     }
 
@@ -207,7 +207,7 @@ mod simulated {
 
     /// Runs `work` with openraft's RNG seeded from the simulation.
     pub(in crate::raft) async fn scope<T>(work: impl Future<Output = T>) -> T {
-        let chance = entropy();
-        Runtime::scope(u64::from_le_bytes(chance[..8].try_into().unwrap_or_default()), work).await
+        let random = entropy();
+        Runtime::scope(u64::from_le_bytes(random[..8].try_into().unwrap_or_default()), work).await
     }
 }

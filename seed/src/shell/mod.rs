@@ -5,13 +5,15 @@
 //! ID before Raft starts, and a rejected seed marks its directory as a copy before it exits.
 //!
 //! - `node` is that task.
-//! - `mesh` holds the connections to the other seeds, and `replication` holds Raft's connections.
-//! - `options` parses the command line.
+//! - `mesh` holds the connections to the other seeds, and `replication` holds Raft's connections. Both use `dial`.
+//! - `config` defines a seed's configuration, and `options` builds it from the command line.
 //! - `api` and `metrics` serve the HTTP API and the hooks.
 //! - `successor` implements `--force-new-cluster`.
 
 #[cfg(feature = "cli")]
 mod api;
+mod config;
+mod dial;
 mod mesh;
 #[cfg(feature = "cli")]
 mod metrics;
@@ -23,8 +25,9 @@ mod successor;
 #[cfg(coterie_simulated)]
 pub mod tap;
 
+pub use config::{ChangesFrom, Options, ProbeMode};
 #[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
-pub use node::{ChangesFrom, Handle, Options, ProbeMode, run, start, start_on};
+pub use node::{Handle, run, start, start_on};
 #[cfg(feature = "cli")]
 pub use options::{SeedArgs, main};

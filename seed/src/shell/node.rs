@@ -1,144 +1,69 @@
 //! The task that owns a seed's core.
+//!
+//! `Node` runs the event loop. Its handlers are in four modules:
+//!
+//! - `inbound` dispatches every event, and `effects` performs the core's effects.
+//! - `hellos` runs the handshake with another seed, and `seed_set` decides which seeds to connect to.
+//!
+//! The other modules are its parts. Each owns its state and does not depend on `Node`.
 
-mod accepting;
+mod access;
 mod callers;
-mod changes;
-mod commits;
-mod config;
 mod connections;
+mod data_directory;
 mod directories;
-mod disk;
 mod effects;
+mod events;
 mod handle;
 mod handshakes;
+mod health;
+mod hellos;
 mod inbound;
 mod log;
-mod recovery;
-mod resources;
 mod seed_set;
 mod shutdown;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use coterie_common::clock::{Clock, entropy};
 use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{Answer, Candidate, SeedId};
-use coterie_common::net::Failure;
+use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::tcp::{self, Bound};
-use coterie_common::net::{Authenticator, EventLog, EventLogOptions, Prober, Stream, Timer, listener};
+use coterie_common::net::{EventLog, Failure, Prober, Timer, listener};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{
-    Address, EventLine, Finding, HostEvidence, Instant, ProbeOrder, Role, SeedKey, Timeouts, majority,
-};
-use tokio::sync::{mpsc, oneshot, watch};
+use coterie_common::{EventLine, Role, majority};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use callers::Callers;
-use commits::CommitWatch;
-use config::core_config;
 use connections::Connections;
+use data_directory::{check_own_record, copied_directory_failure, data_directory_failure, open};
 use directories::Directories;
-use disk::DiskWatch;
-use handshakes::Handshakes;
-use seed_set::{check_own_record, current_seeds, keys_of};
+use events::{Queue, TaskEvent};
+use handshakes::{Handshakes, current_seeds};
+use health::Health;
+use log::NodeLog;
 use shutdown::{Reason, Shutdown};
+use warnings::WarningLimiter;
 
+use super::config::{Options, core_config};
 use super::mesh::Mesh;
 use super::successor;
-use crate::core::{Entry, Input, Registry, Seed};
+use crate::core::{Input, Seed};
+use crate::raft::Store;
 use crate::raft::store::Identity;
-use crate::raft::{self, Consensus, Notice, RaftThread, StateRequest, Store};
 
-pub use changes::ChangesFrom;
-pub use handle::Handle;
 #[cfg(feature = "cli")]
-pub(super) use recovery::clear_copy_mark;
-
-/// The minimum interval between two warnings on the same subject, such as a rejected connection.
-const WARN_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The maximum number of subjects that get a warning within `WARN_INTERVAL`.
-const WARN_SUBJECTS_MAX: usize = 32;
+pub(super) use data_directory::clear_copy_mark;
+pub use handle::Handle;
 
 /// The maximum number of queued items that are handled in one batch, before the core's deadline is checked again.
 const BATCH_MAX: usize = 256;
-
-/// The way in which a seed probes members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProbeMode {
-    /// Probes over the network.
-    Sockets,
-    /// Assumes that every member is alive, so that benchmarks can measure the other costs.
-    Assumed,
-}
-
-/// The configuration of a seed.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// This seed's entry in the seed list.
-    pub own: SeedEntry,
-    /// The address at which other nodes reach this seed.
-    pub address: Address,
-    /// The seed list.
-    pub list: Vec<SeedEntry>,
-    /// The name of the seed list's file, for the `LISTENING` event.
-    pub config: String,
-    /// The address of the HTTP server, for the `LISTENING` event.
-    pub http: Option<SocketAddr>,
-    /// The data directory.
-    pub data: PathBuf,
-    /// The settings of the event log.
-    pub journal: EventLogOptions,
-    /// The failure-detection timeouts.
-    pub patience: Timeouts,
-    /// The duration of the leases that this seed grants. Zero disables leases.
-    pub lease: Duration,
-    /// The Raft settings.
-    pub raft: raft::Options,
-    /// The way in which this seed probes members.
-    pub probe_mode: ProbeMode,
-    /// The listed seeds that the bootstrap does not wait for (`--bootstrap-without`).
-    pub bootstrap_without: Vec<SeedEntry>,
-    /// The IDs of the directories that may bootstrap without those seeds (`--directories`).
-    pub directories: Vec<u64>,
-    /// The cluster to recover from this seed alone (`--force-new-cluster`).
-    pub force_new_cluster: Option<String>,
-    /// The hosts from which this seed accepts seed changes and revocations.
-    pub changes_from: ChangesFrom,
-    /// Whether a peer needs a token to join a secure cluster.
-    pub requires_tokens: bool,
-    /// This seed's key, in a secure cluster.
-    pub key: Option<SeedKey>,
-    /// The authenticator for all connections.
-    pub auth: Authenticator,
-}
-
-type Inspection = (Registry, Option<SeedId>, BTreeMap<&'static str, u64>);
-
-#[derive(Debug)]
-enum TaskEvent {
-    Accepted(Stream),
-    Dialled(SeedId, Result<Stream, String>),
-    PortRefused(SeedId),
-    Probed(ProbeOrder, Finding, HostEvidence),
-    ReadReady(u64, Option<u64>),
-    VotersUnchanged(String),
-    RaftStarted(Box<std::io::Result<Consensus>>),
-    Register(Candidate, oneshot::Sender<Answer>),
-    Inspect(oneshot::Sender<Inspection>),
-    TakeSnapshot,
-    WriteFailed(std::io::Error),
-    Warning(String, Option<String>),
-    Stop,
-    Stopped,
-}
 
 /// Runs a seed until `shutdown` completes, then stops it gracefully. Calls `started` with the seed's handle once it is
 /// running.
@@ -167,21 +92,6 @@ pub fn start(
     start_on(open(&options)?, listener, options)
 }
 
-fn open(options: &Options) -> Result<Store, Failure> {
-    let store = Store::open(&options.data).map_err(|error| {
-        if raft::store::is_damaged(&error) {
-            recovery::damaged_store_failure(options, &error)
-        } else {
-            data_directory_failure(&options.data, &error)
-        }
-    })?;
-    // Seeds may have been added since the list was written.
-    if let Some(history) = store.history() {
-        options.auth.update_seeds(keys_of(history.seeds.values()));
-    }
-    Ok(store)
-}
-
 /// Starts a seed on a store that is already open.
 pub fn start_on(
     store: Store,
@@ -192,15 +102,6 @@ pub fn start_on(
     Ok((handle, tokio::spawn(node.run())))
 }
 
-fn data_directory_failure(data: &Path, error: &std::io::Error) -> Failure {
-    Failure::running(format!("data directory {}: {error}", data.display()))
-}
-
-/// Builds the failure for a disk that rejects a write. Raft and the shell both write, and either may fail first.
-fn log_stopped(data: &Path, error: &impl std::fmt::Display) -> Failure {
-    Failure::running(format!("data directory {}: the log has stopped: {error}", data.display()))
-}
-
 /// Reads three numbers from random bytes.
 fn three_numbers(random: &[u8; 32]) -> [u64; 3] {
     let [first, second, third, ..] = random.as_chunks::<8>().0 else {
@@ -208,9 +109,6 @@ fn three_numbers(random: &[u8; 32]) -> [u64; 3] {
     };
     [first, second, third].map(|bytes| u64::from_le_bytes(*bytes))
 }
-
-/// Both ends of a channel to the node's task.
-type Queue<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
 
 struct Node {
     options: Options,
@@ -228,26 +126,8 @@ struct Node {
     callers: Callers,
     shutdown: Shutdown,
     task_events: Queue<TaskEvent>,
-    /// The time of the last rate-limited warning on each subject.
-    warned_at: BTreeMap<String, Instant>,
-}
-
-/// The node's Raft instance, its store, and the channels between them and the node's task.
-struct NodeLog {
-    store: Store,
-    disk: DiskWatch,
-    commits: CommitWatch,
-    /// The time of the next check of the disk, Raft and the process's resources.
-    next_check: Instant,
-    thread: RaftThread,
-    /// The Raft handle, or `None` until Raft has started.
-    consensus: watch::Sender<Option<Consensus>>,
-    /// Whether Raft is starting.
-    is_starting: bool,
-    /// The entries that the core has proposed in this round of the event loop. They are submitted as one batch.
-    proposals: Vec<Entry>,
-    states: Queue<StateRequest>,
-    notices: Queue<Notice>,
+    health: Health,
+    warnings: WarningLimiter,
 }
 
 impl Node {
@@ -266,20 +146,20 @@ impl Node {
         let identity = store.identity(Identity { id: rank, directory_id }).map_err(data_error)?;
         check_own_record(&store, identity, &options)?;
         if let Some(copy_reason) = store.copy_mark().map_err(data_error)? {
-            return Err(recovery::copied_directory_failure(&options, &store, &copy_reason));
+            return Err(copied_directory_failure(&options, &store, &copy_reason));
         }
-        let directories = Directories::begin(&store, process).map_err(data_error)?;
+        let task_events = mpsc::channel(INBOX_FRAMES_MAX);
+        let directories = Directories::begin(&store, process, task_events.0.clone()).map_err(data_error)?;
         let ids = current_seeds(ids, store.history().as_ref());
         let registry = store.snapshot().map_err(data_error)?;
         let clock = Clock::start();
-        let config = core_config(&options, identity, &ids, (&store, requests_from >> 1));
+        let config = core_config(&options, identity, &ids, &store, requests_from >> 1);
         let core = Seed::new(config, registry.unwrap_or_default(), entropy());
         let event_log = EventLog::open(Role::Seed, options.address, &options.journal)?;
         let (pinger, warning) = Pinger::new();
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
-        let task_events = mpsc::channel(INBOX_FRAMES_MAX);
         let mut accepting = JoinSet::new();
         accepting.spawn(listener::accept_loop(
             tcp::adopt(listener)?,
@@ -297,12 +177,13 @@ impl Node {
             event_log: Arc::new(event_log),
             mesh: Arc::new(Mesh::new(options.address)),
             prober: Prober::new(options.address, Arc::new(pinger), options.auth.clone()),
-            log: NodeLog::new(store)?,
+            log: NodeLog::new(store, task_events.0.clone())?,
             connections: Connections::new(accepting, options.auth.clone()),
             callers: Callers::default(),
             shutdown: Shutdown::Running,
             task_events,
-            warned_at: BTreeMap::new(),
+            health: Health::new(clock, options.patience),
+            warnings: WarningLimiter::default(),
             options,
         };
         Ok((node, handle))
@@ -331,7 +212,7 @@ impl Node {
             Ok(()) => self.serve().await,
             Err(failure) => Err(failure),
         };
-        self.flush_known_directories();
+        self.directories.save(&self.handshakes.hellos);
         let line = EventLine::new("SHUTTING_DOWN").with("message", "Shutting down.");
         self.event_log.log(&match &result {
             Ok(reason) => match reason.text() {
@@ -366,9 +247,9 @@ impl Node {
                 () = timer.until(self.core.next_deadline()) => self.step(Input::Wake),
             }
             self.drain_queues()?;
-            self.submit_proposals();
+            self.log.submit_proposals();
             self.poll_directories();
-            self.poll_health();
+            self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
             match self.shutdown {
                 Shutdown::Stopped(reason) => return Ok(reason),
                 Shutdown::Running | Shutdown::Stopping(_) => {}
@@ -400,6 +281,31 @@ impl Node {
             self.handle_notice(notice)?;
         }
         Ok(())
+    }
+
+    /// Sends this directory's state to the other seeds and persists theirs, each when it is due.
+    fn poll_directories(&mut self) {
+        let now = self.clock.now();
+        if let Some(state) = self.directories.poll_own(now, &mut self.core) {
+            self.trust_current_seeds();
+            self.mesh.send_to_all(&MeshMessage::Directory(state));
+        }
+        self.directories.poll_save(now, &self.handshakes.hellos);
+    }
+
+    /// Begins a graceful shutdown: closes the sessions, transfers leadership and stops Raft. The mesh stays in service
+    /// meanwhile.
+    fn stop(&mut self, reason: Reason) {
+        self.shutdown.begin(reason);
+        self.step(Input::Stop);
+        self.log.stop();
+    }
+
+    /// Begins a shutdown because this seed was removed or replaced, unless one has already begun.
+    fn stop_once(&mut self, reason: Reason) {
+        if !self.shutdown.has_begun() {
+            self.stop(reason);
+        }
     }
 
     // ---- the core ----

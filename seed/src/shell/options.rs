@@ -18,7 +18,8 @@ use coterie_common::{Address, Role, Wire, majority};
 use coterie_integrations::IntegrationArgs;
 
 use super::api::SeedApi;
-use super::node::{ChangesFrom, Options, ProbeMode, clear_copy_mark, run};
+use super::config::{ChangesFrom, Options, ProbeMode};
+use super::node::{clear_copy_mark, run};
 use crate::raft;
 
 /// Command-line options for a seed.

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::mesh::dial;
+use super::dial::dial;
 use crate::raft::{Consensus, Store};
 
 /// The minimum and maximum backoff before a Raft connection is redialled.
@@ -108,7 +108,7 @@ async fn run_client(
         match ended {
             // Do not warn of the first failure. The mesh may be about to notice that the seed is gone.
             Some(reason) if !backoff.is_fresh() => {
-                drop(warnings.send_replace(Some(format!("{seed} {reason}"))))
+                drop(warnings.send_replace(Some(format!("{seed} {reason}"))));
             }
             Some(_) => {}
             None => backoff.reset(),

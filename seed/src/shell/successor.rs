@@ -12,7 +12,7 @@ use coterie_common::{EventLine, Role};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::node::Options;
+use super::config::Options;
 use crate::raft::Store;
 
 /// The time for which the other seeds are checked for a quorum. It covers an election, and the start of seeds that were

@@ -1,3 +1,5 @@
+use tokio::sync::oneshot;
+
 use super::*;
 use crate::core::entry::Body;
 
@@ -32,11 +34,11 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
     let store = Store::open(directory).unwrap();
     let options = Options::new(crate::raft::HEARTBEAT);
     let initial_voters = Some(vec![SeedId(0)]);
-    let log =
-        Consensus::start((SeedId(0), &options), store, owner, Arc::new(Unreachable), initial_voters, notices)
-            .await
-            .unwrap();
-    assert!(timeout(DEADLINE, log.wait_for_role(true)).await.unwrap());
+    let owner = Owner { requests: owner, notices };
+    let log = Consensus::start(SeedId(0), &options, store, owner, Arc::new(Unreachable), initial_voters)
+        .await
+        .unwrap();
+    assert!(timeout(DEADLINE, log.leadership.wait_until_elected()).await.unwrap());
     commit(&log).await;
     log
 }
@@ -61,7 +63,7 @@ async fn single_voter_keeps_leading_beside_a_learner() {
         .metrics(|now| now.replication.as_ref().is_some_and(|to| to.contains_key(&7)), "")
         .await
         .unwrap();
-    log.transfer_leadership(u64::MAX).await;
+    log.leadership.transfer(u64::MAX).await;
     commit(&log).await;
     assert!(!log.is_transferring());
 }

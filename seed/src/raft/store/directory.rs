@@ -48,7 +48,7 @@ impl Store {
     }
 
     /// Returns the state that is on disk, which the other seeds remember.
-    pub fn directory_state(&self, (run, process): (u64, u64)) -> DirectoryState {
+    pub fn directory_state(&self, run: u64, process: u64) -> DirectoryState {
         let memory = lock(&self.shared.memory);
         let term = memory.vote.map_or(0, |vote| vote.leader_id.term);
         // A leader may know that an entry is committed before its own disk has it.

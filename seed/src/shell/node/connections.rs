@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{Credentials, SeedId};
+use coterie_common::message::{Credentials, SeedHello, SeedId};
 use coterie_common::net::connection::{Handover, Inbox};
 use coterie_common::net::limiter::{Admission, ConnectionLimiter, host_of};
 use coterie_common::net::{Authenticator, Stream};
@@ -13,7 +13,7 @@ use coterie_common::{PublicKey, Wire};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::Queue;
+use super::events::Queue;
 
 /// The role of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +48,13 @@ impl ConnectionKind {
 pub(super) struct SeedProcess {
     pub(super) directory_id: u64,
     pub(super) process: u64,
+}
+
+impl SeedProcess {
+    /// Returns the process that sent `hello`.
+    pub(super) fn from_hello(hello: &SeedHello) -> Self {
+        SeedProcess { directory_id: hello.directory_id, process: hello.directory.process }
+    }
 }
 
 /// The state of one open connection.
@@ -188,9 +195,7 @@ impl Connections {
 
     /// Whether a connection with `seed` is open in either direction.
     pub(super) fn has_any(&self, seed: SeedId) -> bool {
-        let matches_seed =
-            |kind| kind == ConnectionKind::MeshOut(seed) || kind == ConnectionKind::MeshIn(seed);
-        self.open.values().any(|connection| matches_seed(connection.kind))
+        self.open.values().any(|connection| connection.kind.leads_to(seed))
     }
 
     /// Returns the remote directory ID of a mesh connection.

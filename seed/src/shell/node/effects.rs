@@ -2,23 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{CloseReason, SessionMessage};
 use coterie_common::net::task::report;
 use coterie_common::{Finding, HostEvidence, Message, ProbeOrder, Wire, codec};
 
+use super::Node;
 use super::connections::ConnectionKind;
-use super::{Node, ProbeMode, TaskEvent};
+use super::events::TaskEvent;
 use crate::core::{Effect, SessionId};
+use crate::shell::config::ProbeMode;
 
 impl Node {
-    pub(super) fn submit_proposals(&mut self) {
-        if let Some(consensus) = &*self.log.consensus.borrow()
-            && !self.log.proposals.is_empty()
-        {
-            consensus.propose(std::mem::take(&mut self.log.proposals));
-        }
-    }
-
     pub(super) fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Log(line) => self.event_log.log(&line),
@@ -38,11 +32,11 @@ impl Node {
                 }
             }
             Effect::ToSeed { to, message } => self.mesh.send(to, message),
-            Effect::Propose(entry) => self.log.proposals.push(entry),
+            Effect::Propose(entry) => self.log.propose(entry),
             Effect::Seeds { seeds, gone } => self.sync_seeds(&seeds, &gone),
-            Effect::ChangeVoters(voters) => self.change_voters(voters),
+            Effect::ChangeVoters(voters) => self.log.change_voters(voters),
             Effect::Probe(order) => self.probe(order),
-            Effect::ReadIndex(read) => self.read_index(read),
+            Effect::ReadIndex(read) => self.log.read_index(read, self.core.leader()),
             Effect::Reply { request, answer } => self.callers.answer(request, answer),
             Effect::IgnoreLeader(term) => self.log.consensus().iter().for_each(|log| log.ignore_leader(term)),
             Effect::StartElection(term) => {
@@ -66,7 +60,7 @@ impl Node {
 
     /// Sends a message to many sessions, encoding it once per wire format. Each connection reports when it has written
     /// the message.
-    pub(super) fn push(&mut self, to: Vec<SessionId>, message: &Message) {
+    fn push(&mut self, to: Vec<SessionId>, message: &Message) {
         let mut encoded: BTreeMap<Wire, bytes::Bytes> = BTreeMap::new();
         for SessionId(id) in to {
             let Some(connection) = self.connections.get(id) else { continue };
@@ -80,8 +74,17 @@ impl Node {
         }
     }
 
+    /// Closes a connection with a reason and removes it. Its queued messages are then ignored.
+    pub(super) fn close_with_reason(&mut self, id: u64, reason: CloseReason) {
+        self.send(id, &Message::Close(reason));
+        if let Some(connection) = self.connections.remove(id) {
+            connection.outbox.close();
+            self.handle_closed(id, connection.kind);
+        }
+    }
+
     /// Drops a connection whose send queue has overflowed, because the other end is not reading.
-    pub(super) fn cut_off(&mut self, id: u64) {
+    fn cut_off(&mut self, id: u64) {
         self.core.count("connections_cut_off");
         if let Some(connection) = self.connections.remove(id) {
             connection.outbox.abort();
@@ -89,7 +92,7 @@ impl Node {
         }
     }
 
-    pub(super) fn probe(&self, order: ProbeOrder) {
+    fn probe(&self, order: ProbeOrder) {
         let prober = self.prober.clone();
         let task_events = self.task_events.0.clone();
         let probing = self.options.probe_mode;
@@ -102,19 +105,5 @@ impl Node {
             TaskEvent::Probed(order, finding, host)
         };
         report(task_events, work, fallback);
-    }
-
-    pub(super) fn read_index(&self, read: u64) {
-        let consensus = self.log.consensus();
-        let leader = self.core.leader();
-        let task_events = self.task_events.0.clone();
-        let work = async move {
-            let index = match consensus {
-                Some(consensus) => consensus.read_index(leader).await,
-                None => None,
-            };
-            TaskEvent::ReadReady(read, index)
-        };
-        report(task_events, work, move |_| TaskEvent::ReadReady(read, None));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coterie_common::message::{Answer, Candidate, SeedId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::TaskEvent;
+use super::events::TaskEvent;
 use crate::core::Registry;
 
 /// A handle for controlling a seed that runs in this process.

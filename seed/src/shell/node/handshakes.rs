@@ -1,13 +1,16 @@
 //! The addresses of the other seeds, their latest hellos and the redial state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Backoff;
-use coterie_common::message::{History, SeedHello, SeedId};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::message::{History, SeedHello, SeedId, SeedRecord};
+use coterie_common::seed_list::{SeedEntry, split_host_port};
+use coterie_common::{Backoff, PublicKey, majority};
 use tokio::sync::Notify;
+
+use crate::core::bootstrap::Waiver;
+use crate::shell::config::Options;
 
 /// The minimum and maximum backoff before another seed is redialled.
 const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -87,4 +90,91 @@ impl Handshakes {
     pub(super) fn reset(&mut self, listed: BTreeMap<SeedId, SeedEntry>) {
         *self = Handshakes { sent_history: self.sent_history.take(), ..Handshakes::new(listed) };
     }
+
+    /// Builds the waiver from `--bootstrap-without` and `--directories`.
+    pub(super) fn waiver(&self, options: &Options) -> Waiver {
+        let is_named = |entry: &SeedEntry| options.bootstrap_without.contains(entry);
+        let named = self.listed.iter().filter(|(_, entry)| is_named(entry));
+        Waiver {
+            without: named.map(|(id, _)| *id).collect(),
+            directories: options.directories.iter().copied().collect(),
+        }
+    }
+
+    /// Warns of the `seeds` that have sent no hello, which the bootstrap leaves out.
+    pub(super) fn warn_of_excluded_seeds(&self, me: SeedId, seeds: &[SeedId]) {
+        let is_silent = |seed: &&SeedId| **seed != me && !self.hellos.contains_key(*seed);
+        let silent = self.names_of(seeds.iter().filter(is_silent));
+        if !silent.is_empty() {
+            tracing::warn!("bootstrapping without {silent}; any cluster data stored there is abandoned");
+        }
+    }
+
+    fn names_of<'a>(&self, seeds: impl Iterator<Item = &'a SeedId>) -> String {
+        let names = seeds.filter_map(|id| self.entry(*id)).map(ToString::to_string);
+        names.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Explains why the bootstrap waits. `own_directory` is the ID of this seed's directory.
+    pub(super) fn waiting_warning(&self, own_directory: u64, missing: &[SeedId]) -> String {
+        if missing.is_empty() {
+            return "waiting for a leader to record this seed".to_owned();
+        }
+        let names = self.names_of(missing.iter());
+        if self.hellos.values().any(|hello| hello.history.is_some()) {
+            return format!("waiting for {names}");
+        }
+        let answered = self.hellos.values().map(|hello| hello.directory_id);
+        let mut directory_ids: Vec<u64> = answered.chain([own_directory]).collect();
+        let all = self.listed.len();
+        let needed = majority(all);
+        let rule = format!(
+            "the first bootstrap needs all {all} listed seeds; after that, a quorum of {needed} is enough"
+        );
+        if directory_ids.len() < needed {
+            return format!("waiting for {names}: {rule}");
+        }
+        directory_ids.sort_unstable();
+        let directory_ids = directory_ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(",");
+        format!(
+            "waiting for {names}: {rule}. If the missing seeds will never start, restart the others \
+             with --bootstrap-without {} --directories {directory_ids}",
+            names.replace(", ", ",")
+        )
+    }
+}
+
+/// Returns the address and public key of each seed record that has a key.
+pub(super) fn keys_of<'a>(
+    records: impl Iterator<Item = &'a SeedRecord>,
+) -> impl Iterator<Item = (String, PublicKey)> {
+    records.filter_map(|record| Some((record.address.clone(), record.key?)))
+}
+
+/// Returns the seeds in the log, or the listed ones if the log has none. Warns if the two differ.
+pub(super) fn current_seeds(
+    listed: BTreeMap<SeedId, SeedEntry>,
+    history: Option<&History>,
+) -> BTreeMap<SeedId, SeedEntry> {
+    let Some(history) = history else { return listed };
+    let logged = entries(history.seeds.iter().map(|(id, record)| (*id, record.address.as_str())));
+    let names = |seeds: &BTreeMap<SeedId, SeedEntry>| {
+        seeds.values().map(ToString::to_string).collect::<BTreeSet<_>>()
+    };
+    if names(&logged) != names(&listed) {
+        tracing::warn!(
+            "the seed list differs from the Raft log; using the seeds in the log: {}",
+            Vec::from_iter(names(&logged)).join(", ")
+        );
+    }
+    logged
+}
+
+/// Parses seed addresses, and skips those that are malformed.
+pub(super) fn entries<'a>(seeds: impl Iterator<Item = (SeedId, &'a str)>) -> BTreeMap<SeedId, SeedEntry> {
+    let parse = |(id, name): (SeedId, &str)| {
+        let (host, port) = split_host_port(name).ok()?;
+        Some((id, SeedEntry { host: host.to_owned(), port: port.parse().ok()?, key: None }))
+    };
+    seeds.filter_map(parse).collect()
 }

@@ -1,64 +1,51 @@
-//! Dispatches a seed's inbound events: task results, session messages and the mesh handshake.
+//! Dispatches a seed's inbound events: Raft's requests and notices, task results and messages.
 
-use std::time::Duration;
-
-use coterie_common::message::{CloseReason, MeshMessage, SeedHello, SeedId};
-use coterie_common::net::ConnectionEvent;
-use coterie_common::net::Failure;
-use coterie_common::net::task::report;
+use coterie_common::message::{CloseReason, MeshMessage};
+use coterie_common::net::limiter::{Limit, host_of};
+use coterie_common::net::{ConnectionEvent, Failure, Stream};
 use coterie_common::{Message, Wire};
 
-use super::connections::{ConnectionKind, SeedProcess};
-use super::recovery::copied_directory_failure;
-use super::seed_set::keys_of;
+use super::Node;
+use super::access::{Access, Verdict};
+use super::connections::ConnectionKind;
+use super::data_directory::{check_own_directory, copied_directory_failure, log_stopped};
+use super::events::TaskEvent;
 use super::shutdown::Reason;
-use super::{Node, TaskEvent, log_stopped};
-use crate::core::hello::validate_hello;
 use crate::core::{Input, SessionId};
-use crate::shell::mesh;
-use crate::shell::replication::RaftClient;
-
-/// Returns the subject of the health warning for an unreachable seed.
-pub(super) fn not_connected(seed: &str) -> String {
-    format!("seed {seed} is not connected")
-}
+use crate::raft::{Notice, StateRequest};
 
 impl Node {
-    pub(super) fn dial(&self, seed: SeedId, pause: Duration) {
-        let Some(entry) = self.handshakes.entry(seed).cloned() else { return };
-        let task_events = self.task_events.0.clone();
-        // This entry is the ID that this seed is about to adopt.
-        if entry.to_string() == self.options.own.to_string() {
-            return;
+    pub(super) fn handle_state_request(&mut self, request: StateRequest) -> Result<(), Failure> {
+        match request {
+            StateRequest::Apply(commits, done) => {
+                self.step(Input::Committed(commits));
+                let _ = done.send(());
+            }
+            StateRequest::Copy(reply) => {
+                let _ = reply.send(self.core.registry().clone());
+            }
+            StateRequest::Replace(registry, done) => {
+                self.step(Input::Restored(registry));
+                let _ = done.send(());
+            }
         }
-        let at_once =
-            self.handshakes.redials.get(&seed).map(|redial| redial.at_once.clone()).unwrap_or_default();
-        let auth = self.options.auth.clone();
-        let work = async move { TaskEvent::Dialled(seed, mesh::dial(&auth, entry, pause, &at_once).await) };
-        report(task_events, work, move |cause| TaskEvent::Dialled(seed, Err(cause)));
+        self.send_history_if_changed();
+        check_own_directory(self.core.registry(), self.identity, &self.options)
     }
 
-    /// If `seed` is the leader and its last connection has ended, checks whether its port refuses connections.
-    fn check_leader_port(&self, seed: SeedId) {
-        let entry = self.handshakes.entry(seed).cloned();
-        let Some(entry) = entry.filter(|_| self.core.leader() == Some(seed)) else { return };
-        if !self.connections.has_any(seed) && !self.shutdown.has_begun() {
-            let task_events = self.task_events.0.clone();
-            tokio::spawn(async move {
-                if mesh::refuses_connections(&entry).await {
-                    let _ = task_events.send(TaskEvent::PortRefused(seed)).await;
-                }
-            });
+    pub(super) fn handle_notice(&mut self, notice: Notice) -> Result<(), Failure> {
+        match notice {
+            Notice::Leader(leader, term) => self.step(Input::Leader { leader, term }),
+            Notice::Failed(entry) => self.step(Input::ProposalFailed(entry)),
+            Notice::Lost(entry) => self.step(Input::ProposalLost(entry)),
+            Notice::Watchdog(reply) => {
+                // The watchdog may have timed out already.
+                let _ = reply.send(());
+            }
+            Notice::Fatal(_) if self.shutdown.has_begun() => {}
+            Notice::Fatal(error) => return Err(log_stopped(&self.options.data, &error)),
         }
-    }
-
-    fn redial(&mut self, seed: SeedId) {
-        let pause = self.handshakes.redials.get_mut(&seed).map(|redial| redial.backoff.next_delay());
-        if let Some(pause) = pause
-            && !self.shutdown.has_begun()
-        {
-            self.dial(seed, pause);
-        }
+        Ok(())
     }
 
     pub(super) fn handle_task_event(&mut self, task_event: TaskEvent) -> Result<(), Failure> {
@@ -78,20 +65,23 @@ impl Node {
             }
             TaskEvent::PortRefused(seed) => {
                 if !self.connections.has_any(seed) {
-                    self.step(Input::SeedRefuses { seed, last: self.directory().last });
+                    self.step(Input::SeedRefuses { seed, last: self.directories.own().last });
                 }
             }
             TaskEvent::Probed(order, finding, host) => {
                 self.step(Input::Probed { target: order.target(), finding, host });
             }
             TaskEvent::VotersUnchanged(problem) => {
-                self.warn_rate_limited("voters", &format!("cannot change the voters yet: {problem}"));
+                self.warnings.warn(
+                    self.clock.now(),
+                    "voters",
+                    &format!("cannot change the voters yet: {problem}"),
+                );
                 self.step(Input::VotersUnchanged);
             }
             TaskEvent::ReadReady(read, index) => self.step(Input::ReadReady { read, index }),
             TaskEvent::RaftStarted(started) => {
-                self.log.consensus.send_replace(Some(started.map_err(Failure::running)?));
-                self.log.is_starting = false;
+                self.log.handle_started(started.map_err(Failure::running)?);
             }
             TaskEvent::Register(candidate, reply) => {
                 let request = self.callers.add(reply);
@@ -118,20 +108,19 @@ impl Node {
         Ok(())
     }
 
-    /// Begins a graceful shutdown: closes the sessions, transfers leadership and stops Raft. The mesh stays in service
-    /// meanwhile.
-    pub(super) fn stop(&mut self, reason: Reason) {
-        self.shutdown.begin(reason);
-        self.step(Input::Stop);
-        let consensus = self.log.consensus();
-        let task_events = self.task_events.0.clone();
-        let work = async move {
-            if let Some(consensus) = consensus {
-                consensus.stop().await;
-            }
-            TaskEvent::Stopped
-        };
-        report(task_events, work, |_| TaskEvent::Stopped);
+    /// Admits an inbound connection within the connection limits.
+    fn handle_accepted(&mut self, stream: Stream) {
+        // A connection without a remote address has already closed.
+        let Some(host) = host_of(&stream) else { return };
+        let admission = self.connections.admit(stream, host);
+        match admission.exceeded {
+            None => {}
+            Some(Limit::PerHost) => self.core.count("connections_with_a_host_over_limit"),
+            Some(Limit::Total) => self.core.count("connections_over_limit"),
+        }
+        if let Some(evicted) = admission.evict {
+            self.close_with_reason(evicted, CloseReason::Full);
+        }
     }
 
     pub(super) fn handle_connection_event(&mut self, id: u64, event: ConnectionEvent) -> Result<(), Failure> {
@@ -149,7 +138,7 @@ impl Node {
                     // Rate-limit the warning by host, not by port.
                     let host = remote.rsplit_once(':').map_or(remote.as_str(), |(host, _)| host);
                     let text = format!("the connection with {remote} was closed: {error}");
-                    self.warn_rate_limited(&format!("broken off {host}"), &text);
+                    self.warnings.warn(self.clock.now(), &format!("broken off {host}"), &text);
                     if let Some(ConnectionKind::MeshOut(seed)) = self.connections.get(id).map(|c| c.kind) {
                         self.set_connection_warning(seed, Some(error));
                     }
@@ -201,19 +190,52 @@ impl Node {
                 Ok(())
             }
             (ConnectionKind::MeshIn(_) | ConnectionKind::MeshOut(_), Message::Pong { .. }) => {
-                self.handle_pong(id);
+                if let Some(process) = self.connections.process_at(id) {
+                    self.directories.handle_pong(self.clock.now(), process);
+                }
                 Ok(())
             }
             (ConnectionKind::MeshIn(_), _) | (ConnectionKind::MeshOut(_), _) => Ok(()),
             (ConnectionKind::New | ConnectionKind::Session(_), message) if !self.shutdown.has_begun() => {
-                self.connections.set_kind(id, ConnectionKind::Session(wire));
-                if !self.reject_forbidden_change(id, &message) && !self.intercept_read(id, &message) {
-                    self.step(Input::Session { session: SessionId(id), wire, message });
-                }
+                self.handle_session_message(id, wire, message);
                 Ok(())
             }
             (ConnectionKind::New | ConnectionKind::Session(_), _) => Ok(()),
         }
+    }
+
+    /// Passes a session's message to the core if the access rules allow it.
+    fn handle_session_message(&mut self, id: u64, wire: Wire, message: Message) {
+        self.connections.set_kind(id, ConnectionKind::Session(wire));
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let access = Access { options: &self.options, registry: self.core.registry() };
+        if let Some(rejection) = access.change_rejection(connection, &message) {
+            return self.send(id, &Message::Session(rejection));
+        }
+        match access.authorize_read(connection, &message) {
+            Verdict::Allow => self.step(Input::Session { session: SessionId(id), wire, message }),
+            Verdict::Discard => {}
+            Verdict::Close(reason) => self.close_with_reason(id, reason),
+        }
+    }
+
+    /// Closes the connections whose member or token has been revoked since they were authorised.
+    pub(super) fn close_revoked_connections(&mut self) {
+        for id in self.connections.authorized_ids() {
+            let access = Access { options: &self.options, registry: self.core.registry() };
+            if let Some(connection) = self.connections.get(id)
+                && let Err(rejection) = access.check_credentials(connection)
+            {
+                self.close_with_reason(id, CloseReason::Rejected(rejection.to_string()));
+            }
+        }
+    }
+
+    /// Answers a ping from another seed.
+    fn handle_ping(&mut self, id: u64, nonce: u64) {
+        let address = self.options.address;
+        let ready = self.core.is_ready();
+        self.send(id, &Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
     }
 
     fn handle_ended(&mut self, id: u64) {
@@ -239,171 +261,6 @@ impl Node {
                 self.step(Input::SeedDown(seed));
                 self.check_leader_port(seed);
                 self.redial(seed);
-            }
-        }
-    }
-
-    // ---- the mesh ----
-
-    /// Handles the first hello on an inbound mesh connection.
-    fn handle_inbound_hello(&mut self, id: u64, hello: SeedHello) -> Result<(), Failure> {
-        let Some(hello) = self.accept_hello(id, hello) else { return Ok(()) };
-        self.connections.set_kind(id, ConnectionKind::MeshIn(hello.id));
-        self.handshakes.dial_at_once(hello.id);
-        let own = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
-        self.send(id, &own);
-        self.record_unsolicited_hello(hello)?;
-        self.dial_leaving_voters();
-        Ok(())
-    }
-
-    /// Records a hello that did not come from dialling the sender's ID. A seed list may mix two clusters that use the
-    /// same ID. In that case the seed that answered the dial keeps the ID.
-    fn record_unsolicited_hello(&mut self, hello: SeedHello) -> Result<(), Failure> {
-        let is_dialled = |kind| kind == ConnectionKind::MeshOut(hello.id);
-        let held = self.handshakes.hellos.get(&hello.id).and_then(SeedHello::cluster);
-        let clusters_differ = held.zip(hello.cluster()).is_some_and(|(held, other)| held != other);
-        if clusters_differ && !self.connections.ids_where(is_dialled).is_empty() {
-            return Ok(());
-        }
-        self.record_hello(hello)
-    }
-
-    /// Validates a hello and returns it if its sender may be in this seed's cluster. Otherwise closes the connection
-    /// with the reason. Both ends check every hello, because either history may have changed.
-    fn accept_hello(&mut self, id: u64, hello: SeedHello) -> Option<SeedHello> {
-        let own = self.hello();
-        let address = hello.address.clone();
-        let checked = validate_hello(&own, self.core.registry(), hello).and_then(|hello| {
-            self.check_directory(&hello)?;
-            Ok(hello)
-        });
-        match checked {
-            Ok(hello) => {
-                self.connections.set_seed_process(id, SeedProcess::from_hello(&hello));
-                self.remember(hello.directory_id, hello.directory);
-                if let Some(history) = &hello.history {
-                    // A seed that was added while this one was down may now lead, and be the only source of the entry
-                    // that added it.
-                    self.options.auth.add_unknown_seeds(keys_of(history.seeds.values()));
-                    let cluster = history.cluster;
-                    let index = hello.directory.committed.index;
-                    self.step(Input::CommittedBefore { cluster, index });
-                }
-                Some(hello)
-            }
-            Err(reason) => {
-                let cause = match &reason {
-                    CloseReason::Rejected(cause) => cause.clone(),
-                    other => other.to_string(),
-                };
-                self.warn_rate_limited(&address, &format!("rejected seed {address}: {cause}"));
-                self.close_with_reason(id, reason);
-                None
-            }
-        }
-    }
-
-    /// Closes a connection with a reason and removes it. Its queued messages are then ignored.
-    pub(super) fn close_with_reason(&mut self, id: u64, reason: CloseReason) {
-        self.send(id, &Message::Close(reason));
-        if let Some(connection) = self.connections.remove(id) {
-            connection.outbox.close();
-            self.handle_closed(id, connection.kind);
-        }
-    }
-
-    fn record_hello(&mut self, hello: SeedHello) -> Result<(), Failure> {
-        let seed = hello.id;
-        self.handshakes.hellos.insert(seed, hello);
-        self.update_raft_gate(seed);
-        self.poll_raft_start()
-    }
-
-    /// Handles a message on an outbound mesh connection.
-    fn handle_mesh_reply(&mut self, id: u64, seed: SeedId, message: MeshMessage) -> Result<(), Failure> {
-        match message {
-            MeshMessage::Hello(hello) => match self.accept_hello(id, *hello) {
-                Some(hello) if hello.id == seed => self.handle_expected_hello(id, seed, hello)?,
-                Some(hello) => self.handle_unexpected_hello(id, seed, hello)?,
-                None => {}
-            },
-            other => self.step(Input::Mesh { from: seed, message: other }),
-        }
-        Ok(())
-    }
-
-    /// Sets the health warning that `seed` is not connected, or clears it if `reason` is `None`. A removed seed gets no
-    /// warning.
-    pub(super) fn set_connection_warning(&mut self, seed: SeedId, cause: Option<String>) {
-        if let Some(entry) = self.handshakes.entry(seed) {
-            let is_current = self.handshakes.redials.contains_key(&seed);
-            self.core.set_warning(&not_connected(&entry.to_string()), cause.filter(|_| is_current));
-        }
-    }
-
-    /// Completes the handshake with a dialled seed that has answered with the expected ID.
-    fn handle_expected_hello(&mut self, id: u64, seed: SeedId, hello: SeedHello) -> Result<(), Failure> {
-        let directory_id = hello.directory_id;
-        let address = hello.address.clone();
-        let key_changes = hello.key_changes.clone();
-        if let (Some(connection), Some(entry)) = (self.connections.get(id), self.handshakes.entry(seed)) {
-            let log = || {
-                RaftClient::open(
-                    self.log.thread.tasks(),
-                    entry.clone(),
-                    self.raft_endpoint(hello.directory.process),
-                )
-            };
-            self.mesh.connect(seed, id, &connection.outbox, log);
-        }
-        if let Some(redial) = self.handshakes.redials.get_mut(&seed) {
-            redial.backoff.reset();
-        }
-        self.set_connection_warning(seed, None);
-        self.record_hello(hello)?;
-        // Handling the hello may have closed this connection.
-        if self.connections.get(id).is_some() {
-            self.step(Input::SeedUp { seed, directory_id, address, key_changes });
-        }
-        Ok(())
-    }
-
-    /// Handles a dialled seed that answers with an unexpected ID. A new seed derives IDs from its seed list, and they
-    /// are wrong if the cluster has changed since. It uses the hello but closes the connection, which is filed under
-    /// the wrong ID.
-    fn handle_unexpected_hello(&mut self, id: u64, seed: SeedId, hello: SeedHello) -> Result<(), Failure> {
-        if self.log.store.history().is_none() && hello.history.is_some() {
-            self.record_unsolicited_hello(hello)?;
-        } else {
-            self.warn_rate_limited(
-                "id",
-                &format!(
-                    "expected the seed with ID {seed} at its address, but ID {} answered; this is normal during \
-                     seed-replace, otherwise check the seed lists",
-                    hello.id
-                ),
-            );
-        }
-        if let Some(connection) = self.connections.get(id) {
-            connection.outbox.close();
-        }
-        Ok(())
-    }
-
-    /// Handles a message on an inbound mesh connection.
-    fn handle_mesh_message(&mut self, id: u64, seed: SeedId, message: MeshMessage) -> Result<(), Failure> {
-        match message {
-            MeshMessage::Hello(hello) => match self.accept_hello(id, *hello) {
-                Some(hello) => self.record_unsolicited_hello(hello),
-                None => Ok(()),
-            },
-            other => {
-                if let MeshMessage::Directory(state) = &other {
-                    self.handle_directory_state(seed, *state);
-                }
-                self.step(Input::Mesh { from: seed, message: other });
-                Ok(())
             }
         }
     }

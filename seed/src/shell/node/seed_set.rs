@@ -1,81 +1,33 @@
-//! Keeps the mesh in line with the set of seeds. Once the log records the seeds, it overrides the seed list.
+//! Keeps the mesh in line with the set of seeds, and starts Raft once the bootstrap decision allows it.
+//!
+//! Once the log records the seeds, it overrides the seed list.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::PublicKey;
-use coterie_common::message::{CloseReason, History, SeedHello, SeedId, SeedRecord};
+use coterie_common::message::{CloseReason, SeedHello, SeedId};
 use coterie_common::net::Failure;
-use coterie_common::seed_list::{SeedEntry, split_host_port};
+use coterie_common::net::task::report;
+use coterie_common::seed_list::SeedEntry;
 
+use super::Node;
 use super::connections::ConnectionKind;
-use super::inbound::not_connected;
+use super::data_directory::{data_directory_failure, lost_directory_failure};
+use super::events::TaskEvent;
+use super::handshakes::{entries, keys_of};
 use super::shutdown::Reason;
-use super::{Node, Options, TaskEvent, data_directory_failure};
 use crate::core::Input;
+use crate::core::bootstrap::{Bootstrap, Decision, decide};
 use crate::core::hello::removal_reason;
-use crate::raft::Store;
-use crate::raft::store::Identity;
+use crate::shell::dial;
 
-/// Returns the address and public key of each seed record that has a key.
-pub(super) fn keys_of<'a>(
-    records: impl Iterator<Item = &'a SeedRecord>,
-) -> impl Iterator<Item = (String, PublicKey)> {
-    records.filter_map(|record| Some((record.address.clone(), record.key?)))
-}
+/// The subject of the health warning for a seed that has not joined a cluster yet.
+const WAITING: &str = "not in a cluster yet";
 
-/// Returns the key that the seed list has for the address of `seed`.
-pub(super) fn key_in(list: &[SeedEntry], seed: &SeedEntry) -> Option<PublicKey> {
-    list.iter().find(|listed| listed.to_string() == seed.to_string())?.key
-}
-
-/// Returns the seeds in the log, or the listed ones if the log has none. Warns if the two differ.
-pub(super) fn current_seeds(
-    listed: BTreeMap<SeedId, SeedEntry>,
-    history: Option<&History>,
-) -> BTreeMap<SeedId, SeedEntry> {
-    let Some(history) = history else { return listed };
-    let logged = entries(history.seeds.iter().map(|(id, record)| (*id, record.address.as_str())));
-    let names = |seeds: &BTreeMap<SeedId, SeedEntry>| {
-        seeds.values().map(ToString::to_string).collect::<BTreeSet<_>>()
-    };
-    if names(&logged) != names(&listed) {
-        tracing::warn!(
-            "the seed list differs from the Raft log; using the seeds in the log: {}",
-            Vec::from_iter(names(&logged)).join(", ")
-        );
-    }
-    logged
-}
-
-/// Checks that this seed has the address and the key that the log records for its data directory.
-pub(super) fn check_own_record(store: &Store, identity: Identity, options: &Options) -> Result<(), Failure> {
-    let history = store.history();
-    let record = history.as_ref().and_then(|history| history.seeds.get(&identity.id));
-    let has_key = |logged| options.key.as_ref().is_some_and(|key| key.is_or_succeeds(logged));
-    match record {
-        Some(SeedRecord { key: Some(logged), .. }) if !has_key(*logged) => Err(Failure::running(format!(
-            "data directory {}: the cluster is secure and expects {} to have the key {logged}; pass that \
-             key with --key-file and use a seed list with keys",
-            options.data.display(),
-            options.own,
-        ))),
-        Some(record) if record.address != options.own.to_string() => Err(Failure::running(format!(
-            "data directory {}: it belongs to seed {}, but this seed is {}; check --data-dir",
-            options.data.display(),
-            record.address,
-            options.own,
-        ))),
-        Some(_) | None => Ok(()),
-    }
-}
-
-fn entries<'a>(seeds: impl Iterator<Item = (SeedId, &'a str)>) -> BTreeMap<SeedId, SeedEntry> {
-    let parse = |(id, name): (SeedId, &str)| {
-        let (host, port) = split_host_port(name).ok()?;
-        Some((id, SeedEntry { host: host.to_owned(), port: port.parse().ok()?, key: None }))
-    };
-    seeds.filter_map(parse).collect()
+/// Returns the subject of the health warning for an unreachable seed.
+fn not_connected(seed: &str) -> String {
+    format!("seed {seed} is not connected")
 }
 
 impl Node {
@@ -89,6 +41,102 @@ impl Node {
         }
     }
 
+    /// Starts Raft as soon as the bootstrap decision allows it.
+    pub(super) fn poll_raft_start(&mut self) -> Result<(), Failure> {
+        if self.log.has_begun() {
+            return Ok(());
+        }
+        let seeds: Vec<SeedId> = self.handshakes.listed.keys().copied().collect();
+        let decision = match self.log.store.history() {
+            Some(history) => Decision::Resume(Bootstrap::from_history(&history)),
+            None => {
+                let own = self.options.own.to_string();
+                decide(
+                    self.identity.id,
+                    &own,
+                    self.identity.directory_id,
+                    &seeds,
+                    &self.handshakes.hellos,
+                    &self.handshakes.waiver(&self.options),
+                )
+            }
+        };
+        let initial_voters = match decision {
+            Decision::Resume(bootstrap) => {
+                self.step(Input::Bootstrap(bootstrap));
+                None
+            }
+            Decision::Bootstrap(bootstrap) => {
+                self.handshakes.warn_of_excluded_seeds(self.identity.id, &seeds);
+                self.step(Input::Bootstrap(bootstrap));
+                Some(seeds)
+            }
+            Decision::DataLost(cluster) => return Err(lost_directory_failure(&self.options, cluster)),
+            Decision::AdoptId(seed_id) => return self.adopt_seed_id(seed_id),
+            Decision::NotASeed(cluster) => {
+                let own = &self.options.own;
+                let text = format!("not a seed of cluster {cluster}: waiting for coterie seed-add {own}");
+                self.core.set_warning(WAITING, Some(text));
+                return Ok(());
+            }
+            Decision::Wait(missing) => {
+                self.dial_discovered(&missing);
+                let text = self.handshakes.waiting_warning(self.identity.directory_id, &missing);
+                self.core.set_warning(WAITING, Some(text));
+                return Ok(());
+            }
+        };
+        self.core.set_warning(WAITING, None);
+        self.log.start(self.identity.id, self.options.raft.clone(), Arc::clone(&self.mesh), initial_voters);
+        Ok(())
+    }
+
+    fn dial(&self, seed: SeedId, pause: Duration) {
+        let Some(entry) = self.handshakes.entry(seed).cloned() else { return };
+        let task_events = self.task_events.0.clone();
+        // This entry is the ID that this seed is about to adopt.
+        if entry.to_string() == self.options.own.to_string() {
+            return;
+        }
+        let at_once =
+            self.handshakes.redials.get(&seed).map(|redial| redial.at_once.clone()).unwrap_or_default();
+        let auth = self.options.auth.clone();
+        let work = async move { TaskEvent::Dialled(seed, dial::dial(&auth, entry, pause, &at_once).await) };
+        report(task_events, work, move |cause| TaskEvent::Dialled(seed, Err(cause)));
+    }
+
+    pub(super) fn redial(&mut self, seed: SeedId) {
+        let pause = self.handshakes.redials.get_mut(&seed).map(|redial| redial.backoff.next_delay());
+        if let Some(pause) = pause
+            && !self.shutdown.has_begun()
+        {
+            self.dial(seed, pause);
+        }
+    }
+
+    /// If `seed` is the leader and its last connection has ended, checks whether its port refuses connections.
+    pub(super) fn check_leader_port(&self, seed: SeedId) {
+        let entry = self.handshakes.entry(seed).cloned();
+        let Some(entry) = entry.filter(|_| self.core.leader() == Some(seed)) else { return };
+        if !self.connections.has_any(seed) && !self.shutdown.has_begun() {
+            let task_events = self.task_events.0.clone();
+            tokio::spawn(async move {
+                if dial::refuses_connections(&entry).await {
+                    let _ = task_events.send(TaskEvent::PortRefused(seed)).await;
+                }
+            });
+        }
+    }
+
+    /// Sets the health warning that `seed` is not connected, or clears it if `cause` is `None`. A removed seed gets no
+    /// warning.
+    pub(super) fn set_connection_warning(&mut self, seed: SeedId, cause: Option<String>) {
+        if let Some(entry) = self.handshakes.entry(seed) {
+            let is_current = self.handshakes.redials.contains_key(&seed);
+            self.core.set_warning(&not_connected(&entry.to_string()), cause.filter(|_| is_current));
+        }
+    }
+
     /// Dials every other current seed.
     pub(super) fn dial_others(&mut self) {
         for seed in self.handshakes.others(self.identity.id) {
@@ -98,7 +146,7 @@ impl Node {
     }
 
     /// Dials those of `seeds` that this seed knows only from the histories of other seeds.
-    pub(super) fn dial_discovered(&mut self, seeds: &[SeedId]) {
+    fn dial_discovered(&mut self, seeds: &[SeedId]) {
         let unknown: Vec<SeedId> =
             seeds.iter().copied().filter(|seed| self.handshakes.entry(*seed).is_none()).collect();
         for seed in unknown {
@@ -189,15 +237,8 @@ impl Node {
         self.step(Input::SeedDown(seed));
     }
 
-    /// Begins a shutdown because this seed was removed or replaced, unless one has already begun.
-    pub(super) fn stop_once(&mut self, reason: Reason) {
-        if !self.shutdown.has_begun() {
-            self.stop(reason);
-        }
-    }
-
     /// Adopts the seed ID that a cluster has reserved for this address, and repeats all handshakes under that ID.
-    pub(super) fn adopt_seed_id(&mut self, seed_id: SeedId) -> Result<(), Failure> {
+    fn adopt_seed_id(&mut self, seed_id: SeedId) -> Result<(), Failure> {
         let reported =
             |hello: &SeedHello| hello.history.clone().filter(|history| history.seeds.contains_key(&seed_id));
         let Some(history) = self.handshakes.hellos.values().find_map(reported) else { return Ok(()) };
@@ -218,19 +259,5 @@ impl Node {
         }
         self.dial_others();
         Ok(())
-    }
-
-    pub(super) fn change_voters(&self, voters: BTreeSet<SeedId>) {
-        let consensus = self.log.consensus();
-        let task_events = self.task_events.0.clone();
-        tokio::spawn(async move {
-            let changed = match consensus {
-                Some(consensus) => consensus.change_voters(voters).await,
-                None => Err("Raft has not started yet".to_owned()),
-            };
-            if let Err(problem) = changed {
-                let _ = task_events.send(TaskEvent::VotersUnchanged(problem)).await;
-            }
-        });
     }
 }

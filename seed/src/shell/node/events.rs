@@ -1,0 +1,36 @@
+//! The events that other tasks send to the node's task.
+
+use std::collections::BTreeMap;
+
+use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::net::Stream;
+use coterie_common::{Finding, HostEvidence, ProbeOrder};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::core::Registry;
+use crate::raft::Consensus;
+
+/// Both ends of a channel to the node's task.
+pub(super) type Queue<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
+
+/// A copy of the registry, the known leader and the counters.
+type Inspection = (Registry, Option<SeedId>, BTreeMap<&'static str, u64>);
+
+/// The result of a background task, or a request through a `Handle`.
+#[derive(Debug)]
+pub(super) enum TaskEvent {
+    Accepted(Stream),
+    Dialled(SeedId, Result<Stream, String>),
+    PortRefused(SeedId),
+    Probed(ProbeOrder, Finding, HostEvidence),
+    ReadReady(u64, Option<u64>),
+    VotersUnchanged(String),
+    RaftStarted(Box<std::io::Result<Consensus>>),
+    Register(Candidate, oneshot::Sender<Answer>),
+    Inspect(oneshot::Sender<Inspection>),
+    TakeSnapshot,
+    WriteFailed(std::io::Error),
+    Warning(String, Option<String>),
+    Stop,
+    Stopped,
+}
