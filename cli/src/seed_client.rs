@@ -17,7 +17,7 @@ use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, RejectReason, Rejection};
-use coterie_seed::core::counters::explain;
+use coterie_seed::core::Counter;
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
@@ -325,7 +325,7 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
     }
     for (name, count) in status.metrics.counters {
         print(&format!("{} {count}", coterie_integrations::standard_metric_name(&name)))?;
-        if let (true, Some(text)) = (explains, explain(&name)) {
+        if let (true, Some(text)) = (explains, Counter::from_name(&name).map(Counter::description)) {
             print(&format!("  {text}"))?;
         }
     }

@@ -16,6 +16,7 @@ pub mod budget;
 pub mod clock;
 pub mod codec;
 pub mod confirmed;
+mod counters;
 pub mod finding;
 pub mod fragment;
 pub mod frame;

@@ -117,9 +117,9 @@ impl Context {
         self.confirmed_deaths.record(dead, now);
     }
 
-    /// Increments a counter. Names are literals, so remote input cannot grow the table.
-    pub(crate) fn count(&mut self, name: &'static str) {
-        *self.counters.entry(name).or_insert(0) += 1;
+    /// Increments a counter.
+    pub(crate) fn count(&mut self, counter: Counter) {
+        *self.counters.entry(counter.name()).or_insert(0) += 1;
     }
 
     /// Records a duration in a histogram.

@@ -23,7 +23,7 @@
 pub mod config;
 mod console;
 mod context;
-pub mod counters;
+mod counters;
 mod demo;
 mod effect;
 mod failure;
@@ -39,6 +39,7 @@ use coterie_common::message::ClusterId;
 use coterie_common::{Address, Histogram, Incarnation, Instant, MemberId, RunId, SecretKey, View};
 
 pub use config::{Config, OverlayKind};
+pub use counters::Counter;
 pub use effect::{Activity, ConnectionId, DialFailure, Effect, Input, SeedSlot};
 
 use context::Context;

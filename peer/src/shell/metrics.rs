@@ -4,7 +4,7 @@ use coterie_common::Histogram;
 use coterie_integrations::Metric;
 
 use super::node::PeerStatus;
-use crate::core::counters::{COUNTERS, explain};
+use crate::core::Counter;
 
 /// A gauge's name, its help text, and the function that reads its value.
 type Gauge = (&'static str, &'static str, fn(&PeerStatus) -> usize);
@@ -23,7 +23,9 @@ const HISTOGRAMS: [&str; 2] = ["wake_delay", "link_round_trip"];
 /// Converts a peer's status to metrics.
 pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
     let counters = status.counters.iter();
-    let counters = counters.map(|(name, count)| Metric::counter(name, explain(name).unwrap_or(name), *count));
+    let counters = counters.map(|(name, count)| {
+        Metric::counter(name, Counter::from_name(name).map_or(name, |counter| counter.description()), *count)
+    });
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status) as u64));
     let histograms = status.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
     counters.chain(gauges).chain(histograms).collect()
@@ -31,8 +33,9 @@ pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
 
 /// Returns the metrics that a peer can export beside the common ones, with zero values.
 pub fn metric_catalog() -> Vec<Metric> {
-    let counters = COUNTERS.map(|(name, help)| Metric::counter(name, help, 0));
+    let counters =
+        Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    counters.into_iter().chain(gauges).chain(histograms).collect()
+    counters.chain(gauges).chain(histograms).collect()
 }

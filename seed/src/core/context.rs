@@ -113,8 +113,8 @@ impl Context {
     }
 
     /// Increments a counter.
-    pub(crate) fn count(&mut self, name: &'static str) {
-        *self.counters.entry(name).or_insert(0) += 1;
+    pub(crate) fn count(&mut self, counter: Counter) {
+        *self.counters.entry(counter.name()).or_insert(0) += 1;
     }
 
     /// Records a duration in a histogram.

@@ -18,6 +18,7 @@ use coterie_common::limits::SEED_SILENCE_MAX;
 use coterie_common::message::{ClusterId, SeedId, SeedRecord};
 use coterie_common::{EventLine, Instant, KeyChange, majority};
 
+use crate::core::Counter;
 use crate::core::bootstrap::Bootstrap;
 use crate::core::config::Config;
 use crate::core::context::Context;
@@ -243,7 +244,7 @@ impl Leadership {
         if seed == self.me {
             // With an empty log, this seed's ID is its rank in the seed list or comes from an uncommitted entry, so it
             // can collide.
-            return cx.count("seeds_of_the_same_id");
+            return cx.count(Counter::SeedsOfTheSameId);
         }
         self.names.insert(seed, address);
         self.cancel_failover_if_leader(seed);

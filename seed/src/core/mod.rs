@@ -32,7 +32,7 @@ pub mod bootstrap;
 mod coalesce;
 pub mod config;
 mod context;
-pub mod counters;
+mod counters;
 pub mod directories;
 mod effect;
 pub mod entry;
@@ -56,6 +56,7 @@ use coterie_common::message::{LogPosition, SeedId};
 use coterie_common::{Address, Histogram, Instant, Message, Tally};
 
 pub use config::{Config, Keys};
+pub use counters::Counter;
 pub use effect::{Commit, Effect, Input, Payload, SessionId};
 pub use entry::Entry;
 pub use presence::components;
@@ -273,7 +274,7 @@ impl Seed {
     }
 
     /// Increments a counter on behalf of the shell. The status lists it with the core's counters.
-    pub fn count(&mut self, name: &'static str) {
-        self.cx.count(name);
+    pub fn count(&mut self, counter: Counter) {
+        self.cx.count(counter);
     }
 }

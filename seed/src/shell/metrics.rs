@@ -4,7 +4,7 @@ use coterie_common::Histogram;
 use coterie_common::message::SeedStatus;
 use coterie_integrations::Metric;
 
-use crate::core::counters::{COUNTERS, explain};
+use crate::core::Counter;
 
 /// A gauge's name, its help text, and the function that reads its value.
 type Gauge = (&'static str, &'static str, fn(&SeedStatus) -> u64);
@@ -31,7 +31,9 @@ const HISTOGRAMS: [&str; 6] =
 /// Converts a seed's status to metrics.
 pub(super) fn metrics(status: &SeedStatus) -> Vec<Metric> {
     let counters = status.metrics.counters.iter();
-    let counters = counters.map(|(name, count)| Metric::counter(name, explain(name).unwrap_or(name), *count));
+    let counters = counters.map(|(name, count)| {
+        Metric::counter(name, Counter::from_name(name).map_or(name, |counter| counter.description()), *count)
+    });
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status)));
     let histograms =
         status.metrics.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
@@ -40,8 +42,9 @@ pub(super) fn metrics(status: &SeedStatus) -> Vec<Metric> {
 
 /// Returns the metrics that a seed can export beside the common ones, with zero values.
 pub fn metric_catalog() -> Vec<Metric> {
-    let counters = COUNTERS.map(|(name, help)| Metric::counter(name, help, 0));
+    let counters =
+        Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    counters.into_iter().chain(gauges).chain(histograms).collect()
+    counters.chain(gauges).chain(histograms).collect()
 }

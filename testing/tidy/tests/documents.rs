@@ -208,25 +208,17 @@ fn features_and_threats_name_existing_tests() {
     assert!(check_test_rows("SECURITY.md", is_threat) > 0);
 }
 
-/// Returns the names that the code in `directory` counts.
-fn counted_in(directory: &str) -> BTreeSet<String> {
-    let mut counted = BTreeSet::new();
-    for path in sources_of(&[directory]) {
-        let code = code_of(&path);
-        counted
-            .extend(code.split(".count(\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()));
-    }
-    counted
-}
-
+/// The compiler cannot tell, because `Counter::ALL` uses every variant.
 #[test]
-fn every_counter_is_described() {
-    let names = |counters: &[(&str, &str)]| counters.iter().map(|(name, _)| (*name).to_owned()).collect();
-    assert_eq!(counted_in("seed/src"), names(&coterie_seed::core::counters::COUNTERS));
-    let mut counted = counted_in("peer/src");
-    // The peer returns this name as an error, and counts it in the caller.
-    let indirect = "gossip_held_over_limit";
-    assert!(sources_of(&["peer/src/core/overlay"]).iter().any(|path| code_of(path).contains(indirect)));
-    counted.insert(indirect.to_owned());
-    assert_eq!(counted, names(&coterie_peer::core::counters::COUNTERS));
+fn every_counter_is_incremented() {
+    let seed = coterie_seed::core::Counter::ALL.iter().map(|counter| ("seed/src", format!("{counter:?}")));
+    let peer = coterie_peer::core::Counter::ALL.iter().map(|counter| ("peer/src", format!("{counter:?}")));
+    let code = ["seed/src", "peer/src"].map(|directory| {
+        (directory, sources_of(&[directory]).iter().map(|path| code_of(path)).collect::<String>())
+    });
+    for (directory, variant) in seed.chain(peer) {
+        let is_used =
+            |(of, code): &(&str, String)| *of == directory && code.contains(&format!("Counter::{variant})"));
+        assert!(code.iter().any(is_used), "{directory} never counts {variant}");
+    }
 }

@@ -11,6 +11,7 @@ use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, ProbeCond
 use super::detector::{Detector, Tick};
 use super::ping_schedule::early_ping;
 use super::round_trips::Bounds;
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::overlay::{Linked, Overlay};
 
@@ -35,7 +36,7 @@ impl LinkMonitor {
             cx.measure("wake_delay", cx.now.since(deadline));
         }
         if was_late {
-            cx.count("loops_late");
+            cx.count(Counter::LoopsLate);
             self.detectors.values_mut().for_each(|detector| detector.discard_misses(cx.now));
         }
         was_late.then(|| cx.now.since(deadline))
@@ -171,7 +172,7 @@ impl LinkMonitor {
         // Wait as long as a degraded prober would, because a local outage may end within that time.
         let isolation_time = cx.config.timeouts().probe_timeout_under(ProbeConditions::LENIENT);
         if self.local_health.record_silence(cx.now, silent, self.detectors.len(), isolation_time) {
-            cx.count("links_silent_together");
+            cx.count(Counter::LinksSilentTogether);
         }
         let bounds = self.bounds(cx.now, cx.config.timeouts());
         let suspects_own_isolation = self.suspects_own_isolation(cx.now);

@@ -52,6 +52,7 @@ use link_monitor::LinkMonitor;
 use probes::{ProbeRequest, Probes, Requester};
 use suspicion::Suspicion;
 
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
@@ -187,7 +188,7 @@ impl FailureDetection {
         }
         self.defer_to_requester(cx, overlay, id, request.connection);
         if let Some((alive, found)) = self.probes.known_result(cx.now, &self.links, id, cause) {
-            cx.count("questions_answered_from_memory");
+            cx.count(Counter::QuestionsAnsweredFromMemory);
             return request.answer(cx, alive, &found);
         }
         // Prefer the link's address, because the requester named in a message could be forged.

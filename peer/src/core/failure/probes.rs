@@ -26,6 +26,7 @@ use coterie_common::{
 use super::link_monitor::LinkMonitor;
 use super::rtt_query::answer_round_trip;
 use super::vote_request::VoteRequest;
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
@@ -172,7 +173,7 @@ impl Probes {
             return true;
         }
         if self.table.running().len() >= PROBES_MAX.get() {
-            cx.count("probes_over_limit");
+            cx.count(Counter::ProbesOverLimit);
             return false;
         }
         let member = members.view().get(id);
@@ -202,7 +203,7 @@ impl Probes {
                 return false;
             }
             order.effort = Effort::FirstOnly;
-            cx.count("probes_of_one_connection");
+            cx.count(Counter::ProbesOfOneConnection);
         }
         if let Some(link) = overlay.link_with(id.address).filter(|link| link.id == id) {
             // The open link counts as one of the probe's connections.
@@ -244,7 +245,7 @@ impl Probes {
         if waiters.vote_requests.len() < WAITING_REQUESTS_MAX.get() {
             waiters.vote_requests.push(request);
         } else {
-            cx.count("suspect_requests_over_limit");
+            cx.count(Counter::SuspectRequestsOverLimit);
             request.answer_undecided(cx);
         }
     }

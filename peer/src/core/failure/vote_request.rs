@@ -3,6 +3,7 @@
 use coterie_common::message::LinkMessage;
 use coterie_common::{Address, EventLine, MemberId, Message};
 
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::ConnectionId;
 
@@ -34,7 +35,7 @@ impl VoteRequest {
 
     /// Answers "undecided", so that the requester can replace this juror before its timeout.
     pub(super) fn answer_undecided(&self, cx: &mut Context) {
-        cx.count("votes_undecided");
+        cx.count(Counter::VotesUndecided);
         let message = LinkMessage::SuspectUndecided { suspect: self.suspect, responder: cx.me };
         cx.send(self.connection, Message::Link(message));
     }

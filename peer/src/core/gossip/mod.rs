@@ -21,6 +21,7 @@ use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire
 
 use rumors::{Receipt, Rumors};
 
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
@@ -88,7 +89,7 @@ impl Gossip {
         }
         if via.as_ref().is_some_and(|via| via.len() > VIA_BYTES_MAX) {
             // An observer chose the name, so a warning would not help the operator.
-            return cx.count("messages_unfit");
+            return cx.count(Counter::MessagesUnfit);
         }
         // The sequence number distinguishes repeated content.
         self.sequence += 1;
@@ -116,11 +117,11 @@ impl Gossip {
     ) {
         // Most rumors are duplicates, and a lookup is cheaper than hashing the content.
         if self.rumors.mark_if_known(cx.now, &rumor, source.link) {
-            return cx.count("gossip_duplicates");
+            return cx.count(Counter::GossipDuplicates);
         }
         if !rumor.has_valid_id() || !rumor.fits() {
             // A rumor whose ID does not match its content could displace the real one.
-            return cx.count("gossip_unsound");
+            return cx.count(Counter::GossipUnsound);
         }
         if cx.config.signs {
             let origin = MemberId { address: rumor.origin, incarnation: rumor.incarnation };
@@ -130,13 +131,13 @@ impl Gossip {
             }
             // If the origin ended before this peer joined, its signature cannot be verified.
             if known.is_none() || rumor.signer() != known {
-                return cx.count("gossip_forged");
+                return cx.count(Counter::GossipForged);
             }
         }
         match self.rumors.insert(cx.now, &rumor, Some(source.link)) {
-            Receipt::Duplicate => return cx.count("gossip_duplicates"),
-            Receipt::Replay => return cx.count("gossip_replays"),
-            Receipt::New => cx.count("gossip_heard"),
+            Receipt::Duplicate => return cx.count(Counter::GossipDuplicates),
+            Receipt::Replay => return cx.count(Counter::GossipReplays),
+            Receipt::New => cx.count(Counter::GossipReceived),
         }
         let line = EventLine::new("GOSSIP").content(&rumor.content);
         cx.log(with_via(line.with("origin", rumor.origin).with("from", source.neighbour), &rumor));
@@ -152,7 +153,7 @@ impl Gossip {
         let bytes: usize = self.early.iter().map(|(_, rumor, _)| rumor.bytes()).sum();
         let is_too_much = self.early.len() >= EARLY_RUMORS_MAX || of_neighbour >= EARLY_RUMORS_MAX / 8;
         if is_too_much || bytes + rumor.bytes() > HELD_BYTES_MAX.get() || rumor.signer().is_none() {
-            return cx.count("gossip_early_over_limit");
+            return cx.count(Counter::GossipEarlyOverLimit);
         }
         self.early.push_back((cx.now, rumor, source));
     }
@@ -204,7 +205,7 @@ impl Gossip {
             // The rumor may have been evicted since it was offered.
             let Some(rumor) = self.rumors.get(cx.now, id).cloned() else { continue };
             if self.rumors.mark_crossed(id, link.number) {
-                cx.count("gossip_repaired");
+                cx.count(Counter::GossipRepaired);
                 cx.send(link.connection, Message::Link(LinkMessage::Gossip(rumor)));
             }
         }

@@ -20,6 +20,7 @@ use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire
 use super::link::{Direction, Hello, Link, LinkNumber, Purpose};
 use super::pending_hellos::HeldHello;
 use super::{Linked, Overlay};
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
@@ -152,7 +153,7 @@ impl Overlay {
             self.close(cx, connection, other_cluster(members));
         } else if id != hello.id {
             // One of the two views is stale, so an immediate redial would get the same answer.
-            cx.count("dials_met_another_life");
+            cx.count(Counter::DialsMetOtherRunId);
             self.dials.block(cx.now, id.address);
             let is_newer = hello.id.incarnation.0 > epoch.0;
             self.close(
@@ -162,7 +163,7 @@ impl Overlay {
             );
         } else if !is_repair && !self.has_capacity_for(cx, id.address) {
             // Inbound links filled the capacity during the dial.
-            cx.count("dials_superfluous");
+            cx.count(Counter::DialsSuperfluous);
             self.close(cx, connection, CloseReason::Full);
         } else {
             // A repair may exceed `max_neighbours`, because rejecting it would leave the overlay split.
@@ -192,7 +193,7 @@ impl Overlay {
             Wire::Native | Wire::Json => is_linked || !self.is_full(),
         };
         if !has_capacity {
-            cx.count("links_refused_full");
+            cx.count(Counter::LinksRefusedFull);
             self.close(cx, connection, CloseReason::Full);
             return None;
         }
@@ -233,7 +234,7 @@ impl Overlay {
         let Some(old) = self.links.get_mut(&id.address) else {
             // Check the hard limit here too, because inbound links may have arrived during a dial.
             if self.is_full() {
-                cx.count("links_refused_full");
+                cx.count(Counter::LinksRefusedFull);
                 self.close(cx, connection, CloseReason::Full);
                 return None;
             }
@@ -257,7 +258,7 @@ impl Overlay {
         // keep the newer, because the older must have broken unnoticed.
         let preferred = if cx.me < id.address { Direction::Outbound } else { Direction::Inbound };
         let keep_new = direction == old.direction || direction == preferred;
-        cx.count("links_duplicate");
+        cx.count(Counter::LinksDuplicate);
         if !keep_new {
             self.close(cx, connection, CloseReason::Duplicate);
             return None;
@@ -276,7 +277,7 @@ impl Overlay {
 
     /// Holds a `HELLO` without answering it. The timeout and the connection limit bound the number of held `HELLO`s.
     fn hold_hello(&mut self, cx: &mut Context, connection: ConnectionId, hello: Hello) {
-        cx.count("hellos_waited");
+        cx.count(Counter::HellosWaited);
         self.pending_hellos.add(cx.now, connection, hello);
     }
 
@@ -337,7 +338,7 @@ impl Overlay {
 
 /// Ignores a second `HELLO` on a connection, which could only be an impersonation.
 fn hello_out_of_place(cx: &mut Context) -> Option<Linked> {
-    cx.count("hellos_out_of_place");
+    cx.count(Counter::HellosOutOfPlace);
     None
 }
 

@@ -13,6 +13,7 @@ use coterie_common::message::{ClusterId, Rumor};
 use coterie_common::{Epoch, Instant, MemberId};
 
 use super::link::Hello;
+use crate::core::Counter;
 use crate::core::effect::ConnectionId;
 
 /// The delay before a held `HELLO` triggers a request for changes, and the interval between such requests. A seed with
@@ -94,11 +95,11 @@ impl PendingHellos {
 
     /// Buffers a rumor until its sender becomes a neighbour. If the rumor is dropped, returns the name of the counter
     /// to increment.
-    pub(super) fn hold_rumor(&mut self, connection: ConnectionId, rumor: Rumor) -> Result<(), &'static str> {
+    pub(super) fn hold_rumor(&mut self, connection: ConnectionId, rumor: Rumor) -> Result<(), Counter> {
         let bytes = self.bytes + rumor.bytes();
-        let held = self.waiting.get_mut(&connection).ok_or("frames_out_of_place")?;
+        let held = self.waiting.get_mut(&connection).ok_or(Counter::FramesOutOfPlace)?;
         if !rumor.fits() || bytes > HELD_BYTES_MAX.get() || held.rumors.len() >= HELD_MAX.get() {
-            return Err("gossip_held_over_limit");
+            return Err(Counter::GossipHeldOverLimit);
         }
         self.bytes = bytes;
         held.rumors.push(rumor);

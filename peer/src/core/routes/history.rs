@@ -3,6 +3,7 @@
 use coterie_common::message::Roster;
 use coterie_common::{Ended, Epoch, EventLine, Incarnation, MemberId};
 
+use crate::core::Counter;
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
 use crate::core::seeds::Comparison;
@@ -94,7 +95,7 @@ impl Peer {
     pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
         let own_epoch = self.membership.view().epoch;
         let members = self.membership.view().len();
-        self.cx.count("epoch_resets");
+        self.cx.count(Counter::EpochResets);
         self.cx.log(EventLine::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
         self.cx.warn(format!(
             "the seeds' view at epoch {seeds_epoch} does not continue this peer's view at epoch {own_epoch}. The seeds \

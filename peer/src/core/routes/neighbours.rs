@@ -6,6 +6,7 @@ use coterie_common::message::{Cause, CloseReason, LinkMessage, SessionMessage};
 use coterie_common::{Address, Epoch, MemberId, Message, Wire};
 use rand::seq::IndexedRandom;
 
+use crate::core::Counter;
 use crate::core::Peer;
 use crate::core::effect::{ConnectionId, DialFailure, SeedSlot};
 use crate::core::failure::VoteRequest;
@@ -57,9 +58,9 @@ impl Peer {
                 let clock = self.cx.wall_time(self.cx.now);
                 self.cx.send(connection, Message::ConfirmedAt { at, clock });
             }
-            Message::ConfirmedAt { .. } => self.cx.count("frames_out_of_place"),
+            Message::ConfirmedAt { .. } => self.cx.count(Counter::FramesOutOfPlace),
             Message::Session(_) | Message::Mesh(_) | Message::Log(_) => {
-                self.cx.count("frames_out_of_place");
+                self.cx.count(Counter::FramesOutOfPlace);
                 let reason = CloseReason::Protocol("this is a peer, not a seed".to_owned());
                 // This peer closes the connection deliberately, so it raises no suspicion.
                 if let Some(id) = self.overlay.reject_connection(&mut self.cx, connection, &reason) {
@@ -133,7 +134,7 @@ impl Peer {
         match (message, link) {
             // Do not vote, because the incarnation refers to another cluster's Raft log.
             (LinkMessage::SuspectRequest { cluster, .. }, _) if self.membership.is_other_cluster(cluster) => {
-                self.cx.count("requests_of_other_clusters");
+                self.cx.count(Counter::RequestsOfOtherClusters);
             }
             (LinkMessage::SuspectRequest { suspect, cause, requester, .. }, _) => {
                 // A connection opened for this peer's own vote request cannot carry an answer.
@@ -177,11 +178,11 @@ impl Peer {
             (LinkMessage::Want(ids), Some(link)) => self.gossip.handle_want(&mut self.cx, ids, link),
             (LinkMessage::Gossip(rumor), None) => match connection {
                 Some(connection) => self.overlay.hold_rumor(&mut self.cx, connection, rumor),
-                None => self.cx.count("frames_out_of_place"),
+                None => self.cx.count(Counter::FramesOutOfPlace),
             },
             (LinkMessage::Recent(_) | LinkMessage::Want(_), None)
             | (LinkMessage::Hello { .. } | LinkMessage::RoundTrip(_), _) => {
-                self.cx.count("frames_out_of_place");
+                self.cx.count(Counter::FramesOutOfPlace);
             }
         }
     }

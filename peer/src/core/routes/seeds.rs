@@ -6,6 +6,7 @@
 use coterie_common::message::{CloseReason, SessionMessage};
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
 
+use crate::core::Counter;
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
 use crate::core::membership::{ViewDelta, ended_member, joined_member};
@@ -41,7 +42,7 @@ impl Peer {
             | Message::Log(_)
             | Message::ConfirmedRequest(_)
             | Message::ConfirmedAt { .. } => {
-                self.cx.count("session_frames_out_of_place");
+                self.cx.count(Counter::SessionFramesOutOfPlace);
             }
         }
     }
@@ -90,7 +91,7 @@ impl Peer {
                 self.handle_changes(seed, previous, epoch, changes);
             }
             SessionMessage::Whole { roster, ended } => {
-                self.cx.count("views_whole");
+                self.cx.count(Counter::ViewsWhole);
                 self.handle_whole_view(seed, roster.into_inner(), &ended);
             }
             SessionMessage::Confirmed { member, epoch, is_member } => {
@@ -146,7 +147,7 @@ impl Peer {
             | SessionMessage::Authorize(_)
             | SessionMessage::Revoke(_)
             | SessionMessage::Revocation(_)
-            | SessionMessage::Status(_) => self.cx.count("session_frames_out_of_place"),
+            | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),
         }
     }
 
@@ -155,7 +156,7 @@ impl Peer {
         let known = self.membership.view().epoch;
         if previous > known {
             // Applying them out of order could keep a member that ended in the gap.
-            self.cx.count("session_gaps");
+            self.cx.count(Counter::SessionGaps);
             let request = SessionMessage::ChangesSince(known);
             return self.seeds.send(&mut self.cx, seed, Message::Session(request));
         }

@@ -29,6 +29,7 @@ use rand::RngExt;
 
 use super::SeedSessions;
 use super::session::SessionState;
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
 
@@ -185,7 +186,7 @@ impl SeedSessions {
         let until = cx.now + REGISTRATION_TIME_MAX.get() + RETRY_AFTER;
         match (self.history.step, ready) {
             (Step::ReadDue { .. }, Some(seed)) => {
-                cx.count("history_checks");
+                cx.count(Counter::HistoryChecks);
                 self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
                 self.history.step = Step::Reading { seed, epoch: view.epoch, until };
             }

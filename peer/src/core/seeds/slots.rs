@@ -9,6 +9,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, RngExt};
 
 use super::session::{SessionState, Slot};
+use crate::core::Counter;
 use crate::core::config::Config;
 use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
@@ -187,7 +188,7 @@ impl SeedSlots {
         seeds: &[String],
     ) -> Option<Vec<SeedSlot>> {
         if seeds.is_empty() || seeds.len() > SEEDS_MAX {
-            cx.count("session_frames_out_of_place");
+            cx.count(Counter::SessionFramesOutOfPlace);
             return None;
         }
         if since <= self.since {
@@ -195,7 +196,7 @@ impl SeedSlots {
         }
         // Known names keep their slots and sessions.
         self.since = since;
-        cx.count("seeds_changed");
+        cx.count(Counter::SeedsChanged);
         let before: Vec<SeedSlot> = self.in_use().collect();
         for name in seeds {
             if !self.names.contains(name) {

@@ -9,6 +9,7 @@ use coterie_common::message::{BallotId, Cause, DeathReport, JurorVote, Stages, V
 use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
 
+use crate::core::Counter;
 use crate::core::ballot::Ballot;
 use crate::core::context::Context;
 use crate::core::entry::DeathRecord;
@@ -136,7 +137,7 @@ impl DeathBallot {
         let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get()).as_millis();
         let is_evidence = reply.vote.finding.is_dead() == Some(true) && u128::from(reply.age_ms) <= age_max;
         if reply.rejection.is_none() && !is_evidence {
-            cx.count("votes_without_evidence");
+            cx.count(Counter::VotesWithoutEvidence);
             reply.rejection = Some(RejectReason::CannotProbe.into());
         }
         self.ballot.vote(cx.now, reply)

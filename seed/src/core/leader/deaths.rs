@@ -34,6 +34,7 @@ use super::ballot_limit::{BallotLimit, BallotLimiter};
 use super::death_ballot::{BallotState, DeathBallot, RETRY_BACKOFF, Report};
 use super::pending_removals::PendingRemovals;
 use super::{lease_wait, reports};
+use crate::core::Counter;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
 use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
@@ -126,12 +127,12 @@ impl Deaths {
         if let Some(open) = self.open.get_mut(&dead) {
             if let Some(report) = report {
                 open.add_report(cx.now, report);
-                cx.count("ballots_joined");
+                cx.count(Counter::BallotsJoined);
             }
             return None;
         }
         if report.is_none() {
-            cx.count("ballots_of_absence");
+            cx.count(Counter::BallotsOfAbsence);
         }
         let stages = Stages { opened: cx.wall_time(cx.now), ..Stages::default() };
         // Do not overtake queued ballots, unless a connection broke.
@@ -156,7 +157,7 @@ impl Deaths {
         }
         self.open.insert(dead, open);
         if !starts_now {
-            cx.count("ballots_waited");
+            cx.count(Counter::BallotsWaited);
         }
         starts_now.then(|| self.proposal(registry, dead))
     }
@@ -207,7 +208,7 @@ impl Deaths {
             let is_reported = !open.requests.is_empty();
             is_reported || !matches!(open.state, BallotState::Waiting(_)) || is_absent(*dead, open.cause)
         });
-        (self.open.len()..before).for_each(|_| cx.count("ballots_withdrawn"));
+        (self.open.len()..before).for_each(|_| cx.count(Counter::BallotsWithdrawn));
     }
 
     /// Starts the first or next round of a queued ballot, and returns its proposal.
@@ -230,7 +231,7 @@ impl Deaths {
         open.started_at = cx.now;
         open.broke_since = false;
         if std::mem::replace(&mut open.has_started, true) {
-            cx.count("ballots_held_again");
+            cx.count(Counter::BallotsRetried);
         }
         self.proposal(registry, dead)
     }
@@ -269,7 +270,7 @@ impl Deaths {
         let open = self.open.get_mut(&dead).filter(|open| open.id == reply.vote.ballot);
         // A vote for an earlier round or a closed ballot is merely late.
         if !open.is_some_and(|open| open.count_vote(cx, reply, waited)) {
-            cx.count("votes_out_of_place");
+            cx.count(Counter::VotesOutOfPlace);
         }
     }
 
@@ -302,7 +303,7 @@ impl Deaths {
                     rejected.push((*dead, rejection));
                 }
                 Verdict::Undecided(reason) => {
-                    cx.count("ballots_undecided");
+                    cx.count(Counter::BallotsUndecided);
                     // Log only the first undecided round.
                     if open.backoff.is_fresh() {
                         cx.log(

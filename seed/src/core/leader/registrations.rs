@@ -27,6 +27,7 @@ use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Reje
 use super::joiner_queue::{JoinerQueue, join};
 use super::lease_wait;
 use super::pending_removals::PendingRemovals;
+use crate::core::Counter;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
 use crate::core::context::Context;
 use crate::core::entry::Body;
@@ -225,7 +226,7 @@ impl Registrations {
         let Some(open) = self.open.get_mut(&id) else { return RegistrationOutcome::Open };
         let expected = Subject::admission(&open.joiner, open.replaces);
         if reply.vote.subject != expected || !open.ballot.vote(cx.now, reply) {
-            cx.count("votes_out_of_place");
+            cx.count(Counter::VotesOutOfPlace);
             return RegistrationOutcome::Open;
         }
         self.poll(cx, registry, pending_removals, id)
@@ -288,7 +289,7 @@ impl Registrations {
     pub(crate) fn take_for_retry(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
         match self.take(id) {
             Some(RegistrationBallot { joiner, requests, .. }) => {
-                cx.count("admissions_held_again");
+                cx.count(Counter::AdmissionsRetried);
                 RegistrationOutcome::Outdated(joiner, requests)
             }
             None => RegistrationOutcome::Open,

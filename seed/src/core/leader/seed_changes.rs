@@ -26,6 +26,7 @@ use coterie_common::seed_list::canonical;
 use coterie_common::{Address, Instant, RejectReason, Rejection, majority};
 
 use super::pending_removals::PendingRemovals;
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::Effect;
 use crate::core::entry::Body;
@@ -189,7 +190,7 @@ impl SeedChanges {
         if !has_majority(&desired, &is_available) {
             return;
         }
-        cx.count("voter_changes");
+        cx.count(Counter::VoterChanges);
         self.changing = Some((desired.clone(), cx.now + CHANGE_RETRY_AFTER.get()));
         cx.emit(Effect::ChangeVoters(desired));
     }
@@ -203,7 +204,7 @@ impl SeedChanges {
 
     /// Handles a failed voter change: this seed lost leadership, or a new seed did not catch up.
     pub(crate) fn handle_voters_unchanged(&mut self, cx: &mut Context) {
-        cx.count("voter_changes_failed");
+        cx.count(Counter::VoterChangesFailed);
         self.has_failed = true;
         // Retry sooner than after a timeout, but not immediately, because the cause probably persists.
         if let Some((_, until)) = &mut self.changing {

@@ -24,6 +24,7 @@ use coterie_common::knob::Knob;
 use coterie_common::message::{LogPosition, MeshMessage, SeedId};
 
 use super::Leadership;
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::Effect;
 use crate::core::registry::Registry;
@@ -114,7 +115,7 @@ impl Leadership {
         if self.failover.election_at.take_if(|at| *at <= cx.now).is_some() {
             assert!(!self.leads(), "the leader of term {} must not start an election", self.term);
             self.failover.has_started_election = true;
-            cx.count("elections_by_proof");
+            cx.count(Counter::ElectionsByProof);
             cx.emit(Effect::StartElection(self.term));
         }
     }

@@ -8,6 +8,7 @@ use coterie_common::{
     Address, EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Wire,
 };
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::ballot::Proposal;
 use crate::core::leader::{
@@ -30,7 +31,7 @@ impl Seed {
             }
             MeshMessage::DeathProposal(proposal) => self.handle_proposal(from, Proposal::Death(proposal)),
             // A seed may send only its own vote.
-            MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count("votes_of_others"),
+            MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
             MeshMessage::Vote(reply) => self.handle_vote(reply),
             // The sender may have learned of an election before this seed.
             MeshMessage::Soft(state) if state.term > self.leadership.term() => {
@@ -41,7 +42,7 @@ impl Seed {
                 self.send_dial_order(member, dials);
             }
             // The sender is not the current leader.
-            MeshMessage::Repair { .. } => self.cx.count("mesh_frames_out_of_place"),
+            MeshMessage::Repair { .. } => self.cx.count(Counter::MeshFramesOutOfPlace),
             MeshMessage::Directory(state) => self.leadership.record_committed(from, state.committed.index),
             MeshMessage::LeaderGone { term, last } => {
                 self.leadership.handle_leader_gone(&self.cx, &self.registry, from, term, last);
@@ -51,7 +52,7 @@ impl Seed {
                 self.handle_no_vote_pending(from, member, number, term);
             }
             // The shell handles the handshake, so this one arrived on the wrong connection.
-            MeshMessage::Hello(_) => self.cx.count("mesh_frames_out_of_place"),
+            MeshMessage::Hello(_) => self.cx.count(Counter::MeshFramesOutOfPlace),
         }
     }
 
@@ -63,7 +64,7 @@ impl Seed {
             if !matches!(forwarded, ForwardedRequest::Revoke(_)) {
                 self.forwarding.buffer_early(self.cx.now, request, forwarded);
             }
-            return self.cx.count("errands_before_leading");
+            return self.cx.count(Counter::RequestsBeforeLeading);
         }
         match forwarded {
             ForwardedRequest::Register(joiner) => self.open_registration(joiner, vec![request]),
@@ -222,7 +223,7 @@ impl Seed {
     fn handle_vote(&mut self, reply: VoteReply) {
         let is_own = reply.vote.seed == self.leadership.me();
         if reply.rejection.is_none() && !is_own && !self.registry.is_authentic(&reply.vote) {
-            return self.cx.count("votes_unsigned");
+            return self.cx.count(Counter::VotesUnsigned);
         }
         let line = self.vote_line(&reply);
         self.cx.log(line);
@@ -348,7 +349,7 @@ impl Seed {
         let Some(ClosedBallot { requests, was_reported }) = closed else {
             panic!("the rejected ballot about {dead} is not open")
         };
-        self.cx.count("ballots_lost");
+        self.cx.count(Counter::BallotsRejected);
         // For a reported death, the seed that answers the reporter logs the rejection.
         if !was_reported {
             self.cx.log(EventLine::new("DEAD_REJECTED").with("dead", dead.address).show("reason", rejection));

@@ -22,6 +22,7 @@ use coterie_common::message::{
 };
 use coterie_common::{Address, MemberId, RejectReason, Rejection, Wire};
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::leader::Suspicion;
@@ -126,7 +127,7 @@ impl Seed {
             return reply;
         }
         if self.has_granted(removed) {
-            self.cx.count("votes_withheld");
+            self.cx.count(Counter::VotesWithheld);
             reply.rejection = Some(RejectReason::LeaseGranted.into());
         }
         self.voter.record_removal_vote(removed, reply.vote.ballot);
@@ -141,7 +142,7 @@ impl Seed {
         if !self.has_granted(member) {
             return false;
         }
-        self.cx.count("votes_withheld");
+        self.cx.count(Counter::VotesWithheld);
         self.voter.withhold_revocation(member, session, |session| self.sessions.contains(session));
         let lease = self.longest_lease();
         let detail = format!(
@@ -187,7 +188,7 @@ impl Seed {
             self.voter.poll_lapsing(self.cx.now, lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE)
         {
             if !self.leader.deaths.is_open(member) && self.leader.deaths.len() < BALLOTS_MAX.get() {
-                self.cx.count("doubts_by_lease");
+                self.cx.count(Counter::SuspicionsByLease);
                 self.open_death(Suspicion { dead: member, cause: Cause::Lapsing, report: None });
             }
         }

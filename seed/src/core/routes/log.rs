@@ -3,6 +3,7 @@
 use coterie_common::message::{Answer, BallotId, ClusterId, OwnRequest, SeedId, Stages};
 use coterie_common::{Change, Event, EventLine, KeyChange, MemberId, RejectReason, Tally};
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Commit, Payload};
 use crate::core::entry::{Applied, Body, DeathRecord, Entry};
@@ -60,7 +61,7 @@ impl Seed {
                 {
                     let members = self.registry.members().len();
                     if self.leader.deaths.limiter.record_join(self.cx.now, candidate.address, members) {
-                        self.cx.count("members_back_after_silence");
+                        self.cx.count(Counter::MembersBackAfterSilence);
                     }
                 }
                 self.handle_registration_applied(*ballot, index, &outcome.applied);
@@ -278,7 +279,7 @@ impl Seed {
 
     /// Retries the work behind a failed proposal, if this seed still leads.
     pub(super) fn handle_proposal_failed(&mut self, entry: Entry) {
-        self.cx.count("proposals_failed");
+        self.cx.count(Counter::ProposalsFailed);
         if !self.leadership.leads() {
             return;
         }

@@ -19,6 +19,7 @@ use super::Seed;
 use super::effect::Input;
 use super::forwarding::{Caller, PendingRequest};
 use super::request::RequestId;
+use crate::core::Counter;
 
 impl Seed {
     /// Dispatches an input to its handler.
@@ -80,7 +81,7 @@ impl Seed {
                 }
                 // The peer would mistake a rejection for a decision. It retries by itself.
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {
-                    self.cx.count("requests_dropped");
+                    self.cx.count(Counter::RequestsDropped);
                 }
             };
         }

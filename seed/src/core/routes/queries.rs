@@ -13,6 +13,7 @@ use coterie_common::message::{
 };
 use coterie_common::{Address, Epoch, MemberId, RejectReason, Rejection};
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::SessionId;
 use crate::core::entry::DeathRecord;
@@ -149,7 +150,7 @@ impl Seed {
         let members = self.registry.members().len();
         let is_too_often = has_missed_much && !self.sessions.allow_full_list(self.cx.now, id, members);
         if is_too_often || !self.leadership.has_known_leader() {
-            return self.cx.count("requests_dropped");
+            return self.cx.count(Counter::RequestsDropped);
         }
         let registry = &self.registry;
         let presence = &self.presence;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_common::EventLine;
 use coterie_common::message::{Answer, CloseReason, Revocation, Revoked, SeedId};
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::Effect;
 use crate::core::entry::{Applied, Body};
@@ -49,7 +50,7 @@ impl Seed {
     /// Handles an applied key rotation, or the switch to a secure cluster.
     pub(super) fn handle_keys_applied(&mut self, index: u64, body: &Body, applied: &Applied) {
         if let Applied::Rejected(_) = applied {
-            return self.cx.count("keys_refused");
+            return self.cx.count(Counter::KeysRefused);
         }
         // The switch is permanent, so a seed logs it even while catching up.
         let is_unlogged_switch = matches!(body, Body::Secure(_)) && index > self.cx.config.printed;

@@ -14,6 +14,7 @@ use coterie_common::{
     tag_bytes,
 };
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::forwarding::{Caller, PendingRequest};
@@ -41,7 +42,7 @@ impl Seed {
                 self.cx.emit(Effect::Send { to: id, message: Message::ConfirmedAt { at, clock } });
             }
             Message::Link(_) | Message::Mesh(_) | Message::Log(_) | Message::ConfirmedAt { .. } => {
-                self.cx.count("frames_out_of_place");
+                self.cx.count(Counter::FramesOutOfPlace);
                 let reason = CloseReason::Protocol("this is a seed, not a peer".to_owned());
                 self.sessions.close(&mut self.cx, id, reason);
             }
@@ -103,7 +104,7 @@ impl Seed {
             SessionMessage::Hint { suspect, cause } => self.handle_hint(id, suspect, cause),
             // The peer retries these by itself.
             SessionMessage::Report(_) | SessionMessage::Own(_) if !self.try_acquire_request(id) => {
-                self.cx.count("requests_dropped");
+                self.cx.count(Counter::RequestsDropped);
             }
             SessionMessage::Report(report) => self.handle_report(id, report),
             SessionMessage::Own(request) => self.handle_own_request(id, request),
@@ -139,7 +140,7 @@ impl Seed {
             | SessionMessage::TagsRejected { .. }
             | SessionMessage::Confirmed { .. }
             | SessionMessage::Lease(_)
-            | SessionMessage::Status(_) => self.cx.count("frames_out_of_place"),
+            | SessionMessage::Status(_) => self.cx.count(Counter::FramesOutOfPlace),
         }
     }
 
@@ -187,7 +188,7 @@ impl Seed {
         let is_allowed = self.sessions.allow_hint(self.cx.now, id);
         let member = self.sessions.member_on(id);
         if !is_allowed || member.is_none_or(|m| self.registry.member(m).is_none()) {
-            return self.cx.count("hints_dropped");
+            return self.cx.count(Counter::HintsDropped);
         }
         self.voter.handle_hint(&mut self.cx, &self.registry, suspect, cause);
     }
@@ -230,16 +231,16 @@ impl Seed {
             && tag_bytes(&update.tags) > TAG_BYTES_MAX
         {
             // A correct peer checks the size before it sends.
-            return self.cx.count("frames_out_of_place");
+            return self.cx.count(Counter::FramesOutOfPlace);
         }
         if self.sessions.member_on(id) != Some(member) {
-            return self.cx.count("frames_out_of_place");
+            return self.cx.count(Counter::FramesOutOfPlace);
         }
         match self.registry.member(member) {
             Some(known) if request.is_signed_by(known.life) => {
                 self.forward(ForwardedRequest::Own(request), Caller::Session(id));
             }
-            Some(_) => self.cx.count("requests_of_others"),
+            Some(_) => self.cx.count(Counter::RequestsOfOthers),
             None => {}
         }
     }
@@ -249,7 +250,7 @@ impl Seed {
         let member = self.sessions.member_on(id).filter(|_| fits);
         let taken = member.is_some_and(|m| self.presence.handle_link_report(&self.registry, m, links));
         if !taken {
-            self.cx.count("neighbours_over_limit");
+            self.cx.count(Counter::NeighboursOverLimit);
         }
     }
 
@@ -280,7 +281,7 @@ impl Seed {
                 let has_ended = || self.registry.ended().rev().any(|ended| ended.id == dead);
                 if rejection.reason == RejectReason::NotMember && has_ended() {
                     // Other reports already removed the member. That is the desired outcome, so log no rejection.
-                    self.cx.count("reports_late");
+                    self.cx.count(Counter::ReportsLate);
                     return self.sessions.send(
                         &mut self.cx,
                         session,

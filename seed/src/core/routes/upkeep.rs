@@ -9,6 +9,7 @@ use coterie_common::limits::BALLOTS_MAX;
 use coterie_common::message::{Answer, Cause, CloseReason, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
+use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::forwarding::Expired;
 use crate::core::leader::Suspicion;
@@ -87,7 +88,7 @@ impl Seed {
     fn expire_requests(&mut self) {
         let Expired { undecided, unknown } = self.forwarding.poll_expired(self.cx.now);
         for request in unknown {
-            self.cx.count("answers_unknown_here");
+            self.cx.count(Counter::AnswersUnknownHere);
             match request.forwarded {
                 // The request was not rejected, and the view will show the result.
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {}
@@ -110,7 +111,7 @@ impl Seed {
             let detail = match request.forwarded {
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {
                     // A timeout is not a decision. The peer retries by itself.
-                    self.cx.count("requests_undecided");
+                    self.cx.count(Counter::RequestsUndecided);
                     continue;
                 }
                 ForwardedRequest::Register(_) => {

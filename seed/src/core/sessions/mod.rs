@@ -33,6 +33,7 @@ use rosters::RosterCache;
 use session::Session;
 use silence::{Silence, silence_max};
 
+use crate::core::Counter;
 use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
@@ -215,7 +216,7 @@ impl Sessions {
     ) -> bool {
         let theirs = self.session(id).cluster.flatten();
         if let Some(theirs) = theirs.filter(|theirs| *theirs != own) {
-            cx.count("sessions_of_other_clusters");
+            cx.count(Counter::SessionsOfOtherClusters);
             let is_successor = registry.predecessors().contains(&theirs);
             let reason = if is_successor { CloseReason::Recovered } else { CloseReason::OtherCluster };
             self.close(cx, id, reason(own));

@@ -13,6 +13,7 @@ use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, 
 
 use super::recent_changes::RecentChanges;
 use super::{Session, Sessions, pings};
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::presence::Presence;
@@ -257,7 +258,7 @@ impl Sessions {
         // The peer's epoch may be ahead of this registry. It then gets no pushes until the registry has passed it.
         self.session(id).sent_epoch = Some(epoch);
         if epoch < registry.epoch() {
-            cx.count("sessions_behind");
+            cx.count(Counter::SessionsBehind);
         }
         self.push_to(cx, registry, presence, &[id]);
         self.send_voters(cx, registry, id);

@@ -45,6 +45,7 @@ use probes::{ProbePurpose, ProbeResult, SeedProbes};
 use revocations::Revocations;
 use vote::{abstain, vote, vote_on_death, vote_on_joiner};
 
+use crate::core::Counter;
 use crate::core::ballot::Proposal;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
@@ -136,9 +137,9 @@ impl Voter {
         } else {
             let key = (proposal.ballot(), leader);
             if self.ahead.len() >= BALLOTS_MAX.get() && !self.ahead.contains_key(&key) {
-                cx.count("proposals_over_limit");
+                cx.count(Counter::ProposalsOverLimit);
             } else if self.ahead.insert(key, proposal).is_none() {
-                cx.count("proposals_waited");
+                cx.count(Counter::ProposalsWaited);
             }
             None
         }
@@ -197,7 +198,7 @@ impl Voter {
         };
         let target = target_of(member);
         if last_received.is_some_and(|at| cx.now.since(at) <= RECENT_TRAFFIC_WINDOW.get()) {
-            cx.count("votes_by_what_was_heard");
+            cx.count(Counter::VotesAliveByRecentTraffic);
             let found = ProbeResult { finding: Finding::Alive, ..ProbeResult::unprobed(cx.now) };
             return Some(vote_on_death(cx.now, me, &proposal, found));
         }
@@ -266,7 +267,7 @@ impl Voter {
         cause: Cause,
     ) {
         // The suspect was removed, or its join is not applied here yet. A ballot will follow if needed.
-        let Some(member) = registry.member(suspect) else { return cx.count("hints_dropped") };
+        let Some(member) = registry.member(suspect) else { return cx.count(Counter::HintsDropped) };
         let target = target_of(member);
         let is_known = |found: ProbeResult| found.is_reusable(cx.now, cause);
         if self.probes.is_running(target) || self.probes.recent(cx.now, target).is_some_and(is_known) {
@@ -322,13 +323,13 @@ impl Voter {
             Ok(None) => true,
             Ok(Some(order)) => {
                 if order.effort == Effort::FirstOnly {
-                    cx.count("probes_of_one_connection");
+                    cx.count(Counter::ProbesOfOneConnection);
                 }
                 cx.emit(Effect::Probe(order));
                 true
             }
             Err(_) => {
-                cx.count("probes_over_limit");
+                cx.count(Counter::ProbesOverLimit);
                 false
             }
         }
@@ -495,7 +496,7 @@ impl Voter {
             cx.measure("wake_delay", late);
         }
         if was_late {
-            cx.count("loops_late");
+            cx.count(Counter::LoopsLate);
             self.leases.handle_stall(cx.now, late);
         }
         was_late.then_some(late)
@@ -506,7 +507,7 @@ impl Voter {
     pub(crate) fn record_quiet_sessions(&mut self, cx: &mut Context, quiet: usize, sessions: usize) {
         let timeout = cx.config.timeouts().probe_timeout();
         if self.health.record_silence(cx.now, quiet, sessions, timeout) {
-            cx.count("sessions_silent_together");
+            cx.count(Counter::SessionsSilentTogether);
         }
     }
 

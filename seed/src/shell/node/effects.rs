@@ -9,6 +9,7 @@ use coterie_common::{Finding, HostEvidence, Message, ProbeOrder, Wire, codec};
 use super::Node;
 use super::connections::ConnectionKind;
 use super::events::TaskEvent;
+use crate::core::Counter;
 use crate::core::{Effect, SessionId};
 use crate::shell::config::ProbeMode;
 
@@ -85,7 +86,7 @@ impl Node {
 
     /// Drops a connection whose send queue has overflowed, because the other end is not reading.
     fn cut_off(&mut self, id: u64) {
-        self.core.count("connections_cut_off");
+        self.core.count(Counter::ConnectionsCutOff);
         if let Some(connection) = self.connections.remove(id) {
             connection.outbox.abort();
             self.handle_closed(id, connection.kind);

@@ -12,6 +12,7 @@ use super::Node;
 use super::connections::{ConnectionKind, SeedProcess};
 use super::directories::OlderRun;
 use super::handshakes::keys_of;
+use crate::core::Counter;
 use crate::core::Input;
 use crate::core::hello::validate_hello;
 use crate::raft::store::Identity;
@@ -262,7 +263,7 @@ impl Node {
         let seed_process = SeedProcess { directory_id: theirs.directory_id, process: theirs.process };
         let mesh_connection = self.connections.dialled_by(theirs.from, seed_process);
         let Some(id) = mesh_connection.filter(|_| theirs.to == self.directories.own().process) else {
-            return self.core.count("log_connections_refused");
+            return self.core.count(Counter::LogConnectionsRefused);
         };
         let own = self.raft_endpoint(theirs.process);
         let server = self.log.spawn_server(own, handover);

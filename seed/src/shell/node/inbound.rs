@@ -11,6 +11,7 @@ use super::connections::ConnectionKind;
 use super::data_directory::{check_own_directory, copied_directory_failure, log_stopped};
 use super::events::TaskEvent;
 use super::shutdown::Reason;
+use crate::core::Counter;
 use crate::core::{Input, SessionId};
 use crate::raft::{Notice, StateRequest};
 
@@ -115,8 +116,8 @@ impl Node {
         let admission = self.connections.admit(stream, host);
         match admission.exceeded {
             None => {}
-            Some(Limit::PerHost) => self.core.count("connections_with_a_host_over_limit"),
-            Some(Limit::Total) => self.core.count("connections_over_limit"),
+            Some(Limit::PerHost) => self.core.count(Counter::ConnectionsWithAHostOverLimit),
+            Some(Limit::Total) => self.core.count(Counter::ConnectionsOverLimit),
         }
         if let Some(evicted) = admission.evict {
             self.close_with_reason(evicted, CloseReason::Full);
@@ -132,7 +133,7 @@ impl Node {
             }
             ConnectionEvent::Ended(error) => {
                 if let Some(error) = error {
-                    self.core.count("connections_broken_off");
+                    self.core.count(Counter::ConnectionsBrokenOff);
                     let remote = self.connections.get(id).map(|connection| connection.outbox.remote());
                     let remote = remote.unwrap_or_default();
                     // Rate-limit the warning by host, not by port.

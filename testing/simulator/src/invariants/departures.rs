@@ -43,7 +43,7 @@ impl Invariant for Departures {
             }
             // The restored seeds list those members again, so finding them dead is right.
             Observed::SeedsRestored { .. } => {
-                self.left.retain(|member, _| truth.removal_of(*member).is_some())
+                self.left.retain(|member, _| truth.removal_of(*member).is_some());
             }
             _ => {}
         }

@@ -66,7 +66,7 @@ impl Invariant for Leases {
                 }
             }
             Observed::SeedsRestored { .. } => {
-                self.removed.retain(|member| truth.removal_of(*member).is_some())
+                self.removed.retain(|member| truth.removal_of(*member).is_some());
             }
             _ => {}
         }

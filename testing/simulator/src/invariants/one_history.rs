@@ -50,7 +50,7 @@ impl Invariant for OneHistory {
                 self.record_state(*by, *directory_id, state);
             }
             Observed::DirectoryStateReceived { by, directory_id, state } => {
-                self.record_state(*by, *directory_id, state)
+                self.record_state(*by, *directory_id, state);
             }
             // The seed stored what it had seen in its former data directory.
             Observed::DirectoryReplaced { host } => self.seen.retain(|(by, _), _| by != host),

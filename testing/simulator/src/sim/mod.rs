@@ -155,7 +155,7 @@ impl Simulation {
             SimEvent::Seed(index, start, input) => self.step_seed(index, start, *input),
             SimEvent::Packet { connection, side, packet } => self.handle_packet(connection, side, packet),
             SimEvent::TcpTimeout { connection, side, since } => {
-                self.handle_tcp_timeout(connection, side, since)
+                self.handle_tcp_timeout(connection, side, since);
             }
             SimEvent::Dial { from, start, address } => self.dial(from, start, address),
             SimEvent::OpenSession { from, start, slot, address } => {

@@ -55,7 +55,7 @@ impl Simulation {
                 }
             }
             Trigger::Questions(requesters) => {
-                requesters.iter().for_each(|index| self.flood_vote_requests(*index))
+                requesters.iter().for_each(|index| self.flood_vote_requests(*index));
             }
             Trigger::MassDeath(dead) => dead.iter().for_each(|index| self.end_process(Host::Peer(*index))),
             Trigger::MassJoin => (0..peers).for_each(|index| self.start_peer(index)),

@@ -30,6 +30,7 @@ use jury::{JuryResult, Vote};
 
 use super::FailureDetection;
 use super::probes::{ProbeReport, ProbeRequest, Requester};
+use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
 use crate::core::membership::Membership;
@@ -70,7 +71,7 @@ impl FailureDetection {
             return;
         }
         if let Some(suspicion) = self.suspicions.get_mut(&id) {
-            cx.count("suspicions_joined");
+            cx.count(Counter::SuspicionsJoined);
             // If a silent suspect's connection breaks, earlier alive votes are stale.
             if suspicion.escalate(cx.now, cause) {
                 self.start_own_probe(cx, members, overlay, id, cause);
@@ -78,7 +79,7 @@ impl FailureDetection {
             return;
         }
         if self.cool_down.covers(cx.now, id) {
-            cx.count("suspicions_cooling_down");
+            cx.count(Counter::SuspicionsCoolingDown);
             if cause.is_break() && self.cool_down.try_recheck(cx.now, id) {
                 // The connection broke or was refused, so one connection attempt may prove the member dead.
                 let probe = ProbeRequest { target: id, cause, requester: Requester::Recheck };
@@ -87,7 +88,7 @@ impl FailureDetection {
             return;
         }
         if self.suspicions.len() >= SUSPICIONS_MAX.get() {
-            cx.count("suspicions_over_limit");
+            cx.count(Counter::SuspicionsOverLimit);
             return;
         }
         let line =
@@ -129,7 +130,7 @@ impl FailureDetection {
             return false;
         };
         let Some(dead) = finding.is_dead() else {
-            cx.count("probes_abstained");
+            cx.count(Counter::ProbesAbstained);
             self.record_own_undecided(cx, target);
             return false;
         };
@@ -194,7 +195,7 @@ impl FailureDetection {
             JuryResult::Undecided => true,
             JuryResult::Pending => return None,
             JuryResult::Alive => {
-                cx.count("juries_alive");
+                cx.count(Counter::JuriesAlive);
                 self.cool_down.begin(cx.now, id);
                 self.drop_suspicion(cx, id, "alive");
                 return None;
@@ -256,7 +257,7 @@ impl FailureDetection {
             wanted -= 1;
             suspicion.add_juror(juror, wire, cx.now + replaced_after);
             if suspicion.has_replaced() {
-                cx.count("jurors_replaced");
+                cx.count(Counter::JurorsReplaced);
             }
             let message = LinkMessage::SuspectRequest {
                 suspect: id,
@@ -300,7 +301,7 @@ impl FailureDetection {
     ) {
         let Some(suspicion) = self.suspicion_for_answer(members, juror, suspect) else { return };
         if !suspicion.record_vote(cx.now, juror, if alive { Vote::Alive } else { Vote::Dead }) {
-            return cx.count("votes_unasked");
+            return cx.count(Counter::VotesUnasked);
         }
         cx.log(
             EventLine::new("SUSPECT_RESPONSE")
@@ -321,7 +322,7 @@ impl FailureDetection {
         suspect: MemberId,
     ) {
         let Some(suspicion) = self.suspicion_for_answer(members, juror, suspect) else { return };
-        cx.count("jurors_undecided");
+        cx.count(Counter::JurorsUndecided);
         let (min, max) = REPLACE_UNDECIDED_AFTER.get();
         let pause = min + (max - min).mul_f64(cx.rng.random());
         suspicion.record_undecided(juror, cx.now + pause);
@@ -372,9 +373,9 @@ impl FailureDetection {
         };
         cx.log(report.line(id, cx.me));
         match attempt {
-            0 if undecided => cx.count("juries_undecided"),
+            0 if undecided => cx.count(Counter::JuriesUndecided),
             0 => {}
-            _ => cx.count("reports_repeated"),
+            _ => cx.count(Counter::ReportsRepeated),
         }
         Some(SeedNotice::Report { attempt, report })
     }
@@ -396,9 +397,9 @@ impl FailureDetection {
         match rejection.reason {
             RejectReason::Alive => self.cool_down.begin(cx.now, dead),
             RejectReason::NotMember => {}
-            _ => return cx.count("reports_undecided"),
+            _ => return cx.count(Counter::ReportsUndecided),
         }
-        cx.count("reports_rejected");
+        cx.count(Counter::ReportsRejected);
         self.drop_suspicion(cx, dead, &rejection.to_string());
     }
 
