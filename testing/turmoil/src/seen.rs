@@ -213,7 +213,7 @@ fn processes<'a>(
 pub(super) struct SeedTap(pub(super) Shared);
 
 impl coterie_seed::shell::tap::Tap for SeedTap {
-    fn told(&mut self, me: Address, input: &seed::Input, core: &seed::Seed) {
+    fn before_step(&mut self, me: Address, input: &seed::Input, core: &seed::Seed) {
         let seen = &mut *self.0.borrow_mut();
         seen.pass_time();
         match input {
@@ -248,7 +248,7 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
         }
     }
 
-    fn wanted(&mut self, me: Address, effects: &[seed::Effect], core: &seed::Seed) {
+    fn after_step(&mut self, me: Address, effects: &[seed::Effect], core: &seed::Seed) {
         let seen = &mut *self.0.borrow_mut();
         let Some(host) = Host::at(me) else { return };
         let known = seen.seeds.entry(me).or_default();
@@ -334,11 +334,11 @@ impl Seen {
 pub(super) struct PeerTap(pub(super) Shared);
 
 impl coterie_peer::shell::tap::Tap for PeerTap {
-    fn told(&mut self, _: Address, _: &peer::Input, _: &peer::Peer) {
+    fn before_step(&mut self, _: Address, _: &peer::Input, _: &peer::Peer) {
         self.0.borrow_mut().pass_time();
     }
 
-    fn wanted(&mut self, me: Address, effects: &[peer::Effect], core: &peer::Peer) {
+    fn after_step(&mut self, me: Address, effects: &[peer::Effect], core: &peer::Peer) {
         let seen = &mut *self.0.borrow_mut();
         let Some(host) = Host::at(me) else { return };
         let known = seen.peers.entry(me).or_default();
