@@ -60,7 +60,7 @@ struct Pause {
 impl SimulatedCluster {
     /// Creates a simulated cluster with `seeds` seed hosts, usually 1 or 3.
     ///
-    /// `number` initializes the random number generator. The same number repeats the same run.
+    /// `rng_seed` initializes the random number generator. The same value repeats the same run.
     ///
     /// # Panics
     ///
@@ -151,7 +151,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Advances simulated time until `is_so` returns `true`, and returns the simulated time that passed.
+    /// Advances simulated time until `condition` returns `true`, and returns the simulated time that passed.
     ///
     /// The condition is checked once per simulated millisecond.
     ///

@@ -178,7 +178,11 @@ impl NodeCluster {
             }
             None => {
                 let at = self.common.seen.borrow().now;
-                Err(Violation { invariant: "seats", at, what: format!("{host} exited unexpectedly: {what}") })
+                Err(Violation {
+                    invariant: "seats",
+                    at,
+                    message: format!("{host} exited unexpectedly: {what}"),
+                })
             }
         }
     }

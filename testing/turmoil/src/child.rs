@@ -22,7 +22,7 @@ enum ChildOutcome {
 
 /// Executes run `number` in a new process of this program.
 pub fn run_in_child(number: u64, disks_lie: bool) -> Result<RunReport, Violation> {
-    let failed = |what: String| Violation { invariant: "child", at: Instant::START, what };
+    let failed = |message: String| Violation { invariant: "child", at: Instant::START, message };
     let program = std::env::current_exe().map_err(|e| failed(e.to_string()))?;
     let mut command = Command::new(program);
     command.args(["--apart", "--from", &number.to_string()]);
@@ -35,7 +35,11 @@ pub fn run_in_child(number: u64, disks_lie: bool) -> Result<RunReport, Violation
         Ok(ChildOutcome::Passed(report)) => Ok(report),
         Ok(ChildOutcome::Violated { invariant, at_nanos, what }) => {
             let known = invariants::all().iter().map(|known| known.name()).find(|name| *name == invariant);
-            Err(Violation { invariant: known.unwrap_or("panic"), at: Instant::from_nanos(at_nanos), what })
+            Err(Violation {
+                invariant: known.unwrap_or("panic"),
+                at: Instant::from_nanos(at_nanos),
+                message: what,
+            })
         }
         Err(_) => {
             Err(failed(format!("{}: {stdout}{}", output.status, String::from_utf8_lossy(&output.stderr))))
@@ -47,7 +51,7 @@ pub fn run_in_child(number: u64, disks_lie: bool) -> Result<RunReport, Violation
 pub fn run_child(number: u64, disks_lie: bool) {
     let outcome = match run(number, disks_lie, Sink::discard()) {
         Ok(report) => ChildOutcome::Passed(report),
-        Err(Violation { invariant, at, what }) => {
+        Err(Violation { invariant, at, message: what }) => {
             ChildOutcome::Violated { invariant: invariant.to_owned(), at_nanos: at.as_nanos(), what }
         }
     };

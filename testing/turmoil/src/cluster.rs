@@ -115,7 +115,7 @@ impl NodeCluster {
         let mut acts: VecDeque<(u64, Act)> = std::mem::take(&mut self.schedule.acts).into();
         while self.ticks < self.schedule.chaos.as_millis() as u64 {
             while let Some((_, act)) = acts.pop_front_if(|(at, _)| *at <= self.ticks) {
-                self.execute_action(&act);
+                self.act(&act);
             }
             self.tick()?;
         }
@@ -238,14 +238,14 @@ impl NodeCluster {
             let pending = changes.front().map(|pending| &pending.change).or(self.changes_to_follow.first());
             let unsettled = match pending {
                 Some(change) => Some(("seats", format!("the seed change {change:?} is still pending"))),
-                None => self.unready_seed(&seen).or_else(|| seen.find_unconverged()),
+                None => self.unready_seed(&seen).or_else(|| seen.unsettled()),
             };
             match unsettled {
                 None => return Ok(()),
                 Some((invariant, what)) if self.ticks >= end => {
                     let what =
                         format!("not converged {CONVERGES_WITHIN:?} after all faults were healed: {what}");
-                    return Err(Violation { invariant, at: seen.now, what });
+                    return Err(Violation { invariant, at: seen.now, message: what });
                 }
                 Some(_) => {}
             }

@@ -38,7 +38,7 @@ pub fn execute(args: &SimulateNodesArgs) -> Result<(), Failure> {
 }
 
 fn run_one(args: &SimulateNodesArgs, number: u64) -> Result<RunReport, Violation> {
-    if args.runner.tell {
+    if args.runner.trace {
         run(number, args.lying_disks, Sink::to(|line| print(line)))
     } else {
         run_in_child(number, args.lying_disks)

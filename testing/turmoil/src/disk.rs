@@ -96,7 +96,7 @@ impl Disk {
 
     /// Opens the file for a new process.
     pub(super) fn open(&self) -> impl StorageBackend + use<> {
-        File { opening: self.lock().open_error, disk: self.clone() }
+        File { opening: self.lock().opening, disk: self.clone() }
     }
 
     /// Schedules a crash after `operations` more operations.
@@ -122,7 +122,7 @@ impl Disk {
     /// Replaces the disk with an empty one.
     pub(super) fn replace(&self) {
         let state = &mut *self.lock();
-        state.open_error += 1;
+        state.opening += 1;
         state.ends = None;
         state.is_full = false;
         state.is_broken = false;
@@ -161,7 +161,7 @@ impl File {
                 state.end(end);
             }
         }
-        if state.open_error == self.open_error {
+        if state.opening == self.opening {
             Ok(state)
         } else {
             Err(io::Error::other("the process has exited"))
@@ -225,7 +225,7 @@ impl DiskState {
     }
 
     fn end(&mut self, end: End) {
-        self.open_error += 1;
+        self.opening += 1;
         if end == End::Killed {
             return;
         }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use coterie_common::limits::REGISTRATION_TIME_MAX;
 use coterie_common::message::{SeedChange, SeedId, SessionMessage};
-use coterie_common::net::journal::{Events, Format};
+use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Timeouts, Why};
+use coterie_common::{Address, RejectReason, Timeouts};
 use coterie_peer::shell as peer;
 use coterie_seed::raft::{self, Store};
 use coterie_seed::shell::{self as seed, ChangesFrom, ProbeMode};
@@ -180,7 +180,7 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         changes_from: ChangesFrom::Anywhere,
         requires_tokens: false,
         key: None,
-        guard: Authenticator::default(),
+        auth: Authenticator::default(),
         directories: Vec::new(),
     };
     let (_handle, running) = seed::start_on(store, tcp::bind(host.address().socket())?, options)?;
@@ -201,7 +201,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
             message_interval: Duration::from_secs(1),
             ..coterie_peer::core::Config::default()
         },
-        guard: Authenticator::default(),
+        auth: Authenticator::default(),
     };
     let (handle, running) = peer::start(tcp::bind(host.address().socket())?, options)?;
     common.peers.borrow_mut().insert(host, handle);
@@ -234,7 +234,7 @@ async fn operate(schedule: Schedule, common: Common) -> turmoil::Result {
 async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
     let mut session =
         timeout(RETRY_INTERVAL * 5, Observer::open(&Authenticator::default(), seed)).await.ok()?.ok()?;
-    session.say(SessionMessage::ChangeSeeds(change.clone()));
+    session.send(SessionMessage::ChangeSeeds(change.clone()));
     let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + RETRY_INTERVAL, |message| match message {
         SessionMessage::SeedsChanged(answer) => Some(answer),
         _ => None,
@@ -242,7 +242,12 @@ async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
     match answered.await.ok()? {
         Ok(()) => Some(true),
         // An earlier, unanswered attempt made the change, or the seed set has changed since.
-        Err(rejection) if matches!(rejection.why, Why::Superseded | Why::Stranger | Why::BadRequest) => {
+        Err(rejection)
+            if matches!(
+                rejection.reason,
+                RejectReason::Superseded | RejectReason::NonMember | RejectReason::BadRequest
+            ) =>
+        {
             Some(false)
         }
         Err(_) => None,

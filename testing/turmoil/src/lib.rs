@@ -37,6 +37,6 @@ use schedule::Schedule;
 /// the data.
 pub fn run(number: u64, disks_lie: bool, mut sink: Sink) -> Result<RunReport, Violation> {
     let schedule = Schedule::generate(number);
-    sink.tell(schedule.to_string().trim_end());
-    caught(|| NodeCluster::new(schedule, disks_lie, sink).run())
+    sink.write_line(schedule.to_string().trim_end());
+    catch_panic(|| NodeCluster::new(schedule, disks_lie, sink).run())
 }

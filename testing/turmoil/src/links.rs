@@ -70,7 +70,7 @@ impl NodeCluster {
         let seeds: Vec<(Host, SeedId)> =
             seen.seeds().filter_map(|(address, id)| Some((Host::at(address)?, id))).collect();
         for peer in peers {
-            let run_id = seen.peer(peer.address()).filter(|_| running.contains(&peer)).map(Peer::life);
+            let run_id = seen.peer(peer.address()).filter(|_| running.contains(&peer)).map(Peer::run_id);
             let reaches = |seed: &Host| {
                 // Pairs are in the order of `hosts`, which lists the seeds first.
                 !self.holding.contains(&(*seed, peer)) && !self.slow.contains_key(seed)

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::message::{BallotId, MeshMessage, Registration, Rumor, SeedId, SessionMessage};
-use coterie_common::{Address, Instant, Line, MemberId, Message, ProbeOrder};
+use coterie_common::{Address, EventLine, Instant, MemberId, Message, ProbeOrder};
 use coterie_peer::core as peer;
 use coterie_seed::core as seed;
 use coterie_seed::core::entry::Body;
@@ -149,7 +149,7 @@ impl Seen {
 
     pub(super) fn hash(&mut self, what: &str) {
         (self.now.as_nanos(), what).hash(&mut self.digest);
-        self.sink.tell(format_args!("{:>12.3} {what}", self.now.as_nanos() as f64 / 1e6));
+        self.sink.write_line(format_args!("{:>12.3} {what}", self.now.as_nanos() as f64 / 1e6));
     }
 
     pub(super) fn observe(&mut self, observed: &Observed<'_>) {
@@ -163,7 +163,7 @@ impl Seen {
         }
         let Seen { checker, seeds, peers, final_broadcasts, max_neighbours, now, .. } = self;
         let processes = processes(checker.truth(), (seeds, peers), final_broadcasts, *max_neighbours);
-        checker.look(*now, &processes);
+        checker.check_state(*now, &processes);
     }
 
     /// Notifies the checker the first time in each run of a seed that its log is bootstrapped.
@@ -180,10 +180,10 @@ impl Seen {
         }
     }
 
-    fn observe_log_line(&mut self, by: Host, line: &Line) {
+    fn observe_log_line(&mut self, by: Host, line: &EventLine) {
         self.hash(&format!("{by} {}", line.body()));
-        self.marks.note(line);
-        self.observe(&Observed::Said { by, line });
+        self.marks.record_line(line);
+        self.observe(&Observed::Logged { by, line });
     }
 
     fn pass_time(&mut self) {
@@ -297,7 +297,7 @@ impl Seen {
                         Some(address),
                     ) => {
                         let member = MemberId { address, incarnation: *incarnation };
-                        self.observe(&Observed::Answered { member });
+                        self.observe(&Observed::RegistrationAccepted { member });
                     }
                     (Message::Session(SessionMessage::Dial(target)), Some(peer)) => {
                         self.observe(&Observed::RepairRequested { peer, target: *target });
@@ -346,7 +346,7 @@ impl coterie_peer::shell::tap::Tap for PeerTap {
         let before = known.core.replace(core.clone());
         let was = before.as_ref().and_then(peer::Peer::member);
         let from = before.as_ref().map(|core| core.view().epoch).unwrap_or_default();
-        seen.is_truth_stale |= before.is_none_or(|before| before.life() != core.life());
+        seen.is_truth_stale |= before.is_none_or(|before| before.run_id() != core.run_id());
         if core.view().epoch != from {
             seen.observe(&Observed::ViewChanged {
                 peer: me,
@@ -376,8 +376,7 @@ impl Seen {
             peer::Effect::Send { message, .. } => {
                 self.observe_suspicion_frames(is_suspicion_traffic(message), 1)
             }
-            // Every such request is a vote request.
-            peer::Effect::Ask { .. } => self.observe_suspicion_frames(true, 1),
+            peer::Effect::RequestVote { .. } => self.observe_suspicion_frames(true, 1),
             peer::Effect::SendMany { to, message } => {
                 self.observe_suspicion_frames(is_suspicion_traffic(message), to.len())
             }
@@ -389,7 +388,12 @@ impl Seen {
             }
             peer::Effect::Probe { order, .. } => self.observe_probe(host, order),
             peer::Effect::Deliver(Rumor { origin, content, .. }) => {
-                self.observe(&Observed::Delivered { peer: me, life: core.life(), origin: *origin, content });
+                self.observe(&Observed::Delivered {
+                    peer: me,
+                    run_id: core.run_id(),
+                    origin: *origin,
+                    content,
+                });
             }
             peer::Effect::Exit(_) => {
                 if let Some(member) = was {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use coterie::testing::SimulatedCluster;
 use coterie::{Join, View};
 
-const EXIT_TIME_MAX: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(20);
 
 /// Each member's view, by host name.
 type Seen = Rc<RefCell<BTreeMap<&'static str, View>>>;
@@ -38,7 +38,7 @@ fn cluster(number: u64) -> (SimulatedCluster, Seen) {
             }
         });
     }
-    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 3));
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
     (cluster, seen)
 }
 
@@ -58,10 +58,10 @@ fn killed_member_is_removed_and_rejoins() {
     let (mut cluster, seen) = cluster(1);
     let before = incarnation_of(&seen, "three", "one");
     cluster.kill("three");
-    let took = cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two"], 2));
+    let took = cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
     assert!(took < Duration::from_secs(1), "{took:?}");
     cluster.start("three");
-    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 3));
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 3));
     assert!(incarnation_of(&seen, "three", "one") > before, "the restarted member has a higher incarnation");
 }
 
@@ -70,11 +70,11 @@ fn paused_member_is_removed_and_rejoins() {
     let (mut cluster, seen) = cluster(2);
     let before = incarnation_of(&seen, "three", "one");
     cluster.pause("three");
-    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two"], 2));
-    cluster.run_for(EXIT_TIME_MAX);
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two"], 2));
+    cluster.run_for(SOON);
     assert!(all_see(&seen, &["three"], 3), "the paused member still has its old view");
     cluster.resume("three");
-    cluster.run_until(EXIT_TIME_MAX, || {
+    cluster.run_until(SOON, || {
         all_see(&seen, &["one", "two", "three"], 3) && incarnation_of(&seen, "three", "one") > before
     });
 }
@@ -111,8 +111,8 @@ fn dropped_member_is_removed() {
         drop(member);
         Ok(())
     });
-    cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 4));
-    cluster.run_until(EXIT_TIME_MAX + EXIT_TIME_MAX, || all_see(&seen, &["one", "two", "three"], 3));
+    cluster.run_until(SOON, || all_see(&seen, &["one", "two", "three"], 4));
+    cluster.run_until(SOON + SOON, || all_see(&seen, &["one", "two", "three"], 3));
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn simulated_cluster_is_deterministic() {
     let run = || {
         let (mut cluster, seen) = cluster(6);
         cluster.kill("two");
-        cluster.run_until(EXIT_TIME_MAX, || all_see(&seen, &["one", "three"], 2))
+        cluster.run_until(SOON, || all_see(&seen, &["one", "three"], 2))
     };
     assert_eq!(run(), run());
 }
@@ -142,9 +142,9 @@ fn readme_pause_example_works() {
         });
     }
     let seen = || members.borrow().iter().map(|member| member.view().len()).collect::<Vec<_>>();
-    cluster.run_until(EXIT_TIME_MAX, || seen() == [2, 2]);
+    cluster.run_until(SOON, || seen() == [2, 2]);
     cluster.pause("ada");
-    cluster.run_until(EXIT_TIME_MAX, || seen().contains(&1));
+    cluster.run_until(SOON, || seen().contains(&1));
     cluster.resume("ada");
-    cluster.run_until(EXIT_TIME_MAX, || seen() == [2, 2]);
+    cluster.run_until(SOON, || seen() == [2, 2]);
 }
