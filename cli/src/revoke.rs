@@ -54,7 +54,7 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
 /// A seed's answer: how many more seeds must record the revocation, or why this one has not.
 type Answer = Result<Result<u32, Rejection>, Failure>;
 
-/// Waits for a seed's answer, for `extra` longer than a request may take.
+/// Waits for a seed's answer, for at most the request timeout plus `extra`.
 async fn answer(session: &mut Observer, extra: Duration) -> Answer {
     let is_answer = |message| match message {
         SessionMessage::Revocation(answer) => Some(answer),

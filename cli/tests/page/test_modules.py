@@ -153,7 +153,7 @@ class ModulesTest(unittest.TestCase):
 
     def test_the_past_begins_where_the_seeds_remember_everybody(self):
         """Of the epochs before only those were shown who were remembered by chance."""
-        kept = re.search(r"ENDED_KEPT: usize = ([\d_]+)", (COMMON / "limits.rs").read_text())[1]
+        kept = re.search(r"TOMBSTONES_KEPT: usize = ([\d_]+)", (COMMON / "limits.rs").read_text())[1]
         self.assertEqual(self.play(MANY, int(kept)), [1, 101])
 
     def test_nobody_jumps_because_somebody_else_comes_or_goes_and_who_is_back_stands_where_it_stood(self):

@@ -14,6 +14,7 @@ use coterie_common::{
 };
 use rand::RngExt;
 
+use crate::core::Counter;
 use crate::core::config::Config;
 use crate::core::effect::{ConnectionId, Effect};
 

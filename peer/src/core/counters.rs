@@ -1,6 +1,10 @@
 //! The peer's counters.
 
 coterie_common::counters! {
+    ConnectionsBrokenOff "connections_broken_off" "Connections that ended with a transport or protocol error";
+    ConnectionsOverLimit "connections_over_limit" "Connections that arrived at the peer's connection limit";
+    ConnectionsWithAHostOverLimit "connections_with_a_host_over_limit"
+        "Connections from a host that already held half of the connection limit";
     DialsMetOtherRunId "dials_met_another_life"
         "Dials that reached a different incarnation than the one in this peer's view";
     DialsSuperfluous "dials_superfluous"
@@ -14,6 +18,7 @@ coterie_common::counters! {
     GossipReceived "gossip_heard" "New broadcasts that this peer received";
     GossipHeldOverLimit "gossip_held_over_limit"
         "Broadcasts that were dropped because too many arrived before the link's handshake was complete";
+    GossipLeftOut "gossip_left_out" "Broadcasts that were not sent to a neighbour because its send queue was full";
     GossipRepaired "gossip_repaired" "Broadcasts that were resent to a neighbour that had missed them";
     GossipReplays "gossip_replays" "Broadcasts that were dropped because their sequence number was already seen";
     GossipUnsound "gossip_unsound"

@@ -255,7 +255,7 @@ impl Peer {
     }
 
     /// Increments a counter for the shell, so that the operator finds all counters in one place.
-    pub fn note(&mut self, name: &'static str) {
-        self.cx.count(name);
+    pub fn count(&mut self, counter: Counter) {
+        self.cx.count(counter);
     }
 }

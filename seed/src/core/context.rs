@@ -10,6 +10,7 @@ use std::time::Duration;
 use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::{ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, Warnings};
 
+use crate::core::Counter;
 use crate::core::config::Config;
 use crate::core::effect::Effect;
 use crate::core::entry::{Body, Entry};

@@ -63,7 +63,7 @@ pub enum Input {
     Wake,
     /// A message arrived on a session. The first message also announces the session to the core.
     Session {
-        /// The session.
+        /// The session that the effect applies to.
         session: SessionId,
         /// The encoding of the message.
         wire: Wire,
@@ -177,7 +177,7 @@ pub enum Input {
 pub enum Effect {
     /// Send a message on a session.
     Send {
-        /// The session.
+        /// The session that the effect applies to.
         to: SessionId,
         /// The message.
         message: Message,
@@ -185,7 +185,7 @@ pub enum Effect {
     /// Send a lease message on a session. If the log has a voter change that is not applied yet, the shell omits the
     /// grant, because the member would count it against the old voters.
     Grant {
-        /// The session.
+        /// The session that the effect applies to.
         to: SessionId,
         /// The lease.
         lease: Lease,
@@ -200,7 +200,7 @@ pub enum Effect {
     },
     /// Close a session after its queued messages are written. The core does not refer to it again.
     Close {
-        /// The session.
+        /// The session that the effect applies to.
         session: SessionId,
         /// The reason, which is sent before the session closes.
         reason: CloseReason,

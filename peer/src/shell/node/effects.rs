@@ -13,6 +13,7 @@ use coterie_common::{Address, Finding, HostEvidence, MemberId, Message, ProbeOrd
 use tokio::time::timeout;
 
 use super::{CongestedLink, DIAL_TIME_MAX, Node, NodeEvent, PeerEvent, SeedConnection};
+use crate::core::Counter;
 use crate::core::{ConnectionId, Effect, Input, SeedSlot};
 
 impl Node {
@@ -81,7 +82,7 @@ impl Node {
         for id in to {
             let Some(connection) = self.connections.get(id) else { continue };
             if is_gossip && connection.outbox.has_backlog(GOSSIP_BACKLOG_MAX) {
-                self.core.note("gossip_left_out");
+                self.core.count(Counter::GossipLeftOut);
                 self.mark_congested(*id).dropped_gossip = true;
                 continue;
             }

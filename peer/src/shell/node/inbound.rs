@@ -9,6 +9,7 @@ use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
 use coterie_common::{Message, Wire};
 
 use super::{ConnectionKey, Node, NodeEvent, OpenConnection, PeerStatus};
+use crate::core::Counter;
 use crate::core::{ConnectionId, DialFailure, Input, SeedSlot};
 
 impl Node {
@@ -94,8 +95,8 @@ impl Node {
         let admission = self.limiter.admit(self.last_number + 1, host);
         match admission.exceeded {
             None => {}
-            Some(Limit::PerHost) => self.core.note("connections_with_a_host_over_limit"),
-            Some(Limit::Total) => self.core.note("connections_over_limit"),
+            Some(Limit::PerHost) => self.core.count(Counter::ConnectionsWithAHostOverLimit),
+            Some(Limit::Total) => self.core.count(Counter::ConnectionsOverLimit),
         }
         if admission.is_accepted {
             // The first frame determines the real encoding.
@@ -185,7 +186,7 @@ impl Node {
                 let remote = connection.outbox.remote();
                 self.remove_connection(id);
                 if let Some(error) = error {
-                    self.core.note("connections_broken_off");
+                    self.core.count(Counter::ConnectionsBrokenOff);
                     tracing::info!("the connection with {remote} was closed: {error}");
                 }
                 self.step(Input::ConnectionEnded { connection: id });
