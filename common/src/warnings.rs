@@ -124,7 +124,7 @@ impl Warning {
 const WARN_AGAIN_AFTER: Knob<Duration> = Knob::new("TOLD_AGAIN_AFTER", Duration::from_secs(10));
 
 /// How long a problem must stay away before it counts as cleared, so that a flapping problem is logged once.
-const CLEAR_AFTER: Knob<Duration> = Knob::new("common/warnings/SETTLES", Duration::from_secs(3));
+const CLEAR_AFTER: Knob<Duration> = Knob::new("common/troubles/SETTLES", Duration::from_secs(3));
 
 #[cfg(test)]
 mod tests {

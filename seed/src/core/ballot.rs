@@ -113,7 +113,7 @@ impl Ballot {
     /// Records a vote and returns whether it counts. Only the first vote of each voter counts.
     pub fn vote(&mut self, now: Instant, reply: VoteReply) -> bool {
         let seed = reply.vote.seed;
-        if !self.awaits_vote_from(seed) {
+        if !self.expects_vote_from(seed) {
             return false;
         }
         match reply.rejection {
@@ -139,7 +139,7 @@ impl Ballot {
     }
 
     /// Returns whether `seed` is a voter that has not voted yet.
-    pub(crate) fn awaits_vote_from(&self, seed: SeedId) -> bool {
+    pub(crate) fn expects_vote_from(&self, seed: SeedId) -> bool {
         let is_voter = self.sets.iter().any(|set| set.contains(&seed));
         is_voter && !self.has_answered(&seed)
     }

@@ -159,7 +159,7 @@ impl FailureDetection {
         cx: &mut Context,
         overlay: &Overlay,
     ) -> Vec<(MemberId, Cause)> {
-        let busy: BTreeSet<Address> = self.suspicions.values().flat_map(Suspicion::awaited_jurors).collect();
+        let busy: BTreeSet<Address> = self.suspicions.values().flat_map(Suspicion::pending_jurors).collect();
         self.links.poll_silent(cx, overlay, &busy)
     }
 

@@ -239,7 +239,7 @@ impl Deaths {
     /// Returns the proposals on which `seed` has not voted yet.
     pub(super) fn proposals_to(&self, registry: &Registry, seed: SeedId) -> Vec<Proposal> {
         let is_awaited =
-            |open: &DeathBallot| open.state == BallotState::Voting && open.ballot.awaits_vote_from(seed);
+            |open: &DeathBallot| open.state == BallotState::Voting && open.ballot.expects_vote_from(seed);
         let awaited = self.open.iter().filter(|(_, open)| is_awaited(open));
         awaited.map(|(dead, _)| Proposal::Death(self.proposal(registry, *dead))).collect()
     }

@@ -208,7 +208,7 @@ impl Registrations {
         let awaited = self
             .open
             .iter()
-            .filter(|(_, open)| open.stage == Stage::Voting && open.ballot.awaits_vote_from(seed));
+            .filter(|(_, open)| open.stage == Stage::Voting && open.ballot.expects_vote_from(seed));
         awaited.map(|(id, open)| Proposal::Registration(open.proposal(registry, *id))).collect()
     }
 

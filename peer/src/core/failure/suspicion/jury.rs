@@ -386,7 +386,7 @@ impl Suspicion {
     }
 
     /// Returns the jurors whose answers are awaited. A JSON juror may answer nothing else while it probes.
-    pub(in crate::core::failure) fn awaited_jurors(&self) -> impl Iterator<Item = Address> + '_ {
+    pub(in crate::core::failure) fn pending_jurors(&self) -> impl Iterator<Item = Address> + '_ {
         self.jurors.iter().filter(|(_, juror)| juror.is_awaited()).map(|(address, _)| *address)
     }
 
@@ -457,9 +457,9 @@ mod tests {
     #[test]
     fn tracks_awaited_and_replaced_jurors() {
         let mut suspicion = suspicion(8, Wire::Native);
-        assert_eq!(suspicion.awaited_jurors().count(), 6);
+        assert_eq!(suspicion.pending_jurors().count(), 6);
         assert!(suspicion.record_vote(at(0), id(1).address, Vote::Alive));
-        assert!(suspicion.awaited_jurors().all(|address| address != id(1).address));
+        assert!(suspicion.pending_jurors().all(|address| address != id(1).address));
         assert!(!suspicion.has_replaced());
         suspicion.add_juror(id(50), Wire::Native, at(900));
         assert!(suspicion.has_replaced());
