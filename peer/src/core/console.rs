@@ -43,9 +43,8 @@ fn members(peer: &Peer) -> Vec<String> {
     let view = peer.view();
     let mut lines = vec![format!("epoch {}, {} members", view.epoch, view.len())];
     for member in view.members() {
-        let id = member.id;
         let tags = format_tags(&member.tags);
-        lines.push(format!("{} incarnation {}{tags}", id.address, id.incarnation));
+        lines.push(format!("{} incarnation {}{tags}", member.id.address, member.id.incarnation));
     }
     lines
 }

@@ -114,8 +114,7 @@ impl Context {
 
     /// Records the time at which this peer learned of a death.
     pub(crate) fn record_death(&mut self, dead: MemberId) {
-        let now = self.wall_time(self.now);
-        self.confirmed_deaths.record(dead, now);
+        self.confirmed_deaths.record(dead, self.wall_time(self.now));
     }
 
     /// Increments a counter.

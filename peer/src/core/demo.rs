@@ -42,8 +42,7 @@ impl Demo {
         self.next = Some(next.max(cx.now) + interval);
         // The content identifies the send time, the sender and the message in the event log.
         let time = cx.wall_time(cx.now).as_secs_f64();
-        let number = self.sent;
-        Some(Bytes::from(format!("{time:.6}:{}:{number}", cx.me.ip())))
+        Some(Bytes::from(format!("{time:.6}:{}:{}", cx.me.ip(), self.sent)))
     }
 
     /// Returns when the next message is due. `Instant::NEVER` before the first poll, which happens in the step that

@@ -285,10 +285,8 @@ impl Node {
         connections.values().for_each(|connection| connection.outbox.close());
         drop(connections);
         drop(std::mem::take(&mut self.sessions));
-        let (closed, inbox) = mpsc::channel(1);
-        drop(closed);
-        let mut inbox = std::mem::replace(&mut self.inbox.1, inbox);
-        self.inbox.0 = mpsc::channel(1).0;
+        let (sender, mut inbox) = std::mem::replace(&mut self.inbox, mpsc::channel(1));
+        drop(sender);
         // Each connection's tasks hold a sender, so the inbox closes when all have ended.
         let all_ended = async { while inbox.recv().await.is_some() {} };
         let _ = timeout(FLUSH_TIME_MAX, all_ended).await;
@@ -311,16 +309,13 @@ impl Node {
     }
 }
 
+/// Returns the next console line. Never completes if there is no console or the console has ended.
 async fn next_line(lines: &mut Option<mpsc::Receiver<String>>) -> Option<String> {
-    match lines {
-        Some(receiver) => {
-            let line = receiver.recv().await;
-            if line.is_none() {
-                *lines = None;
-                return std::future::pending().await;
-            }
-            line
-        }
-        None => std::future::pending().await,
+    if let Some(receiver) = lines
+        && let Some(line) = receiver.recv().await
+    {
+        return Some(line);
     }
+    *lines = None;
+    std::future::pending().await
 }

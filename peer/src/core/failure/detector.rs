@@ -49,6 +49,15 @@ pub(super) enum LinkTraffic {
     MissedSince(Instant),
 }
 
+/// The part that one end of a link takes in pinging the idle link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PingRole {
+    /// This end pings after each idle interval.
+    Primary,
+    /// This end pings only if the other end's ping is overdue.
+    Backup,
+}
+
 /// A ping that has not been answered.
 #[derive(Clone, Copy, Debug)]
 struct SentPing {
@@ -79,7 +88,7 @@ pub(super) struct Detector {
     interval: Duration,
     misses_allowed: u32,
     wire: Wire,
-    pings_first: bool,
+    role: PingRole,
     last_frame_at: Instant,
     /// The start of the idle period: the last frame or the last restart.
     quiet_from: Instant,
@@ -99,20 +108,20 @@ pub(super) struct Detector {
 }
 
 impl Detector {
-    /// Creates the detector of a link that came up at `now`. `pings_first` is true at the end that pings an idle link.
+    /// Creates the detector of a link that came up at `now`.
     pub(super) fn new(
         now: Instant,
         interval: Duration,
         misses_allowed: u32,
         wire: Wire,
-        pings_first: bool,
+        role: PingRole,
     ) -> Self {
         assert!(misses_allowed > 0, "misses_allowed must be at least 1");
         Detector {
             interval,
             misses_allowed,
             wire,
-            pings_first,
+            role,
             last_frame_at: now,
             quiet_from: now,
             last_ping_at: None,
@@ -299,7 +308,7 @@ impl Detector {
         let silent_at = match self.last_ping_at {
             _ if self.suspected => Instant::NEVER,
             Some(sent_at) => sent_at + self.timeout(bounds),
-            None if self.pings_first => self.quiet_from + self.interval,
+            None if self.role == PingRole::Primary => self.quiet_from + self.interval,
             None => self.quiet_from + self.interval + self.round_trips.grace(bounds),
         };
         silent_at.min(self.deaf_at(bounds))
@@ -321,8 +330,8 @@ mod tests {
         Instant::START + MS * ms as u32
     }
 
-    fn detector(pings_first: bool) -> Detector {
-        Detector::new(at(0), 1000 * MS, 3, Wire::Native, pings_first)
+    fn detector(role: PingRole) -> Detector {
+        Detector::new(at(0), 1000 * MS, 3, Wire::Native, role)
     }
 
     fn tick(detector: &mut Detector, ms: u64) -> Tick {
@@ -349,7 +358,7 @@ mod tests {
 
     #[test]
     fn suspects_after_three_doubling_timeouts() {
-        let mut near = detector(true);
+        let mut near = detector(PingRole::Primary);
         assert_eq!(tick(&mut near, 1000), Tick::Ping(1));
         assert!(answer(&mut near, 1001, 1).is_some());
         let trace = [
@@ -363,16 +372,16 @@ mod tests {
 
     #[test]
     fn unmeasured_link_times_out_after_two_seconds() {
-        let trace = in_silence(detector(true));
+        let trace = in_silence(detector(PingRole::Primary));
         assert_eq!(trace.first(), Some(&(1000, Tick::Ping(1))));
         assert_eq!(trace.last(), Some(&(2999, Tick::Suspect(Cause::PingsMissed))));
     }
 
     #[test]
     fn higher_address_waits_before_pinging() {
-        assert_eq!(in_silence(detector(false))[0], (1285, Tick::Ping(1)));
+        assert_eq!(in_silence(detector(PingRole::Backup))[0], (1285, Tick::Ping(1)));
         // After a 2 ms sample, the grace is 6 ms for the round trip plus 5 ms for timer slack.
-        let mut near = detector(false);
+        let mut near = detector(PingRole::Backup);
         near.record_hello(at(0));
         near.handle_hello_answer(at(2));
         assert_eq!(in_silence(near)[0], (1011, Tick::Ping(1)));
@@ -382,7 +391,7 @@ mod tests {
     /// too short.
     #[test]
     fn late_pong_lengthens_timeout() {
-        let mut slow = detector(true);
+        let mut slow = detector(PingRole::Primary);
         assert_eq!(tick(&mut slow, 1000), Tick::Ping(1));
         answer(&mut slow, 1001, 1);
         assert_eq!(tick(&mut slow, 2001), Tick::Ping(2));
@@ -397,7 +406,7 @@ mod tests {
 
     #[test]
     fn unknown_nonce_is_ignored() {
-        let mut detector = detector(true);
+        let mut detector = detector(PingRole::Primary);
         assert_eq!(tick(&mut detector, 1000), Tick::Ping(1));
         assert_eq!(detector.handle_pong(at(1001), 7), None);
         assert!(detector.handle_pong(at(1002), 1).is_some());
@@ -406,7 +415,7 @@ mod tests {
 
     #[test]
     fn json_pong_without_nonce_follows_karns_rule() {
-        let mut json = Detector::new(at(0), 1000 * MS, 3, Wire::Json, true);
+        let mut json = Detector::new(at(0), 1000 * MS, 3, Wire::Json, PingRole::Primary);
         assert_eq!(tick(&mut json, 1000), Tick::Ping(1));
         assert!(answer(&mut json, 1010, 0).is_some());
         assert_eq!(json.round_trips().smoothed(), Some(10 * MS));
@@ -419,7 +428,7 @@ mod tests {
     /// The neighbour sends frames, but either receives nothing or has stopped answering.
     #[test]
     fn neighbour_ignoring_pings_is_suspected_as_deaf() {
-        let mut detector = detector(true);
+        let mut detector = detector(PingRole::Primary);
         assert_eq!(tick(&mut detector, 1000), Tick::Ping(1));
         answer(&mut detector, 1001, 1);
         for (ms, nonce) in [(2001, 2), (3001, 3), (4001, 4)] {
@@ -433,7 +442,7 @@ mod tests {
 
     #[test]
     fn ping_is_missing_only_after_timeout() {
-        let mut detector = detector(true);
+        let mut detector = detector(PingRole::Primary);
         assert!(!detector.is_missing(at(900)), "no ping was sent");
         assert_eq!(tick(&mut detector, 1000), Tick::Ping(1));
         assert!(!detector.is_missing(at(1285)));
@@ -445,7 +454,7 @@ mod tests {
     /// A process that stalls for ten seconds finds every ping overdue, but its neighbours are not at fault.
     #[test]
     fn stall_discards_missed_pings() {
-        let mut detector = detector(true);
+        let mut detector = detector(PingRole::Primary);
         tick(&mut detector, 1000);
         tick(&mut detector, 1500);
         detector.discard_misses(at(12_000));

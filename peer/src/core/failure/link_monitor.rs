@@ -8,7 +8,7 @@ use std::time::Duration;
 use coterie_common::message::Cause;
 use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, ProbeConditions, Timeouts, Wire};
 
-use super::detector::{Detector, Tick};
+use super::detector::{Detector, PingRole, Tick};
 use super::ping_schedule::early_ping;
 use super::round_trips::Bounds;
 use crate::core::Counter;
@@ -89,9 +89,9 @@ impl LinkMonitor {
     pub(super) fn begin(&mut self, cx: &Context, linked: &Linked) {
         // One ping serves both ends, so only the lower address pings. A JSON member may never ping.
         let pings_first = linked.wire == Wire::Json || cx.me < linked.id.address;
-        let interval = cx.config.ping_interval;
-        let misses = cx.config.ping_misses;
-        let detector = Detector::new(cx.now, interval, misses, linked.wire, pings_first);
+        let role = if pings_first { PingRole::Primary } else { PingRole::Backup };
+        let detector =
+            Detector::new(cx.now, cx.config.ping_interval, cx.config.ping_misses, linked.wire, role);
         let before = self.detectors.insert(linked.id, detector);
         assert!(before.is_none(), "the new link with {} already has a detector", linked.id);
     }
@@ -127,8 +127,9 @@ impl LinkMonitor {
 
     /// Returns a link's detector. Panics if there is none, because that link's silence would go unnoticed.
     fn detector(&mut self, id: MemberId) -> &mut Detector {
-        let detector = self.detectors.get_mut(&id);
-        let Some(detector) = detector else { panic!("the link with {id} has no detector") };
+        let Some(detector) = self.detectors.get_mut(&id) else {
+            panic!("the link with {id} has no detector")
+        };
         detector
     }
 

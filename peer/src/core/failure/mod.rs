@@ -51,6 +51,7 @@ use cool_down::CoolDown;
 use link_monitor::LinkMonitor;
 use probes::{ProbeRequest, Probes, Requester};
 use suspicion::Suspicion;
+use vote_request::Vote;
 
 use crate::core::Counter;
 use crate::core::context::Context;
@@ -181,15 +182,15 @@ impl FailureDetection {
     ) {
         let Some(id) = members.resolve_member(request.suspect) else {
             // This view may be stale, but the other jurors and the seeds check too.
-            return request.answer(cx, false, "not_member");
+            return request.answer(cx, Vote::Dead, "not_member");
         };
         if id.address == cx.me {
-            return request.answer(cx, true, "self");
+            return request.answer(cx, Vote::Alive, "self");
         }
         self.defer_to_requester(cx, overlay, id, request.connection);
-        if let Some((alive, found)) = self.probes.known_result(cx.now, &self.links, id, cause) {
+        if let Some((vote, found)) = self.probes.known_result(cx.now, &self.links, id, cause) {
             cx.count(Counter::QuestionsAnsweredFromMemory);
-            return request.answer(cx, alive, &found);
+            return request.answer(cx, vote, &found);
         }
         // Prefer the link's address, because the requester named in a message could be forged.
         let requester = overlay.link_on(request.connection).map_or(request.requester, |link| link.id.address);

@@ -76,6 +76,7 @@ mod tests {
     use coterie_common::{Incarnation, Wire};
 
     use super::*;
+    use crate::core::failure::detector::PingRole;
 
     /// Returns the time of the early ping for links with these last-frame times. Times are in milliseconds, and the
     /// interval is 1,000.
@@ -83,8 +84,13 @@ mod tests {
         let address = "10.0.0.1:6000".parse().unwrap();
         let interval = Duration::from_secs(1);
         let link = |at: &u64| {
-            let detector =
-                Detector::new(Instant::START + Duration::from_millis(*at), interval, 3, Wire::Native, true);
+            let detector = Detector::new(
+                Instant::START + Duration::from_millis(*at),
+                interval,
+                3,
+                Wire::Native,
+                PingRole::Primary,
+            );
             (MemberId { address, incarnation: Incarnation(u64::MAX - at) }, detector)
         };
         early_ping(&last_frames.iter().map(link).collect(), interval)
@@ -92,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_synchronised_links_are_spread() {
+    fn early_ping_staggers_idle_links() {
         assert_eq!(due(&[0]), None);
         assert_eq!(due(&[0, 1]), Some(501));
         assert_eq!(due(&[0, 1, 2, 250]), Some(500));

@@ -25,7 +25,7 @@ use coterie_common::{
 
 use super::link_monitor::LinkMonitor;
 use super::rtt_query::answer_round_trip;
-use super::vote_request::VoteRequest;
+use super::vote_request::{Vote, VoteRequest};
 use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -132,7 +132,7 @@ impl Probes {
         self.table.expire(now);
     }
 
-    /// Returns whether `id` is alive and on what evidence, if that is known without a probe.
+    /// Returns this peer's vote on `id` and the evidence for it, if the vote needs no probe.
     ///
     /// A cached "alive" does not count if the cause is a break. A recent frame counts only if the cause is silence and
     /// this peer is healthy, because after a stall the frame may be old.
@@ -142,17 +142,17 @@ impl Probes {
         links: &LinkMonitor,
         id: MemberId,
         cause: Cause,
-    ) -> Option<(bool, String)> {
+    ) -> Option<(Vote, String)> {
         match self.table.cached(now, id) {
-            Some(gone) if gone.is_dead() == Some(true) => return Some((false, gone.to_string())),
-            Some(_) if !cause.is_break() => return Some((true, "answered_before".to_owned())),
+            Some(gone) if gone.is_dead() == Some(true) => return Some((Vote::Dead, gone.to_string())),
+            Some(_) if !cause.is_break() => return Some((Vote::Alive, "answered_before".to_owned())),
             Some(_) | None => {}
         }
         let window =
             links.round_trip(id).map_or(RECENT_FRAME.get(), |trip| (trip * 2).max(RECENT_FRAME.get()));
         let has_recent_frame = links.quiet_for(now, id).is_some_and(|quiet| quiet <= window);
         let is_alive = cause.is_silence() && has_recent_frame && !links.local_health().is_degraded(now);
-        is_alive.then(|| (true, "heard".to_owned()))
+        is_alive.then(|| (Vote::Alive, "heard".to_owned()))
     }
 
     // ---- probes ----
@@ -176,8 +176,7 @@ impl Probes {
             cx.count(Counter::ProbesOverLimit);
             return false;
         }
-        let member = members.view().get(id);
-        let Some(member) = member else { panic!("probe target {id} is not a member") };
+        let Some(member) = members.view().get(id) else { panic!("probe target {id} is not a member") };
         let health = links.local_health();
         let conditions = ProbeConditions {
             after_break: self.broke_recently(cx.now, id) || cause.is_break(),
@@ -286,7 +285,7 @@ impl Probes {
         }
         // Without a link, the probe took two round trips: the connect and the ping.
         let took = links.round_trip(target).unwrap_or(cx.now.since(probe.began()) / 2);
-        let took = Some(took).filter(|_| finding == Finding::Alive);
+        let took = (finding == Finding::Alive).then_some(took);
         rtt_queries.into_iter().for_each(|requester| answer_round_trip(cx, requester, took));
         let found = match host {
             HostEvidence::Unknown => finding.to_string(),
@@ -296,7 +295,8 @@ impl Probes {
             match finding.is_dead() {
                 None => request.answer_undecided(cx),
                 Some(true) if finding == Finding::Silent && !has_seed => request.answer_undecided(cx),
-                Some(dead) => request.answer(cx, !dead, &found),
+                Some(true) => request.answer(cx, Vote::Dead, &found),
+                Some(false) => request.answer(cx, Vote::Alive, &found),
             }
         }
         Some((requester, finding))
@@ -310,7 +310,7 @@ impl Probes {
             let Waiters { vote_requests, rtt_queries, .. } = running.waiters;
             cx.emit(Effect::CancelProbe(id));
             for request in &vote_requests {
-                request.answer(cx, false, "not_member");
+                request.answer(cx, Vote::Dead, "not_member");
             }
             rtt_queries.into_iter().for_each(|requester| answer_round_trip(cx, requester, None));
         }

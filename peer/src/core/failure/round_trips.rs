@@ -29,8 +29,8 @@ const TOTAL_TIMEOUT: Knob<(Duration, Duration)> =
 const TOTAL_TIMEOUT_DEGRADED: Knob<Duration> =
     Knob::new("peer/round_trips/TOGETHER_UNWELL", Duration::from_secs(4));
 
-/// The timeout range on JSON links, where a member may block for a second on its own probe. These timeouts do not
-/// double.
+/// The range of the ping timeout on JSON links, where a member may block for a second on its own probe. These timeouts
+/// do not double.
 const JSON: Knob<(Duration, Duration)> =
     Knob::new("peer/round_trips/JSON", (Duration::from_secs(1), Duration::from_secs(2)));
 

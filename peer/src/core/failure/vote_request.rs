@@ -7,6 +7,13 @@ use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::ConnectionId;
 
+/// A juror's finding about the suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Vote {
+    Alive,
+    Dead,
+}
+
 /// A request for this peer's vote on a suspect.
 #[derive(Clone, Debug)]
 pub(crate) struct VoteRequest {
@@ -20,7 +27,8 @@ pub(crate) struct VoteRequest {
 
 impl VoteRequest {
     /// Logs and sends a vote. `found` describes the evidence. The answer names the suspect exactly as the request did.
-    pub(super) fn answer(&self, cx: &mut Context, alive: bool, found: &str) {
+    pub(super) fn answer(&self, cx: &mut Context, vote: Vote, found: &str) {
+        let alive = vote == Vote::Alive;
         cx.log(
             EventLine::new("SUSPECT_REQUEST")
                 .with("suspect", self.suspect.address)
@@ -28,8 +36,7 @@ impl VoteRequest {
                 .with("answer", if alive { "alive" } else { "dead" })
                 .with("probe", found),
         );
-        let responder = cx.me;
-        let message = LinkMessage::SuspectResponse { suspect: self.suspect, alive, responder };
+        let message = LinkMessage::SuspectResponse { suspect: self.suspect, alive, responder: cx.me };
         cx.send(self.connection, Message::Link(message));
     }
 

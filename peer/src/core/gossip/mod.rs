@@ -93,8 +93,7 @@ impl Gossip {
         }
         // The sequence number distinguishes repeated content.
         self.sequence += 1;
-        let origin = me.address;
-        let incarnation = me.incarnation;
+        let MemberId { address: origin, incarnation } = me;
         let sequence = self.sequence;
         let id = RumorId::of(origin, incarnation, sequence, &content);
         let rumor = Rumor { id, origin, incarnation, sequence, via, content, proof: None };
@@ -158,7 +157,7 @@ impl Gossip {
         self.early.push_back((cx.now, rumor, source));
     }
 
-    /// Retries the early rumors after the view changed.
+    /// Retries the rumors that were held because their origin was not in the view. Call it after the view changed.
     pub(crate) fn retry_early(&mut self, cx: &mut Context, members: &Membership, overlay: &Overlay) {
         for (_, rumor, source) in std::mem::take(&mut self.early) {
             self.handle_rumor(cx, members, overlay, rumor, source);

@@ -18,7 +18,7 @@ use coterie_common::{Address, Incarnation, Instant};
 use super::sequences::SequenceSet;
 use crate::core::overlay::LinkNumber;
 
-/// Returns how long an unnumbered rumor is offered to new neighbours.
+/// Returns how long a rumor without a sequence number is offered to new neighbours.
 ///
 /// Only the cache detects its duplicates, so it must not reach a peer that has evicted it. A late receiver offers it
 /// later too, so this is a fraction of the cache's age limit.
@@ -31,7 +31,8 @@ fn unnumbered_offer_time() -> Duration {
 pub(super) enum Receipt {
     /// The rumor was not seen before.
     New,
-    /// The rumor, or its twin with or without a sequence number, is in the cache.
+    /// The rumor or its twin is in the cache. Twins have the same origin and content, but only one has a sequence
+    /// number.
     Duplicate,
     /// The rumor is not in the cache, but its sequence number was seen.
     Replay,

@@ -82,8 +82,7 @@ impl Membership {
 
     /// Checks that a member is in its own view and has a cluster.
     pub(crate) fn verify(&self) {
-        let Some(incarnation) = self.incarnation() else { return };
-        let own = MemberId { address: self.me, incarnation };
+        let Some(own) = self.id() else { return };
         assert!(self.view.get(own).is_some(), "member {own} is missing from its own view");
         assert!(self.cluster.is_some(), "member {own} has no cluster");
     }
@@ -256,8 +255,8 @@ impl Membership {
         ViewDelta::new(delta, known)
     }
 
-    /// Applies a whole view from the seed named `from`, unless it is older. Returns the difference if the view was
-    /// replaced.
+    /// Applies a whole view from the seed named `from`, unless it is older than this peer's. Returns the difference if
+    /// the view was replaced.
     #[must_use]
     pub(crate) fn apply_whole_view(
         &mut self,

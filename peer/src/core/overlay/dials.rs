@@ -21,7 +21,8 @@ const DIAL_TIME_MAX: Knob<Duration> = Knob::new("peer/dials/DIAL_TIME_MAX", Dura
 /// dialling them all. A guess, above the usual link target.
 const FAILURES_BEFORE_BACKOFF: Knob<u32> = Knob::new("REFUSALS_IN_A_ROW", 16);
 
-/// The initial and maximum length of that pause, half of which is jitter (guesses). Repair dials ignore it.
+/// The initial and maximum pause after repeated failed dials (guesses). Half of it is jitter. Dials that repair a split
+/// overlay ignore the pause.
 const DIAL_BACKOFF: Knob<(Duration, Duration)> =
     Knob::new("peer/dials/RESTS", (Duration::from_millis(500), Duration::from_secs(10)));
 

@@ -66,13 +66,13 @@ impl Overlay {
         cx.send(to, hello(members, me, is_repair));
         match member.wire {
             Wire::Native => {
-                self.register_connection(to, Purpose::Handshake(member.id, cx.now));
+                let before = self.connections.insert(to, Purpose::Handshake(member.id, cx.now));
+                assert!(before.is_none(), "the shell reused {to:?}, whose purpose was {before:?}");
                 None
             }
             Wire::Json => {
-                let id = member.id;
-                let run_id = member.life;
-                let hello = Hello { id, run_id, wire: Wire::Json, is_repair, cluster: None };
+                let hello =
+                    Hello { id: member.id, run_id: member.life, wire: Wire::Json, is_repair, cluster: None };
                 self.link_up(cx, hello, to, Direction::Outbound)
             }
         }
@@ -117,12 +117,6 @@ impl Overlay {
         if self.is_new(connection) {
             self.request_connections.insert(connection);
         }
-    }
-
-    /// Records the purpose of a dialled connection.
-    fn register_connection(&mut self, connection: ConnectionId, purpose: Purpose) {
-        let before = self.connections.insert(connection, purpose);
-        assert!(before.is_none(), "the shell reused {connection:?}, whose purpose was {before:?}");
     }
 
     /// Returns whether a connection has no known purpose yet.
@@ -329,7 +323,7 @@ impl Overlay {
         self.pending_hellos.record_own_end_claim();
     }
 
-    /// Returns whether a request for changes is due, and if so records it.
+    /// Returns whether a request to a seed for missed view changes is due, and if so records the request.
     #[must_use]
     pub(crate) fn poll_changes_request(&mut self, now: Instant) -> bool {
         self.pending_hellos.poll_changes_request(now)
@@ -346,7 +340,7 @@ fn hello_out_of_place(cx: &mut Context) -> Option<Linked> {
 /// above the view's epoch may be new, and any other has ended.
 fn check_hello(members: &Membership, hello: Hello, me: Address) -> HelloVerdict {
     let view = members.view();
-    let present = members.view().at(hello.id.address);
+    let present = view.at(hello.id.address);
     let protocol = |text: &str| HelloVerdict::Reject(CloseReason::Protocol(text.to_owned()));
     match hello.wire {
         _ if members.is_other_cluster(hello.cluster) => HelloVerdict::Reject(other_cluster(members)),

@@ -58,7 +58,7 @@ mod tests {
 
     /// A link lasted one round trip, and one seed received a report of it in that time.
     #[test]
-    fn report_to_one_seed_is_corrected() {
+    fn report_to_one_seed_makes_report_to_all_due() {
         let at = |port| Address::new([127, 0, 0, 1].into(), port);
         let mut reports = LinkReports::default();
         let first = reports.build([at(1)].into_iter());

@@ -59,7 +59,7 @@ pub(crate) struct Linked {
     pub(crate) is_new: bool,
     /// When this peer sent its `HELLO`, if the other end's `HELLO` or next frame answers it.
     pub(crate) hello_sent_at: Option<Instant>,
-    /// Whether that answer has just arrived.
+    /// Whether the answer to this peer's `HELLO` has just arrived.
     pub(crate) is_answered: bool,
 }
 
@@ -347,7 +347,7 @@ impl Overlay {
 
     // ---- link reports ----
 
-    /// Builds a link report for a newly introduced seed.
+    /// Builds a report of the current links, without recording it as sent to all seeds.
     pub(crate) fn link_report(&mut self) -> Links {
         self.link_reports.build(self.links.keys().copied())
     }

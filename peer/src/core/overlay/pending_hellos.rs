@@ -93,8 +93,8 @@ impl PendingHellos {
         self.by_age.iter().take_while(is_expired).map(|(_, connection)| *connection).collect()
     }
 
-    /// Buffers a rumor until its sender becomes a neighbour. If the rumor is dropped, returns the name of the counter
-    /// to increment.
+    /// Buffers a rumor until its sender becomes a neighbour. If the rumor is dropped, returns the counter to
+    /// increment.
     pub(super) fn hold_rumor(&mut self, connection: ConnectionId, rumor: Rumor) -> Result<(), Counter> {
         let bytes = self.bytes + rumor.bytes();
         let held = self.waiting.get_mut(&connection).ok_or(Counter::FramesOutOfPlace)?;

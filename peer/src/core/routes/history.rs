@@ -90,8 +90,8 @@ impl Peer {
         self.handle_view_delta(delta);
     }
 
-    /// Discards everything that came from the former history. A member rejoins with a new incarnation. `seeds_epoch` is
-    /// the epoch that the seeds reported.
+    /// Discards the view and all state derived from it, because the seeds' Raft log no longer continues that view. A
+    /// member rejoins with a new incarnation. `seeds_epoch` is the epoch that the seeds reported.
     pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
         let own_epoch = self.membership.view().epoch;
         let members = self.membership.view().len();

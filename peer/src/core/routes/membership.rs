@@ -112,16 +112,14 @@ impl Peer {
         if let Some(limit) = self.membership.expired_join_timeout(&self.cx) {
             self.membership.stop();
             let text = format!("failed to join within {}", humantime::format_duration(limit));
-            let reason = self.with_reasons(text);
-            return self.cx.emit(Effect::Exit(Err(reason)));
+            return self.cx.emit(Effect::Exit(Err(self.with_reasons(text))));
         }
         if self.membership.poll_join_warning(self.cx.now) {
             let open = self.seeds.open().count();
             let wanted = self.seeds.quorum();
             let text =
                 format!("waiting for the seeds: {open} of {wanted} sessions are open, not registered yet");
-            let text = self.with_reasons(text);
-            self.cx.warn(text);
+            self.cx.warn(self.with_reasons(text));
         }
         if let Some(seed) = self.seeds.poll_registration(&self.cx, self.membership.cluster()) {
             let view = self.membership.view();

@@ -121,10 +121,8 @@ impl Peer {
     fn poll_suspicions(&mut self) {
         let may_report = self.seeds.may_report(self.cx.now);
         for id in self.failure.suspects(self.cx.now) {
-            let members = &self.membership;
-            let overlay = &self.overlay;
             while let Some(notice) =
-                self.failure.poll_suspicion(&mut self.cx, members, overlay, may_report, id)
+                self.failure.poll_suspicion(&mut self.cx, &self.membership, &self.overlay, may_report, id)
             {
                 match notice {
                     SeedNotice::Hint(cause) => {

@@ -118,8 +118,7 @@ impl Peer {
         let request = SessionMessage::ChangesSince(self.membership.view().epoch);
         // Choose at random, because the previous seed may be down or lagging.
         let seeds: Vec<SeedSlot> = self.seeds.introduced().collect();
-        let seed = seeds.choose(&mut self.cx.rng).copied();
-        if let Some(seed) = seed {
+        if let Some(&seed) = seeds.choose(&mut self.cx.rng) {
             self.seeds.send(&mut self.cx, seed, Message::Session(request));
         }
     }
@@ -191,8 +190,7 @@ impl Peer {
     /// is known only after the first three.
     pub(super) fn poll_links(&mut self) {
         for connection in self.overlay.poll_hello_rechecks(self.cx.now, &self.membership) {
-            let released = self.overlay.recheck_hello(&mut self.cx, &self.membership, connection);
-            if let Some(released) = released {
+            if let Some(released) = self.overlay.recheck_hello(&mut self.cx, &self.membership, connection) {
                 self.handle_linked(released.linked);
                 // If the handshake was rejected, these rumors have no link and count as out of place.
                 for rumor in released.rumors {

@@ -38,7 +38,7 @@ pub(super) struct Clusters {
 #[derive(Clone, Copy, Debug)]
 struct ClusterClaim {
     cluster: ClusterId,
-    /// This peer's cluster, if an operator recovered it as the seed's cluster.
+    /// This peer's cluster, if an operator created the seed's cluster by recovering it.
     successor_of: Option<ClusterId>,
     at: Instant,
 }
@@ -47,7 +47,7 @@ struct ClusterClaim {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SeedCluster {
     pub(crate) id: ClusterId,
-    /// Whether an operator recovered this peer's cluster as this one.
+    /// Whether an operator created the seed's cluster by recovering this peer's cluster.
     pub(crate) is_successor: bool,
 }
 
@@ -59,19 +59,7 @@ pub(crate) struct ClusterSwitch {
     /// Whether the new cluster was recovered from the old one and keeps its members.
     pub(crate) is_successor: bool,
     /// The earliest time of the move.
-    from: Instant,
-}
-
-impl ClusterSwitch {
-    /// Returns whether the move is due.
-    pub(crate) fn is_due(&self, now: Instant) -> bool {
-        now >= self.from
-    }
-
-    /// Returns when the move is due.
-    pub(crate) fn due(&self) -> Instant {
-        self.from
-    }
+    pub(super) from: Instant,
 }
 
 impl Clusters {
@@ -223,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn joiner_picks_majority_then_plurality() {
+    fn joiner_picks_cluster_that_most_seeds_name() {
         let mut clusters = clusters();
         let to_join = |clusters: &Clusters, ms, connected: &[usize]| {
             clusters.to_join(at(ms), slots(connected).into_iter(), 3)

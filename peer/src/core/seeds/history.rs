@@ -43,7 +43,7 @@ const LISTED_PER_SECOND: Knob<u32> = Knob::new("LISTED_PER_SECOND", 1_000_000);
 /// The pause after a step that failed or was inconclusive.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The progress of the check.
+/// The progress of the check that the seeds were not restored from an older copy.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryCheck {
     step: Step,
@@ -129,7 +129,7 @@ impl SeedSessions {
     /// Returns whether the seed is known to have the history of this peer's view.
     pub(crate) fn is_verified(&self, seed: SeedSlot) -> bool {
         let slot = self.slots.get(seed);
-        slot.is_verified && matches!(slot.state, SessionState::Up { .. })
+        slot.is_verified && slot.is_up()
     }
 
     /// Marks the session that admitted this peer as verified, if the peer took its view from the admission.
@@ -168,7 +168,7 @@ impl SeedSessions {
         self.slots.reset_to_initial_list();
     }
 
-    /// Starts or continues the check. `own` is `None` while this peer joins or leaves.
+    /// Starts or continues the history check. `own` is `None` while this peer joins or leaves.
     pub(crate) fn poll_history(&mut self, cx: &mut Context, own: Option<MemberId>, view: &View) {
         let Some(own) = own.filter(|_| !self.open().any(|seed| self.is_verified(seed))) else {
             self.history.step = Step::Idle;
@@ -204,7 +204,7 @@ impl SeedSessions {
         }
     }
 
-    /// Compares the answer to the read with the view.
+    /// Compares a seed's answer to the linearizable read with the view.
     #[must_use]
     pub(crate) fn handle_confirmed(
         &mut self,

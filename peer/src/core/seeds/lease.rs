@@ -19,7 +19,7 @@ const CLOCK_DRIFT_PERCENT: Knob<u32> = Knob::new("CLOCKS_DIFFER", 5).at_least(5)
 pub(super) struct LeaseGrants {
     /// The latest grant on each session.
     held: BTreeMap<SeedSlot, Grant>,
-    /// The activity last passed to the shell.
+    /// The period of this peer's lease, as last passed to the shell.
     published: Option<Activity>,
 }
 

@@ -96,9 +96,14 @@ impl SeedSessions {
         self.send(cx, seed, Message::Close(CloseReason::ShuttingDown));
         cx.emit(Effect::CloseSession(seed));
         self.slots.get_mut(seed).handle_closed(cx.now, cx.rng.random());
+        self.end_session(cx.now, seed);
+    }
+
+    /// Ends the registration, the lease grant and the history check that depend on the session with `seed`.
+    fn end_session(&mut self, now: Instant, seed: SeedSlot) {
         self.registration.end_at(seed);
         self.leases.end(seed);
-        self.history.handle_session_ended(cx.now, seed);
+        self.history.handle_session_ended(now, seed);
     }
 
     // ---- sessions ----
@@ -118,9 +123,7 @@ impl SeedSessions {
     pub(crate) fn handle_lost(&mut self, cx: &mut Context, seed: SeedSlot, reason: String) {
         self.reasons.record(seed, reason);
         self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random());
-        self.registration.end_at(seed);
-        self.leases.end(seed);
-        self.history.handle_session_ended(cx.now, seed);
+        self.end_session(cx.now, seed);
         if self.identified().next().is_none() {
             self.clusters.reset_majority_wait();
         }
@@ -232,8 +235,8 @@ impl SeedSessions {
         }
     }
 
-    /// Resets the introductions, grants and registration for a new run ID. An answer does not name its run ID, so this
-    /// closes the sessions that may still answer an old registration.
+    /// Records that no seed knows this peer's new run ID, and drops the lease grants and the registration. An answer
+    /// does not name its run ID, so the sessions that may still answer an old registration are closed.
     pub(crate) fn forget_introductions(&mut self, cx: &mut Context) {
         for slot in self.slots.iter_mut() {
             if let SessionState::Up { introduced, .. } = &mut slot.state {
@@ -401,7 +404,7 @@ impl SeedSessions {
     /// Returns the cluster to move to, if there is one and `own` has shown no quorum for the timeout.
     #[must_use]
     pub(crate) fn to_follow(&self, now: Instant, own: ClusterId) -> Option<ClusterSwitch> {
-        self.other_cluster(now, own).filter(|other| other.is_due(now))
+        self.other_cluster(now, own).filter(|other| now >= other.from)
     }
 
     /// Returns the cluster that the current seeds, or else those of the initial list, lead to. A new cluster may have
@@ -429,8 +432,8 @@ impl SeedSessions {
 
     // ---- time ----
 
-    /// Opens, pings and closes the sessions that are due, and updates the activity. A changed health score is sent with
-    /// the next ping.
+    /// Opens, pings and closes the sessions that are due, and publishes until when this peer holds a lease. A changed
+    /// health score is sent with the next ping.
     pub(crate) fn poll(&mut self, cx: &mut Context, own: Option<Incarnation>, health_score: u32) {
         assert!(
             (LocalHealth::HEALTHY..=LocalHealth::WORST).contains(&health_score),
@@ -454,13 +457,9 @@ impl SeedSessions {
                 }
             }
         }
-        for seed in opened {
-            let address = self.name_of(seed).to_owned();
-            cx.emit(Effect::OpenSession { seed, address });
-        }
-        if let Some(seed) = self.slots.poll_rebalance(cx.now, self.quorum(), &mut cx.rng) {
-            let address = self.name_of(seed).to_owned();
-            cx.emit(Effect::OpenSession { seed, address });
+        let preferred = self.slots.poll_rebalance(cx.now, self.quorum(), &mut cx.rng);
+        for seed in opened.into_iter().chain(preferred) {
+            cx.emit(Effect::OpenSession { seed, address: self.name_of(seed).to_owned() });
         }
         let superfluous = [self.slots.former_to_close(), self.slots.surplus(self.quorum())].concat();
         superfluous.into_iter().for_each(|seed| self.close_gracefully(cx, seed));
@@ -471,7 +470,7 @@ impl SeedSessions {
     pub(crate) fn deadline(&self, now: Instant, own: Option<ClusterId>, has_to_register: bool) -> Instant {
         let sessions = self.slots.deadline(now, self.quorum()).min(self.history.deadline());
         let other = own.and_then(|own| self.other_cluster(now, own));
-        let follows = other.map_or(Instant::NEVER, |other| other.due());
+        let follows = other.map_or(Instant::NEVER, |other| other.from);
         let due = sessions.min(follows).min(self.leases.published().unwrap_or(Instant::NEVER));
         if !has_to_register {
             return due;
@@ -492,7 +491,7 @@ impl SeedSessions {
     pub(crate) fn verify(&self) {
         self.slots.verify();
         if let Some(seed) = self.registration.in_flight_at() {
-            let is_open = matches!(self.slots.get(seed).state, SessionState::Up { .. });
+            let is_open = self.slots.get(seed).is_up();
             assert!(is_open, "a registration is in flight at {seed:?}, whose session is not open");
         }
     }

@@ -32,7 +32,7 @@ pub(super) struct RegistrationAttempt {
     timed_out: BTreeSet<SeedSlot>,
     /// The earliest time of the next attempt.
     not_before: Instant,
-    /// Grows only with rejections, because a timeout is already a delay.
+    /// The retry backoff. It grows only with rejections, because a timeout is already a delay.
     backoff: Backoff,
     /// The seeds that have sent a final rejection since the last admission.
     final_rejections: BTreeSet<SeedSlot>,
@@ -41,14 +41,12 @@ pub(super) struct RegistrationAttempt {
 impl RegistrationAttempt {
     /// Creates the state in which the first attempt is due immediately.
     pub(super) fn new() -> Self {
-        let backoff = Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1);
-        let final_rejections = BTreeSet::new();
         RegistrationAttempt {
             in_flight: None,
             timed_out: BTreeSet::new(),
             not_before: Instant::START,
-            backoff,
-            final_rejections,
+            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            final_rejections: BTreeSet::new(),
         }
     }
 

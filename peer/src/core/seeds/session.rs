@@ -11,8 +11,8 @@ use coterie_common::{Backoff, Instant, LocalHealth};
 const REDIAL: Knob<(Duration, Duration)> =
     Knob::new("peer/session/REDIAL", (Duration::from_millis(100), Duration::from_secs(2)));
 
-/// A seed that has not named its cluster within this time is still waiting to join one. A guess: a seed with a cluster
-/// names it immediately.
+/// The time within which a seed must name its cluster. A seed that takes longer is still waiting to join one. A guess:
+/// a seed with a cluster names it immediately.
 const CLUSTER_ID_TIMEOUT: Knob<Duration> = Knob::new("GREETS_WITHIN", Duration::from_secs(1));
 
 /// The lifecycle of a session.
@@ -68,18 +68,17 @@ pub(super) struct Slot {
     pub(super) is_ready: bool,
     /// Whether the seed is known, on this session, to have the history of this peer's view.
     pub(super) is_verified: bool,
-    /// Whether this peer introduced a former incarnation on this session while the session was not verified.
+    /// Whether this peer sent the ID of a former incarnation on this session while `is_verified` was false.
     pub(super) names_unverified_incarnation: bool,
 }
 
 impl Slot {
     /// Creates the slot of a seed that has not been dialled.
     pub(super) fn new() -> Self {
-        let backoff = Backoff::new(REDIAL.get().0, REDIAL.get().1);
         Slot {
             state: SessionState::Down,
             not_before: Instant::START,
-            backoff,
+            backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
             is_unanswered: false,
             session_timeout: Duration::MAX,
@@ -92,6 +91,11 @@ impl Slot {
             is_verified: false,
             names_unverified_incarnation: false,
         }
+    }
+
+    /// Returns whether the session is open.
+    pub(super) fn is_up(&self) -> bool {
+        matches!(self.state, SessionState::Up { .. })
     }
 
     /// Returns whether no session is open or opening.
@@ -116,16 +120,13 @@ impl Slot {
 
     /// Marks the session as open and resets its per-session state.
     pub(super) fn handle_opened(&mut self, now: Instant) {
-        let claimed = None;
-        let identified = false;
-        let introduced = false;
         self.state = SessionState::Up {
             since: now,
             last_frame_at: now,
             pinged: None,
-            claimed,
-            identified,
-            introduced,
+            claimed: None,
+            identified: false,
+            introduced: false,
         };
         // The seed may have restarted, and would then have few sessions and the usual timeout.
         self.min_ping_interval = Duration::ZERO;

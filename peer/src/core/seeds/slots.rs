@@ -99,7 +99,7 @@ impl SeedSlots {
 
     /// Returns the longest timeout of the open sessions, or this peer's own if none is open.
     pub(super) fn longest_timeout(&self) -> Duration {
-        let up = self.slots.iter().filter(|slot| matches!(slot.state, SessionState::Up { .. }));
+        let up = self.slots.iter().filter(|slot| slot.is_up());
         up.map(|slot| self.session_timeout(slot)).max().unwrap_or(self.session_timeout)
     }
 
@@ -111,9 +111,7 @@ impl SeedSlots {
 
     /// Returns the number of connected seeds that grant leases.
     pub(super) fn leasing_count(&self) -> usize {
-        let is_leasing =
-            |slot: &&Slot| matches!(slot.state, SessionState::Up { .. }) && !slot.lease.is_zero();
-        self.slots.iter().filter(is_leasing).count()
+        self.slots.iter().filter(|slot| slot.is_up() && !slot.lease.is_zero()).count()
     }
 
     /// Returns the keep-alive interval for a seed. Three pings fit into the shorter of the two ends' timeouts.
@@ -257,12 +255,11 @@ impl SeedSlots {
 
     /// Returns the former seeds whose sessions are no longer needed, because a current seed answers.
     pub(super) fn former_to_close(&self) -> Vec<SeedSlot> {
-        let is_up = |seed: &SeedSlot| matches!(self.get(*seed).state, SessionState::Up { .. });
         if self.all_unanswered() {
             Vec::new()
         } else {
             let former = (0..self.slots.len()).map(SeedSlot).filter(|seed| !self.get(*seed).is_in_use);
-            former.filter(is_up).collect()
+            former.filter(|seed| self.get(*seed).is_up()).collect()
         }
     }
 

@@ -70,8 +70,9 @@ fn registration_fails_over_to_another_seed() {
     }
     let second = sessions.poll_registration(&cx, None).unwrap();
     assert_ne!(first, second);
-    assert!(sessions.handle_registration_answer(second, true));
-    assert!(!sessions.handle_registration_answer(second, true), "no attempt is in flight");
+    let admits = true;
+    assert!(sessions.handle_registration_answer(second, admits));
+    assert!(!sessions.handle_registration_answer(second, admits), "no attempt is in flight");
 }
 
 #[test]

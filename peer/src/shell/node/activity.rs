@@ -15,7 +15,7 @@ use crate::core::Activity;
 /// If the offset between the two clocks grows by more than this, the machine was suspended.
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(1);
 
-/// A shared handle for reading the peer's activity.
+/// A shared handle for reading until when the peer is active, which means that it holds a lease.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveUntil(Arc<SharedActivity>);
 
@@ -51,7 +51,7 @@ impl ActiveUntil {
     }
 }
 
-/// The writer of the shared activity.
+/// The writer of [`ActiveUntil`]. It converts lease times to the clock that includes suspend.
 #[derive(Debug)]
 pub(super) struct ActivityClock {
     shared: ActiveUntil,

@@ -13,8 +13,7 @@ use coterie_common::{Address, Finding, HostEvidence, MemberId, Message, ProbeOrd
 use tokio::time::timeout;
 
 use super::{CongestedLink, DIAL_TIME_MAX, Node, NodeEvent, PeerEvent, SeedConnection};
-use crate::core::Counter;
-use crate::core::{ConnectionId, Effect, Input, SeedSlot};
+use crate::core::{ConnectionId, Counter, Effect, Input, SeedSlot};
 
 impl Node {
     pub(super) fn perform(&mut self, effect: Effect) {
@@ -129,13 +128,12 @@ impl Node {
     // ---- background tasks ----
 
     pub(super) fn dial(&self, address: Address, wire: Wire) {
-        let node_events = self.node_events.0.clone();
         let auth = self.options.auth.clone();
         let expected_remote = self.expected_remote(address, wire);
         let work = async move {
             NodeEvent::Dialled(address, wire, auth.dial(address, expected_remote, DIAL_TIME_MAX).await)
         };
-        report(node_events, work, move |reason| {
+        report(self.node_events.0.clone(), work, move |reason| {
             NodeEvent::Dialled(address, wire, Err(io::Error::other(reason)))
         });
     }

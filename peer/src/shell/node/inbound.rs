@@ -9,8 +9,7 @@ use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
 use coterie_common::{Message, Wire};
 
 use super::{ConnectionKey, Node, NodeEvent, OpenConnection, PeerStatus};
-use crate::core::Counter;
-use crate::core::{ConnectionId, DialFailure, Input, SeedSlot};
+use crate::core::{ConnectionId, Counter, DialFailure, Input, SeedSlot};
 
 impl Node {
     pub(super) fn handle_node_event(&mut self, event: NodeEvent) {
@@ -73,13 +72,9 @@ impl Node {
         let Some(session) = self.sessions.get_mut(&seed).filter(|s| s.attempt == number) else { return };
         match stream {
             Ok(stream) => {
-                let outbox = connection::spawn(
-                    ConnectionKey::Session(seed, number),
-                    &self.options.auth,
-                    stream,
-                    self.inbox.0.clone(),
-                );
-                session.outbox = Some(outbox);
+                let key = ConnectionKey::Session(seed, number);
+                session.outbox =
+                    Some(connection::spawn(key, &self.options.auth, stream, self.inbox.0.clone()));
                 self.step(Input::SessionUp { seed });
             }
             Err(error) => {
@@ -144,12 +139,8 @@ impl Node {
     fn add_connection(&mut self, stream: Stream, wire: Wire) -> ConnectionId {
         self.last_number += 1;
         let id = ConnectionId(self.last_number);
-        let outbox = connection::spawn(
-            ConnectionKey::Connection(id),
-            &self.options.auth,
-            stream,
-            self.inbox.0.clone(),
-        );
+        let key = ConnectionKey::Connection(id);
+        let outbox = connection::spawn(key, &self.options.auth, stream, self.inbox.0.clone());
         self.connections.insert(id, OpenConnection { outbox, wire });
         id
     }

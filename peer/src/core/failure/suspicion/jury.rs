@@ -27,6 +27,7 @@ use rand::Rng;
 
 use super::schedule::{JurySchedule, ReportRetry};
 use crate::core::context::Context;
+use crate::core::failure::vote_request::Vote;
 
 /// The initial and maximum backoff between inconclusive probes. Half of it is jitter, so that peers that failed
 /// together do not retry together.
@@ -44,13 +45,6 @@ pub(super) enum JuryResult {
     Alive,
     /// The jury ran out of jurors or time. The peer reports the suspect anyway.
     Undecided,
-}
-
-/// A juror's finding about the suspect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Vote {
-    Alive,
-    Dead,
 }
 
 /// A member that was sent a vote request.
@@ -166,8 +160,8 @@ impl Suspicion {
         now < self.schedule.non_neighbours_from()
     }
 
-    /// Defers to another reporter that is already running a jury on this suspect. If both have begun, the lower address
-    /// continues.
+    /// Defers to the peer at `with`, which is already running a jury on this suspect. If both peers have sent vote
+    /// requests, the lower address continues.
     pub(super) fn defer_to_reporter(&mut self, cx: &Context, with: Address) {
         if !self.schedule.has_begun() || with < cx.me {
             let timeouts = cx.config.timeouts();
@@ -345,7 +339,7 @@ impl Suspicion {
     /// replacements all vote.
     pub(super) fn result(&self, now: Instant) -> JuryResult {
         let unasked = self.requests_left() > 0 && self.has_empty_slot();
-        let waiting = unasked || self.own == OwnVote::Probing || self.jurors.values().any(Juror::is_awaited);
+        let waiting = unasked || self.own == OwnVote::Probing || self.has_pending_votes();
         if self.dead_votes() >= self.votes_needed() {
             JuryResult::Dead
         } else if self.alive_votes() > self.jury - self.votes_needed() {

@@ -25,11 +25,12 @@ use coterie_common::{
 };
 use rand::RngExt;
 
+use jury::JuryResult;
 pub(super) use jury::Suspicion;
-use jury::{JuryResult, Vote};
 
 use super::FailureDetection;
 use super::probes::{ProbeReport, ProbeRequest, Requester};
+use super::vote_request::Vote;
 use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -243,12 +244,11 @@ impl FailureDetection {
             // shortly after.
             wanted = wanted.min(suspicion.votes_missing());
         }
-        let broke = cause.is_break();
         // Replace a juror once it should have noticed a dead host. A host that accepts connections takes longer to
         // probe, so a later vote still counts.
         let timeouts = cx.config.timeouts();
         let grace = timeouts.juror_grace();
-        let replaced_after = timeouts.connect_timeout(broke) + grace;
+        let replaced_after = timeouts.connect_timeout(cause.is_break()) + grace;
         let timeout = timeouts.probe_timeout() + grace;
         for (needs_connection, _, juror, wire) in candidates {
             if wanted == 0 || needs_connection && has_neighbours && is_neighbours_only {
@@ -431,8 +431,7 @@ impl FailureDetection {
     }
 
     fn suspicion(&mut self, id: MemberId) -> &mut Suspicion {
-        let suspicion = self.suspicions.get_mut(&id);
-        let Some(suspicion) = suspicion else { panic!("{id} is not suspected") };
+        let Some(suspicion) = self.suspicions.get_mut(&id) else { panic!("{id} is not suspected") };
         suspicion
     }
 }
