@@ -94,7 +94,7 @@ fn repair_dial_respects_hard_link_limit() {
     peer.verify();
 }
 
-/// The core must not rely on its shell to stop delivering input after it has exited.
+/// After the core has exited, it must ignore any input that the shell still delivers.
 #[test]
 fn admission_after_exit_is_ignored() {
     let config = Config { seeds: vec!["seed".to_owned()], ..Config::default() };
@@ -200,7 +200,7 @@ fn frames_held_during_handshake_are_limited() {
     );
 }
 
-/// A HELLO that precedes its member's join is accepted with the join, however many other HELLOs are waiting.
+/// A HELLO that precedes its member's join is accepted when the join arrives, however many other HELLOs are waiting.
 #[test]
 fn early_hello_survives_thousands_of_unknown_hellos() {
     let mut peer = member_among(3);

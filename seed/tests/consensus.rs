@@ -250,7 +250,7 @@ async fn seed_list_can_change_before_bootstrap() {
     }
 }
 
-/// The log records another directory ID for the seed. It could never vote, so it must exit with the reason.
+/// The log records another directory ID for the seed. The seed could never vote, so it must exit with the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seed_with_wrong_directory_id_exits() {
     let (_seeds, alone) = never_started();
@@ -291,7 +291,7 @@ async fn acknowledged_writes_survive_leader_loss() {
     assert_eq!(seeds.registry(leader).await.0.view(), seeds.registry(other).await.0.view());
 }
 
-/// Raft runs on its own thread, and must not keep a seed in the lead whose core has stalled.
+/// Raft runs on its own thread, and must give up leadership if the seed's core has stalled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_stalled_core_is_replaced() {
     let seeds = Seeds::start(5_000);

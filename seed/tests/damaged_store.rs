@@ -17,7 +17,7 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 
 const PAGE: usize = 4_096;
 
-/// A file behind Linux's page cache. A failed sync marks the dirty pages clean without writing them.
+/// A model of a file behind Linux's page cache. A failed sync marks the dirty pages clean without writing them.
 #[derive(Clone, Debug, Default)]
 struct CachedFile(Arc<Mutex<Pages>>);
 

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
 
-/// Long compared with the scheduling delays of a busy machine, which would otherwise cause elections.
+/// The one-way network delay. It is well above the scheduling delays of a busy machine, which could cause elections.
 const ONE_WAY: Duration = Duration::from_millis(120);
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -113,7 +113,7 @@ async fn register_until_admitted(seed: &Handle, run_id: u64) {
     }
 }
 
-/// Regression test: Raft stopped accepting entries for good after a third of a second without one.
+/// Regression test: Raft stopped accepting entries permanently after a third of a second without a new entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn distant_seeds_commit_after_idle_period() {
     let directory = tempfile::tempdir().unwrap();

@@ -18,7 +18,7 @@ use redb::backends::InMemoryBackend;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// The time limit for an election. One takes a few seconds, and as long again after each split vote.
+/// The time limit for an election. An election takes a few seconds, and as long again after each split vote.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The number of entries that the test commits, one after the other.

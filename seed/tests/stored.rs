@@ -186,7 +186,7 @@ fn copy_of(name: &str) -> tempfile::TempDir {
     directory
 }
 
-/// A single seed wrote this store. A peer joined, left, joined again and was killed.
+/// A single seed wrote the store in `format-5.redb`, while a peer joined, left, joined again and was killed.
 #[tokio::test]
 async fn released_store_formats_open() {
     let directory = copy_of("format-5.redb");

@@ -5,7 +5,7 @@ use super::*;
 impl Player {
     /// Parses a frame on a link. By default a member's run ID equals its incarnation.
     pub(super) fn parse_link_frame(&mut self, words: Words<'_>) -> Message {
-        let run_id = |text: &str| RunId(words.number("life").unwrap_or(member(text).life.0));
+        let run_id = |text: &str| RunId(words.number("run_id").unwrap_or(member(text).life.0));
         match words.at(0) {
             "ping" => Message::Ping { nonce: number(words.at(1)) },
             "pong" => {
@@ -32,8 +32,8 @@ impl Player {
                     address: id.address,
                     run_id: run_id(words.key("as").unwrap_or(words.at(1))),
                     incarnation: id.incarnation,
-                    is_repair: words.has("mending"),
-                    cluster: cluster(words.key("of").unwrap_or("abab")),
+                    is_repair: words.has("repair"),
+                    cluster: cluster(words.key("cluster").unwrap_or("abab")),
                 };
                 Message::Link(hello)
             }
@@ -52,8 +52,8 @@ impl Player {
                 })
             }
             "suspects" | "votes" | "undecided" => Message::Link(parse_jury_message(words)),
-            "how-far" => Message::Link(LinkMessage::RoundTripRequest(address(words.at(1)))),
-            "when-confirmed" => Message::ConfirmedRequest(id(words.at(1))),
+            "rtt-request" => Message::Link(LinkMessage::RoundTripRequest(address(words.at(1)))),
+            "confirmed-request" => Message::ConfirmedRequest(id(words.at(1))),
             "misplaced" => Message::Session(SessionMessage::StatusRequest),
             other => panic!("unknown frame {other:?}"),
         }
@@ -86,11 +86,12 @@ impl Player {
         }
     }
 
+    /// Returns the ID of the rumor with this script name. An unknown name gets a new rumor.
     pub(super) fn rumor_named(&mut self, name: &str) -> RumorId {
         if let Some((id, _)) = self.rumors.iter().find(|(_, known)| *known == name) {
             return *id;
         }
-        self.parse_rumor(name, "words that were not heard here").id
+        self.parse_rumor(name, "content that the peer has not received").id
     }
 
     /// Parses a message from a seed.
@@ -108,9 +109,9 @@ impl Player {
         Message::Session(match words.at(0) {
             "ping" => return Message::Ping { nonce: number(words.at(1)) },
             "close" => return Message::Close(close_reason(words.at(1))),
-            "bears" => SessionMessage::SilenceMax(duration(words.at(1))),
-            "leads" => SessionMessage::Leads(words.at(1) == "true"),
-            // `lease 500ms at 3s #5 by=0 of=0,1,2`
+            "session-timeout" => SessionMessage::SilenceMax(duration(words.at(1))),
+            "is-leader" => SessionMessage::Leads(words.at(1) == "true"),
+            // `lease 500ms at 3s #5 by=0 voters=0,1,2`
             "lease" => SessionMessage::Lease(Lease {
                 nonce: duration(words.at(3)).as_nanos() as u64,
                 time: duration(words.at(1)),
@@ -120,7 +121,7 @@ impl Player {
                     .find_map(|word| word.strip_prefix('#'))
                     .map(|n| Incarnation(number(n))),
                 by: SeedId(words.number("by").unwrap_or_else(|| panic!("the lease needs by=SEED"))),
-                voters: vec![words.list("of").into_iter().map(|seed| SeedId(number(seed))).collect()],
+                voters: vec![words.list("voters").into_iter().map(|seed| SeedId(number(seed))).collect()],
             }),
             "ping-every" => SessionMessage::PingEvery(duration(words.at(1))),
             "admitted" => {
@@ -131,7 +132,9 @@ impl Player {
                     roster: roster(epoch).into(),
                 })
             }
-            "refused" => SessionMessage::Registered(Registration::Rejected(parse_rejection(words.from(1)))),
+            "register-rejected" => {
+                SessionMessage::Registered(Registration::Rejected(parse_rejection(words.from(1))))
+            }
             "changes" => {
                 let (previous, epoch) =
                     words.at(1).split_once("..").unwrap_or_else(|| panic!("expected FROM..TO"));
@@ -142,7 +145,7 @@ impl Player {
                     changes,
                 }
             }
-            "whole" => {
+            "full-view" => {
                 let ended = words.from(2).0.iter().filter(|w| w.contains('@')).map(|e| ended(e)).collect();
                 SessionMessage::Whole { roster: roster(number(words.at(1))).into(), ended }
             }
@@ -156,7 +159,7 @@ impl Player {
             "rejected" => {
                 SessionMessage::Rejected { dead: id(words.at(1)), rejection: parse_rejection(words.from(2)) }
             }
-            "refused-tags" => SessionMessage::TagsRejected {
+            "tags-rejected" => SessionMessage::TagsRejected {
                 tags: tags(words.at(1)),
                 rejection: parse_rejection(words.from(2)),
             },
@@ -166,7 +169,7 @@ impl Player {
                 seeds: list(words.at(2)).into_iter().map(|port| format!("{HOST}{port}")).collect(),
                 keys: BTreeMap::new(),
             },
-            "say" => SessionMessage::Broadcast {
+            "broadcast" => SessionMessage::Broadcast {
                 via: words.at(1).to_owned(),
                 content: words.from(2).text().into(),
             },
@@ -184,7 +187,7 @@ fn parse_jury_message(words: Words<'_>) -> LinkMessage {
             suspect,
             cause: cause(words.at(2)),
             requester: address(words.at(3)),
-            cluster: words.key("of").and_then(cluster),
+            cluster: words.key("cluster").and_then(cluster),
         },
         "votes" => LinkMessage::SuspectResponse { suspect, alive: words.at(2) == "alive", responder },
         _ => LinkMessage::SuspectUndecided { suspect, responder },

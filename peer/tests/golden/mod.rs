@@ -1,4 +1,4 @@
-//! Golden tests for the peer's core. A script gives it commands and lists every effect of each.
+//! Golden tests for the peer's core. A script lists commands for the core, each followed by all of its effects.
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p coterie-peer --test integration golden` rewrites the expected output. Review the diff
 //! afterwards.
@@ -7,14 +7,14 @@
 //! peer seeds=3 ...                   a peer that has not started; see `Player::configure` for the options
 //! given incarnation=5 members=6002#3,6003#4 linked=6002 ...      a joined and linked member at 200 ms;
 //!                                    handshake=100ms delays each handshake answer (default 0)
-//! at 3s | wait | stopped until 3s    advance to a time; to the next deadline; to a time, with the process stalled
+//! at 3s | wait | stalled until 3s    advance to a time; to the next deadline; to a time, with the process stalled
 //! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          input on a seed's session
-//! c1 hello 6002#3 | c1 json gossip 6005 words | c1 ended | ...   input on a connection
+//! c1 hello 6002#3 | c1 json gossip 6005 hello | c1 ended | ...   input on a connection
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! ```
-//! The trace omits three kinds of automatic answer. A seed answers pings until `hush s0`. A neighbour answers pings
-//! after `auto c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`.
+//! The trace omits three kinds of automatic answer. A seed answers pings until `mute s0`. A neighbour answers pings
+//! after `auto-pong c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`.
 
 mod input;
 mod script;
@@ -51,6 +51,7 @@ struct Player {
     run_ids: Vec<RunId>,
     rumors: BTreeMap<RumorId, String>,
     silent_seeds: BTreeSet<usize>,
+    /// Connections on which the mock neighbour answers pings.
     answering: BTreeSet<ConnectionId>,
     /// The cluster ID that each seed reports, if it is not `abab`.
     clusters: BTreeMap<usize, Option<ClusterId>>,
@@ -102,10 +103,10 @@ impl Player {
             join_timeout: words.key("join-timeout").map(duration),
             started: STARTED,
         };
-        self.core = Peer::new(self.me, config, [words.number("chance").unwrap_or(1) as u8; 32]);
+        self.core = Peer::new(self.me, config, [words.number("rng-seed").unwrap_or(1) as u8; 32]);
     }
 
-    /// Sets up a member with sessions and links, by the steps that the joining and link scripts show.
+    /// Runs `given`: starts the peer, admits it, and opens its sessions and links. Returns a one-line summary.
     fn given(&mut self, words: Words<'_>) -> Vec<String> {
         self.configure(words);
         let linked: BTreeSet<Address> = words.list("linked").into_iter().map(address).collect();
@@ -275,7 +276,7 @@ impl Player {
         lines
     }
 
-    /// The answer of a seed that has the same view as the peer, if `request` is a read.
+    /// Returns the answer of a seed that has the same view as the peer, if `request` is a read.
     fn answer_read(&self, request: &SessionMessage) -> Option<SessionMessage> {
         let view = self.core.view();
         match request {
@@ -293,9 +294,9 @@ impl Player {
     /// Parses a command for a seed. Returns `None` if the command only configures the mock seed.
     fn parse_seed_command(&mut self, seed: SeedSlot, words: Words<'_>) -> Option<Input> {
         match words.at(0) {
-            "of" => {
+            "cluster" => {
                 self.clusters.insert(seed.0, cluster(words.at(1)));
-                if words.has("goes-on") {
+                if words.has("recovered") {
                     self.recovered_seeds.insert(seed.0);
                 }
                 None
@@ -304,7 +305,7 @@ impl Player {
                 self.scripted_reads.insert(seed.0);
                 None
             }
-            "powerless" => {
+            "not-ready" => {
                 self.unready_seeds.insert(seed.0);
                 None
             }
@@ -341,8 +342,8 @@ impl script::Player for Player {
                     if is_json { (Wire::Json, words.from(2)) } else { (Wire::Native, words.from(1)) };
                 match words.at(0) {
                     "ended" => Input::ConnectionEnded { connection },
-                    "cut-off" => Input::SendQueueOverflowed { connection },
-                    "caught-up" => Input::SendQueueDrained { connection },
+                    "queue-overflow" => Input::SendQueueOverflowed { connection },
+                    "queue-drained" => Input::SendQueueDrained { connection },
                     _ => Input::Frame { connection, wire, message: self.parse_link_frame(words) },
                 }
             }
@@ -353,25 +354,25 @@ impl script::Player for Player {
             }
             ("at", ..) => return self.advance_to(Instant::START + duration(words.at(1))),
             ("wait", ..) => return self.advance_to(self.core.next_deadline()),
-            ("stopped", ..) => {
+            ("stalled", ..) => {
                 self.now = Instant::START + duration(words.at(2));
                 return Vec::new();
             }
-            ("hush", ..) => {
+            ("mute", ..) => {
                 self.silent_seeds.insert(number(&words.at(1)[1..]) as usize);
                 return Vec::new();
             }
-            ("auto", ..) => {
+            ("auto-pong", ..) => {
                 self.answering.extend(words.from(1).0.iter().map(|c| ConnectionId(number(&c[1..]))));
                 return Vec::new();
             }
             ("start", ..) => Input::Start,
             ("wake", ..) => Input::Wake,
             ("stop", ..) => Input::Stop,
-            ("type", ..) => Input::Console(words.from(1).text()),
+            ("console", ..) => Input::Console(words.from(1).text()),
             ("broadcast", ..) => Input::Broadcast(content(words.from(1))),
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
-            ("carry", ..) => Input::SetTags(tags(words.at(1))),
+            ("set-tags", ..) => Input::SetTags(tags(words.at(1))),
             ("dialled", ..) => Input::Dialled {
                 address: address(words.at(1)),
                 connection: ConnectionId(number(&words.at(2)[1..])),
@@ -401,5 +402,5 @@ fn player_reports_core_effects() {
     let mut player = Player::new();
     player.play("peer seeds=1");
     assert_eq!(player.play("start"), ["open s0"]);
-    assert_eq!(player.play("s0 up"), ["tell s0 register 6001 life=own-1 native"]);
+    assert_eq!(player.play("s0 up"), ["send s0 register 6001 run_id=own-1 native"]);
 }

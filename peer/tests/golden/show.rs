@@ -8,11 +8,11 @@ use super::Player;
 use super::words::{show_change, show_own_request, show_report, show_time, show_wire, strip_host};
 
 impl Player {
-    fn show_run_id(&self, life: RunId) -> String {
-        match self.run_ids.iter().position(|l| *l == life) {
+    fn show_run_id(&self, run_id: RunId) -> String {
+        match self.run_ids.iter().position(|own| *own == run_id) {
             Some(index) => format!("own-{}", index + 1),
-            None if life == self.core.run_id() => format!("own-{}", self.run_ids.len() + 1),
-            None => life.to_string(),
+            None if run_id == self.core.run_id() => format!("own-{}", self.run_ids.len() + 1),
+            None => run_id.to_string(),
         }
     }
 
@@ -33,21 +33,21 @@ impl Player {
             }
             Effect::OpenSession { seed: SeedSlot(seed), address } => format!("open s{seed} {address}"),
             Effect::SendToSeed { seed, message } => {
-                format!("tell s{} {}", seed.0, self.show_message(message))
+                format!("send s{} {}", seed.0, self.show_message(message))
             }
             Effect::CloseSession(SeedSlot(seed)) => format!("close s{seed}"),
             Effect::Probe { target, order } => {
                 let wire = show_wire(order.wire);
-                let life = order.run_id;
+                let run_id = order.run_id;
                 format!(
-                    "probe {target} life={life} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
+                    "probe {target} run_id={run_id} {wire} timeout={:?} connect_timeout={:?} round_trip={:?} {}",
                     order.timeout, order.connect_timeout, order.round_trip, order.effort
                 )
             }
             Effect::CancelProbe(target) => format!("cancel-probe {target}"),
-            Effect::RequestVote { juror, wire, message, timeout: patience } => {
-                let question = self.show_message(&Message::Link(message.clone()));
-                format!("ask {juror} {} patience={patience:?} {question}", show_wire(*wire))
+            Effect::RequestVote { juror, wire, message, timeout } => {
+                let request = self.show_message(&Message::Link(message.clone()));
+                format!("request-vote {juror} {} timeout={timeout:?} {request}", show_wire(*wire))
             }
             Effect::Log(line) => format!("log {}", line.body()),
             Effect::Print(text) => format!("print {text}"),
@@ -70,8 +70,8 @@ impl Player {
             Effect::Active(activity) => {
                 activity.map_or("inactive".to_owned(), |it| format!("active until {}", show_time(it.until)))
             }
-            Effect::TagsRejected { reason: why, .. } => format!("tags refused: {why}"),
-            Effect::Exit(Ok(())) => "exit in order".to_owned(),
+            Effect::TagsRejected { reason, .. } => format!("tags rejected: {reason}"),
+            Effect::Exit(Ok(())) => "exit ok".to_owned(),
             Effect::Exit(Err(reason)) => format!("exit failed: {reason}"),
         })
     }
@@ -81,17 +81,17 @@ impl Player {
             // The nonce of a ping to a seed is the current time.
             Message::Ping { nonce } if *nonce == self.now.as_nanos() => "ping".to_owned(),
             Message::Ping { nonce } => format!("ping {nonce}"),
-            Message::Pong { nonce, run_id: life, incarnation, ready, .. } => {
-                let life = life.map_or("none".to_owned(), |l| self.show_run_id(l));
+            Message::Pong { nonce, run_id, incarnation, ready, .. } => {
+                let run_id = run_id.map_or("none".to_owned(), |run_id| self.show_run_id(run_id));
                 let incarnation = incarnation.map_or(0, |i| i.0);
-                format!("pong {nonce} life={life} incarnation={incarnation} ready={ready}")
+                format!("pong {nonce} run_id={run_id} incarnation={incarnation} ready={ready}")
             }
             Message::Close(CloseReason::Ended(epoch)) => format!("close ended={epoch}"),
             Message::Close(reason) => format!("close {reason}"),
             Message::Link(message) => self.show_link(message),
             Message::Session(message) => self.show_session(message),
             Message::ConfirmedAt { at, .. } => {
-                format!("confirmed {}", if at.is_some() { "then" } else { "never" })
+                format!("confirmed-at {}", if at.is_some() { "known" } else { "unknown" })
             }
             Message::Mesh(_) | Message::Log(_) | Message::ConfirmedRequest(_) => {
                 panic!("a peer must not send {message:?}")
@@ -101,9 +101,9 @@ impl Player {
 
     fn show_link(&mut self, message: &LinkMessage) -> String {
         match message {
-            LinkMessage::Hello { address, run_id: life, incarnation, is_repair: mending, .. } => {
-                let mending = if *mending { " mending" } else { "" };
-                format!("hello {address}#{incarnation} life={}{mending}", self.show_run_id(*life))
+            LinkMessage::Hello { address, run_id, incarnation, is_repair, .. } => {
+                let repair = if *is_repair { " repair" } else { "" };
+                format!("hello {address}#{incarnation} run_id={}{repair}", self.show_run_id(*run_id))
             }
             LinkMessage::Gossip(rumor) => {
                 let name = format!("{}#{}.{}", rumor.origin, rumor.incarnation, rumor.sequence);
@@ -137,16 +137,16 @@ impl Player {
             SessionMessage::Register(candidate) => {
                 let tags: Vec<String> = candidate.tags.iter().map(|(k, v)| format!(" {k}={v}")).collect();
                 format!(
-                    "register {} life={} {}{}",
+                    "register {} run_id={} {}{}",
                     candidate.address,
                     self.show_run_id(candidate.run_id),
                     show_wire(candidate.wire),
                     tags.concat()
                 )
             }
-            SessionMessage::HealthScore(score) => format!("unwell {score}"),
-            SessionMessage::Open { member, run_id: life, epoch } => {
-                format!("open {member} life={} epoch={epoch}", self.show_run_id(*life))
+            SessionMessage::HealthScore(score) => format!("health-score {score}"),
+            SessionMessage::Open { member, run_id, epoch } => {
+                format!("open {member} run_id={} epoch={epoch}", self.show_run_id(*run_id))
             }
             SessionMessage::Confirm(member) => format!("confirm {member}"),
             SessionMessage::ListRequest { .. } => "list-request".to_owned(),

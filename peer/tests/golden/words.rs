@@ -125,11 +125,11 @@ pub(crate) fn show_member(member: &Member) -> String {
     format!("{}{run_id}", member.id)
 }
 
-/// Parses a joiner: `6001 life=7 tag=k:v`, or `6001 json`.
+/// Parses a joiner: `6001 run_id=7 tag=k:v`, or `6001 json`.
 pub(crate) fn candidate(words: Words<'_>) -> Candidate {
     let wire = if words.has("json") { Wire::Json } else { Wire::Native };
     let tags = words.key("tag").and_then(|t| t.split_once(':')).map(|(k, v)| (k.to_owned(), v.to_owned()));
-    let plain = Candidate::new(address(words.at(0)), RunId(words.number("life").unwrap_or(0)));
+    let plain = Candidate::new(address(words.at(0)), RunId(words.number("run_id").unwrap_or(0)));
     Candidate { wire, tags: Tags::from_iter(tags), ..plain }
 }
 
@@ -263,8 +263,8 @@ pub(crate) fn finding(text: &str) -> Finding {
         "refused" => Finding::Refused,
         "silent" => Finding::Silent,
         "cannot_probe" => Finding::CannotProbe,
-        "other_life" => Finding::OtherLife(RunId(99)),
-        "no_life" => Finding::OtherLife(RunId::NONE),
+        "other_run_id" => Finding::OtherLife(RunId(99)),
+        "no_run_id" => Finding::OtherLife(RunId::NONE),
         other => panic!("{other:?} is not a finding"),
     }
 }

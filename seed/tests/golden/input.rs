@@ -4,13 +4,13 @@ use super::*;
 use coterie_seed::core::bootstrap::Bootstrap;
 
 impl Player {
-    /// Runs `seed 0 of 3 printed=4`, which starts a seed with an empty log.
+    /// Runs `seed 0 of 3 logged=4`, which starts a seed with an empty log.
     pub(super) fn start_empty(&mut self, words: Words<'_>) -> Vec<String> {
-        self.core = core(words.number("printed").unwrap_or(0), number(words.at(3)), Duration::ZERO);
+        self.core = core(words.number("logged").unwrap_or(0), number(words.at(3)), Duration::ZERO);
         Vec::new()
     }
 
-    /// Runs `stopped until 22s`, which advances the clock without stepping the core.
+    /// Runs `stalled until 22s`, which advances the clock without stepping the core.
     pub(super) fn stall(&mut self, words: Words<'_>) -> Vec<String> {
         self.now = Instant::START + duration(words.at(2));
         self.last_keepalive = self.now;
@@ -58,13 +58,13 @@ impl Player {
                 let to = list(rest.0.first().copied().unwrap_or_default()).into_iter().map(address).collect();
                 SessionMessage::Neighbours(Links { number: self.next_number(), to })
             }
-            "say" => {
+            "broadcast" => {
                 SessionMessage::Broadcast { via: rest.at(0).to_owned(), content: rest.from(1).text().into() }
             }
             "status" => SessionMessage::StatusRequest,
-            "past" => SessionMessage::PastRequest,
+            "history" => SessionMessage::PastRequest,
             "progress" => SessionMessage::ProgressRequest,
-            "unwell" => SessionMessage::HealthScore(rest.at(0).parse().unwrap()),
+            "health-score" => SessionMessage::HealthScore(rest.at(0).parse().unwrap()),
             "seed-add" | "seed-remove" | "seed-replace" => SessionMessage::ChangeSeeds(seed_change(words)),
             other => panic!("unknown session command {other:?}"),
         };
@@ -117,17 +117,18 @@ impl Player {
                 self.live_seeds.remove(&from);
                 return Input::SeedDown(from);
             }
-            "has" => MeshMessage::Directory(DirectoryState {
+            "committed" => MeshMessage::Directory(DirectoryState {
                 committed: LogPosition { term: 1, index: number(rest.at(0)) },
                 ..DirectoryState::default()
             }),
-            "decided" => {
-                let cluster = cluster(rest.at(0)).unwrap_or_else(|| panic!("`decided` needs a cluster ID"));
+            "committed-before" => {
+                let cluster =
+                    cluster(rest.at(0)).unwrap_or_else(|| panic!("`committed-before` needs a cluster ID"));
                 return Input::CommittedBefore { cluster, index: number(rest.at(1)) };
             }
             "silent" => return Input::SeedSilent(from),
             "refuses" => return Input::SeedRefuses { seed: from, last: log_end(rest.number("log")) },
-            "finds-leader-gone" => {
+            "leader-gone" => {
                 MeshMessage::LeaderGone { term: number(rest.at(0)), last: log_end(rest.number("log")) }
             }
             "vote-pending" => MeshMessage::VotePending { member: id(rest.at(0)), number: number(rest.at(1)) },
@@ -142,8 +143,8 @@ impl Player {
             "reply" => MeshMessage::Reply { number: number(rest.at(0)), answer: answer(rest.from(1)) },
             "votes" => MeshMessage::Vote(self.parse_vote(from, rest)),
             "proposes" => self.proposal(rest),
-            "soft" => MeshMessage::Soft(SoftState {
-                whole: rest.has("whole"),
+            "soft-state" => MeshMessage::Soft(SoftState {
+                whole: rest.has("full"),
                 held: rest.list("held").into_iter().map(id).collect(),
                 lost: rest.list("lost").into_iter().map(id).collect(),
                 links: rest.list("links").into_iter().map(|text| self.links(text)).collect(),
@@ -154,7 +155,7 @@ impl Player {
                     is_cut_off: rest.has("cut-off"),
                 }),
             }),
-            "mend" => MeshMessage::Repair { member: id(rest.at(0)), target: address(rest.at(1)) },
+            "repair" => MeshMessage::Repair { member: id(rest.at(0)), target: address(rest.at(1)) },
             other => panic!("unknown seed command {other:?}"),
         };
         Input::Mesh { from, message }
@@ -210,8 +211,8 @@ impl Player {
         }
     }
 
-    /// Parses a commit: `10 p1`, `11 join 6001 life=7 replaces=3`, `12 deaths 6001#11 silent`, `13 leave 6001#3`,
-    /// `14 seeds 3`, `15 voters s0+s1|s0+s1007`, `16 found` or `17 blank`.
+    /// Parses a commit: `10 p1`, `11 join 6001 run_id=7 replaces=3`, `12 deaths 6001#11 silent`,
+    /// `13 leave 6001#3`, `14 seeds 3`, `15 voters s0+s1|s0+s1007`, `16 bootstrap` or `17 blank`.
     pub(super) fn commit(&self, words: Words<'_>) -> Commit {
         let rest = words.from(2);
         let entry = match words.at(1) {
@@ -225,7 +226,7 @@ impl Player {
                 let sets = rest.at(0).split('|').map(set).collect();
                 return Commit { index: number(words.at(0)), payload: Payload::Seeds(sets) };
             }
-            "found" => {
+            "bootstrap" => {
                 let record = |n: u64| {
                     (
                         SeedId(n),
@@ -248,7 +249,7 @@ impl Player {
                 let dead = list(rest.at(0)).into_iter();
                 Entry::new(Body::Deaths(dead.map(|dead| death(id(dead), finding)).collect()))
             }
-            mine => self.proposed(mine).clone(),
+            proposal => self.proposed(proposal).clone(),
         };
         Commit { index: number(words.at(0)), payload: Payload::Entry(entry) }
     }
@@ -275,14 +276,14 @@ pub(super) fn seed_change(words: Words<'_>) -> SeedChange {
     }
 }
 
-/// Parses `forms abab 0:100 1:101`: the cluster ID, and the directory IDs that bootstrap the cluster.
+/// Parses `bootstrap abab 0:100 1:101`: the cluster ID, and the directory IDs that bootstrap the cluster.
 pub(crate) fn parse_bootstrap(words: Words<'_>) -> Bootstrap {
     let directory = |text: &&str| {
         let (seed, directory) =
             text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not SEED:DIRECTORY"));
         (SeedId(number(seed)), number(directory))
     };
-    let cluster = cluster(words.at(1)).unwrap_or_else(|| panic!("`forms` needs a cluster ID"));
+    let cluster = cluster(words.at(1)).unwrap_or_else(|| panic!("`bootstrap` needs a cluster ID"));
     Bootstrap { cluster, directories: words.from(2).0.iter().map(directory).collect() }
 }
 

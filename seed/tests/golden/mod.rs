@@ -1,31 +1,33 @@
-//! Golden tests for the seed's core. A script gives it commands and lists every effect of each.
+//! Golden tests for the seed's core. A script lists commands for the core, each followed by all of its effects.
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p coterie-seed --test integration golden` rewrites the expected output. Review the diff
 //! afterwards.
 //!
 //! ```text
-//! seed 0 of 3 printed=9                 a seed with an empty log; the seed under test is always s0
+//! seed 0 of 3 logged=9                  a seed with an empty log, whose event log already covers entries up to 9;
+//!                                       the seed under test is always s0
 //! given leader members=6001#3,6005#5j sessions=1:6001#3 ...
 //!                                       s0 leads in term 1, and s1 and s2 are connected; s1 holds all members'
-//!                                       sessions unless `unheld`; the overlay is a ring unless `unlinked`;
+//!                                       sessions unless `no-sessions`; the overlay is a ring unless `unlinked`;
 //!                                       `lease=500ms` enables leases
 //! given follower members=...            the same, but s1 leads
 //! at 3s | wait                          advance to a time; to the next deadline
-//! 1 cluster abab | 1 register 6001 life=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...
+//! 1 cluster abab | 1 register 6001 run_id=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...
 //!                                       input on a session
-//! s1 up | s1 has 12 | s1 decided abab 9 | s1 request 4 leave 6001#3 | s1 reply 1 recorded 9 | s1 soft held=6001#3
+//! s1 up | s1 committed 12 | s1 committed-before abab 9 | s1 request 4 leave 6001#3 | s1 reply 1 recorded 9
+//! s1 soft-state held=6001#3
 //!                                       input from the mesh
 //! s1 votes 1.1 refused age=300 | s1 votes 1.1 no alive           a vote in a ballot that s0 opened
-//! s1 proposes register 2.1 6001 life=7 replaces=0 commit=5       a ballot that s1 opened
+//! s1 proposes register 2.1 6001 run_id=7 replaces=0 commit=5     a ballot that s1 opened
 //! commit 10 p1 & 11 leave 6001#3 & 12 blank                      committed entries; p1 is s0's first proposal
 //! fail p1 | lose p1 | leader s1 term=2 | leader none term=2 | read 1 ready 12 | restore ... | voters-unchanged
 //!                                       other input from Raft
 //! probed 6001/7 alive | stop            the result of a probe; a shutdown
-//! forms abab                            s0 bootstraps a cluster with that ID
-//! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seat=s2
+//! bootstrap abab                        s0 bootstraps a cluster with that ID
+//! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
 //!                                       changes of the seed set
 //! ```
-//! Native sessions and connected seeds send a keepalive every second, until `hush 1` or `hush s1`. The trace omits it.
+//! Native sessions and connected seeds send a keepalive every second, until `mute 1` or `mute s1`. The trace omits it.
 
 mod input;
 #[path = "../../../peer/tests/golden/script.rs"]
@@ -138,10 +140,11 @@ impl Player {
         }
     }
 
+    /// Runs `given`: sets up a seed of a three-seed cluster with members and sessions. Returns a one-line summary.
     fn given(&mut self, words: Words<'_>) -> Vec<String> {
         let members: Vec<_> = words.list("members").into_iter().map(member).collect();
         let lease = words.key("lease").map(duration);
-        self.core = core(words.number("printed").unwrap_or(0), 3, lease.unwrap_or_default());
+        self.core = core(words.number("logged").unwrap_or(0), 3, lease.unwrap_or_default());
         let seeds = (0..3).map(SeedId).collect::<BTreeSet<_>>();
         let record = |n: u64| {
             (
@@ -179,7 +182,7 @@ impl Player {
         let ring = |i: usize| (ids[i], Links { number: 1, to: vec![ids[(i + 1) % ids.len()].address] });
         let soft = SoftState {
             whole: true,
-            held: if words.has("unheld") { Vec::new() } else { ids.clone() },
+            held: if words.has("no-sessions") { Vec::new() } else { ids.clone() },
             lost: Vec::new(),
             links: if words.has("unlinked") { Vec::new() } else { (0..ids.len()).map(ring).collect() },
             term: 0,
@@ -286,7 +289,7 @@ impl Player {
     fn show(&mut self, effect: &Effect) -> String {
         match effect {
             Effect::Send { to, message } => format!("send {} {}", to.0, show_message(message)),
-            Effect::Grant { to, lease } => format!("promise {} {}", to.0, show_lease(lease)),
+            Effect::Grant { to, lease } => format!("grant {} {}", to.0, show_lease(lease)),
             Effect::Push { to, message } => {
                 let to: Vec<String> = to.iter().map(|s| s.0.to_string()).collect();
                 format!("push {} {}", to.join(","), show_message(message))
@@ -308,7 +311,7 @@ impl Player {
                 let run_id = order.run_id;
                 let wire = show_wire(order.wire);
                 format!(
-                    "probe {address}/{run_id} {wire} patience={:?} open_within={:?} round_trip={:?} {}",
+                    "probe {address}/{run_id} {wire} timeout={:?} connect_timeout={:?} round_trip={:?} {}",
                     order.timeout, order.connect_timeout, order.round_trip, order.effort
                 )
             }
@@ -321,8 +324,8 @@ impl Player {
             Effect::Reply { request, answer } => format!("reply {request} {}", show_answer(answer)),
             Effect::Log(line) => format!("log {}", line.body()),
             Effect::Warn(text) => format!("warn {text}"),
-            Effect::IgnoreLeader(term) => format!("pass over the leader of term {term}"),
-            Effect::StartElection(term) => format!("stand for election after term {term}"),
+            Effect::IgnoreLeader(term) => format!("ignore-leader term={term}"),
+            Effect::StartElection(term) => format!("start-election after term {term}"),
         }
     }
 
@@ -349,7 +352,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
         "seeds" => ForwardedRequest::Seeds {
             change: seed_change(words.from(1)),
-            seed_id: words.key("seat").map(seed),
+            seed_id: words.key("seed_id").map(seed),
         },
         other => panic!("unknown request {other:?}"),
     }
@@ -361,7 +364,7 @@ fn answer(words: Words<'_>) -> Answer {
             Answer::Admitted { incarnation: Incarnation(number(words.at(1))), index: number(words.at(1)) }
         }
         "recorded" => Answer::Recorded { index: number(words.at(1)) },
-        "refused" => Answer::Rejected(parse_rejection(words.from(1))),
+        "rejected" => Answer::Rejected(parse_rejection(words.from(1))),
         other => panic!("unknown answer {other:?}"),
     }
 }
@@ -389,15 +392,15 @@ impl script::Player for Player {
             }
             "given" => return self.given(words),
             "seed" => return self.start_empty(words),
-            "stopped" => return self.stall(words),
+            "stalled" => return self.stall(words),
             "wake" => Input::Wake,
             "at" => return self.advance_to(Instant::START + duration(words.at(1))),
             "wait" => return self.advance_to(self.core.next_deadline()),
-            "hush" if words.at(1).starts_with('s') => {
+            "mute" if words.at(1).starts_with('s') => {
                 self.live_seeds.remove(&seed(words.at(1)));
                 return Vec::new();
             }
-            "hush" => {
+            "mute" => {
                 self.live_sessions.remove(&session(words.at(1)));
                 return Vec::new();
             }
@@ -420,7 +423,7 @@ impl script::Player for Player {
                 }
                 Input::Restored(Box::new(registry))
             }
-            "forms" => Input::Bootstrap(input::parse_bootstrap(words)),
+            "bootstrap" => Input::Bootstrap(input::parse_bootstrap(words)),
             "fail" => Input::ProposalFailed(self.proposed(words.at(1)).clone()),
             "lose" => Input::ProposalLost(self.proposed(words.at(1)).clone()),
             "voters-unchanged" => Input::VotersUnchanged,
@@ -446,6 +449,6 @@ impl script::Player for Player {
 fn player_reports_core_effects() {
     let mut player = Player::new();
     player.play("given leader members=6001#3 sessions=1:6001#3");
-    assert_eq!(player.play("1 ping 4"), ["send 1 leads true", "send 1 pong 4 ready=true"]);
+    assert_eq!(player.play("1 ping 4"), ["send 1 is-leader true", "send 1 pong 4 ready=true"]);
     assert_eq!(player.play("s1 down"), ["log SEED_LOST seed=5001"]);
 }

@@ -22,15 +22,15 @@ pub(super) fn show_message(message: &Message) -> String {
 fn show_session(message: &SessionMessage) -> String {
     match message {
         SessionMessage::Cluster(cluster) => format!("cluster {}", show_cluster(*cluster)),
-        SessionMessage::SilenceMax(limit) => format!("bears {limit:?}"),
-        SessionMessage::Leads(leads) => format!("leads {leads}"),
+        SessionMessage::SilenceMax(limit) => format!("session-timeout {limit:?}"),
+        SessionMessage::Leads(is_leader) => format!("is-leader {is_leader}"),
         SessionMessage::PingEvery(time) => format!("ping-every {time:?}"),
         SessionMessage::Lease(lease) => show_lease(lease),
         SessionMessage::Registered(Registration::Admitted { incarnation, roster }) => {
             format!("admitted {incarnation} {}", show_roster(roster))
         }
         SessionMessage::Registered(Registration::Rejected(rejection)) => {
-            format!("refused {}", show_rejection(rejection))
+            format!("register-rejected {}", show_rejection(rejection))
         }
         SessionMessage::List(roster) => format!("list {}", show_roster(roster)),
         SessionMessage::Changes { previous, epoch, changes } => {
@@ -39,18 +39,18 @@ fn show_session(message: &SessionMessage) -> String {
         }
         SessionMessage::Whole { roster, ended } => {
             let ended: Vec<String> = ended.iter().map(|e| format!(" {}", show_ended(e))).collect();
-            format!("whole {}{}", show_roster(roster), ended.concat())
+            format!("full-view {}{}", show_roster(roster), ended.concat())
         }
         SessionMessage::Rejected { dead, rejection } => {
             format!("rejected {dead} {}", show_rejection(rejection))
         }
         SessionMessage::Dial(address) => format!("dial {address}"),
         SessionMessage::Broadcast { content, via } => {
-            format!("say via={via} {:?}", String::from_utf8_lossy(content))
+            format!("broadcast via={via} {:?}", String::from_utf8_lossy(content))
         }
-        SessionMessage::BroadcastResult(result) => format!("said {result:?}"),
+        SessionMessage::BroadcastResult(result) => format!("broadcast-result {result:?}"),
         SessionMessage::Status(status) => {
-            let leader = status.leader.as_deref().unwrap_or("nobody");
+            let leader = status.leader.as_deref().unwrap_or("none");
             let term = status.term;
             let applied = status.applied;
             let epoch = status.epoch;
@@ -58,7 +58,7 @@ fn show_session(message: &SessionMessage) -> String {
             let warnings = status
                 .warnings
                 .iter()
-                .map(|(warning, duration)| format!(" trouble={warning:?} for {duration:?}"));
+                .map(|(warning, duration)| format!(" warning={warning:?} for {duration:?}"));
             format!(
                 "status leader={leader} term={term} applied={applied} epoch={epoch} members={} sessions={}{as_of}{}",
                 status.members,
@@ -73,11 +73,11 @@ fn show_session(message: &SessionMessage) -> String {
                     past.ended.iter().map(|(tombstone, tags)| format!(" {}{tags:?}", show_ended(tombstone)));
                 format!(" {}{}", past.epoch, ended.collect::<String>())
             });
-            format!("past{}", epochs.collect::<String>())
+            format!("history{}", epochs.collect::<String>())
         }
         SessionMessage::Progress(members) => {
             let members =
-                members.iter().map(|m| format!(" {}@{} unwell={}", m.address, m.epoch, m.health_score));
+                members.iter().map(|m| format!(" {}@{} health_score={}", m.address, m.epoch, m.health_score));
             format!("progress{}", members.collect::<String>())
         }
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
@@ -90,19 +90,19 @@ fn show_session(message: &SessionMessage) -> String {
 
 pub(super) fn show_lease(lease: &Lease) -> String {
     let Lease { nonce, time, granted: grantee, by, voters } = lease;
-    let grantee = grantee.map_or("nobody".to_owned(), |incarnation| format!("#{incarnation}"));
+    let grantee = grantee.map_or("none".to_owned(), |incarnation| format!("#{incarnation}"));
     let voters: Vec<String> = voters.iter().map(show_ids).collect();
     format!("lease {time:?} for {nonce} to {grantee} by s{by} of {}", voters.join("|"))
 }
 
 fn show_rejection(rejection: &Rejection) -> String {
-    let retry = if rejection.reason.may_retry() { "" } else { " (for good)" };
+    let retry = if rejection.reason.may_retry() { "" } else { " (permanent)" };
     format!("{rejection}{retry}")
 }
 
 fn show_candidate(candidate: &Candidate) -> String {
     let wire = if candidate.wire == Wire::Json { " json" } else { "" };
-    format!("{} life={}{wire}", candidate.address, candidate.run_id)
+    format!("{} run_id={}{wire}", candidate.address, candidate.run_id)
 }
 
 fn show_forwarded(forwarded: &ForwardedRequest) -> String {
@@ -127,7 +127,7 @@ pub(super) fn show_answer(answer: &Answer) -> String {
     match answer {
         Answer::Admitted { incarnation, index } => format!("admitted {incarnation} at {index}"),
         Answer::Recorded { index } => format!("recorded {index}"),
-        Answer::Rejected(rejection) => format!("refused {}", show_rejection(rejection)),
+        Answer::Rejected(rejection) => format!("rejected {}", show_rejection(rejection)),
     }
 }
 
@@ -156,19 +156,19 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
             let all = |to: &[Address]| to.iter().map(ToString::to_string).collect::<Vec<_>>().join("+");
             let links: Vec<String> =
                 soft.links.iter().map(|(from, to)| format!("{}:[{}]", from.address, all(&to.to))).collect();
-            let whole = if soft.whole { "whole " } else { "" };
+            let full = if soft.whole { "full " } else { "" };
             let cut_off = |capacity: ProbeCapacity| if capacity.is_cut_off { " cut-off" } else { "" };
             let capacity =
                 soft.capacity.map(|capacity| format!(" probes={}{}", capacity.probes, cut_off(capacity)));
             let held = ids(&soft.held);
             let lost = ids(&soft.lost);
             format!(
-                "soft {whole}held={held} lost={lost} links={}{}",
+                "soft-state {full}held={held} lost={lost} links={}{}",
                 links.join(","),
                 capacity.unwrap_or_default()
             )
         }
-        MeshMessage::Repair { member, target: dials } => format!("mend {member} dial {dials}"),
+        MeshMessage::Repair { member, target } => format!("repair {member} dial {target}"),
         MeshMessage::VotePending { member, number } => format!("vote-pending {member} {number}"),
         MeshMessage::NoVotePending { member, number, term } => {
             format!("no-vote-pending {member} {number} term={term}")
@@ -191,7 +191,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 |r: &SeedRecord| r.directory_id.map_or("unknown".to_owned(), |b| b.to_string());
             let seeds: Vec<String> =
                 seeds.iter().map(|(id, record)| format!("s{id}:{}", directory_id(record))).collect();
-            format!("found directories={}", seeds.join(","))
+            format!("bootstrap directories={}", seeds.join(","))
         }
         Body::SeedDirectory { seed, directory_id } => format!("directory s{seed} {directory_id}"),
         Body::SeedAdd { address, replaces, .. } => {
@@ -211,7 +211,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
             let one = |v: &DeathRecord| {
                 let jurors =
                     v.jurors.iter().map(|j| format!("{}:{}", j.juror, if j.dead { "dead" } else { "alive" }));
-                let reporter = v.reporter.map_or("nobody".to_owned(), |r| r.to_string());
+                let reporter = v.reporter.map_or("none".to_owned(), |r| r.to_string());
                 let jurors = jurors.collect::<Vec<_>>().join(",");
                 format!(
                     " [{} ballot={} votes={} reporter={reporter} jurors={jurors}]",

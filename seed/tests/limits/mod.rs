@@ -79,7 +79,7 @@ fn admission(number: usize, tag_bytes: usize) -> Body {
     Body::Join { ballot, candidate, replaces, votes }
 }
 
-/// Returns the only seed of a cluster, as its leader.
+/// Returns the leader of a one-seed cluster.
 fn leader(registry: Registry) -> Seed {
     leader_with(registry, Timeouts::default())
 }

@@ -4,28 +4,27 @@ use std::time::Duration;
 
 use coterie_common::limits::{JOINERS_PROBED_MAX, SEED_PROBES_MAX};
 use coterie_common::message::{
-    BallotId, Candidate, Cause, DeathProposal, MeshMessage, RegisterProposal, SeedId, Subject, Vote,
-    VoteReply,
+    BallotId, Cause, DeathProposal, MeshMessage, RegisterProposal, SeedId, Subject, Vote, VoteReply,
 };
 use coterie_common::{Finding, HostEvidence, Incarnation, Instant, RejectReason, Rejection};
 use coterie_seed::core::{Effect, Input, Seed};
 
 use super::{address, bootstrapped, candidate, leader, member, registry};
 
-/// This seed leads three seeds. The test records the joins that it proposes to seed 1.
+/// The leader of three seeds queues joiners that exceed the probe capacity. The test records its proposals to seed 1.
 #[test]
 fn joiners_queue_for_probe_capacity() {
     let mut registry = bootstrapped(3);
     registry.set_voter_sets(2, vec![(0..3).map(SeedId).collect()]);
     let mut seed = leader(registry);
-    let mut proposed: Vec<(BallotId, Candidate)> = Vec::new();
+    let mut proposed: Vec<RegisterProposal> = Vec::new();
     let mut step = |seed: &mut Seed, now: Instant, input: Input| {
         let effects = seed.step(now, input);
         seed.verify();
         for effect in &effects {
             if let Effect::ToSeed { to: SeedId(1), message: MeshMessage::RegisterProposal(proposal) } = effect
             {
-                proposed.push((proposal.ballot, proposal.candidate.clone()));
+                proposed.push(proposal.clone());
             }
         }
         (proposed.clone(), effects)
@@ -37,7 +36,7 @@ fn joiners_queue_for_probe_capacity() {
     }
     let (first, _) = step(&mut seed, Instant::START, Input::Wake);
     let addresses =
-        |proposed: &[(BallotId, Candidate)]| proposed.iter().map(|(_, it)| it.address).collect::<Vec<_>>();
+        |proposed: &[RegisterProposal]| proposed.iter().map(|it| it.candidate.address).collect::<Vec<_>>();
     assert_eq!(addresses(&first), (0..max).map(address).collect::<Vec<_>>());
     // Two seeds vote for the fourth joiner. Its entry is proposed, which frees a slot for the next joiner.
     for voter in [1, 2] {
@@ -59,12 +58,12 @@ fn joiners_queue_for_probe_capacity() {
     assert_eq!(addresses(&proposed)[max..], [address(max), address(max + 1), address(max + 2)]);
 }
 
-fn vote(voter: u64, (ballot, joiner): &(BallotId, Candidate), rejection: Option<Rejection>) -> Input {
-    let subject = Subject::admission(joiner, Incarnation::NONE);
+fn vote(voter: u64, proposal: &RegisterProposal, rejection: Option<Rejection>) -> Input {
+    let subject = Subject::admission(&proposal.candidate, Incarnation::NONE);
     let finding = if rejection.is_none() { Finding::Alive } else { Finding::Silent };
     let vote = Vote {
         seed: SeedId(voter),
-        ballot: *ballot,
+        ballot: proposal.ballot,
         subject,
         finding,
         host: HostEvidence::Unknown,
@@ -74,8 +73,9 @@ fn vote(voter: u64, (ballot, joiner): &(BallotId, Candidate), rejection: Option<
     Input::Mesh { from: SeedId(voter), message }
 }
 
-/// The leader proposes deaths by broken connection without a budget, because a first probe usually proves them. A voter
-/// over its probe limit abstains at once: another seed may know, and the leader retries. It still probes a joiner.
+/// The leader does not limit death ballots that follow a broken connection, because a first probe usually decides them.
+/// A voter over its probe limit abstains at once, because another seed may have evidence and the leader retries. The
+/// voter still probes a joiner.
 #[test]
 fn voter_abstains_over_probe_limit() {
     let max = SEED_PROBES_MAX.get();

@@ -44,7 +44,7 @@ fn join_pushes_coalesce_with_many_sessions() {
     assert_eq!(pushes(seed.step(at(75), Input::Wake)), NONE);
 }
 
-/// A separate push would cost one packet per session, and each session gets a pong within seconds anyway.
+/// Joins travel with the next pong, which is due within seconds. A separate push would cost one packet per session.
 #[test]
 fn joins_piggyback_on_pongs_at_scale() {
     let members = 6_000;
@@ -130,7 +130,7 @@ fn non_member_lists_share_rate_limit() {
     assert!(ask(max + 2, 1_000) && ask(max + 3, 1_000), "the limit resets after 1 s");
 }
 
-/// A copy of the private limit, in the sessions module, on the members listed to non-members per second.
+/// The most members that a seed lists to non-members per second. It copies a private limit of the sessions module.
 const MEMBERS_LISTED_PER_SECOND: u32 = 1_000_000;
 
 /// Regression test: the leader scanned all its ballots on every ping.
