@@ -23,7 +23,7 @@ fn starved_crowd_removes_only_the_killed_peer() {
 }
 
 #[test]
-fn paused_crowd_recovers() {
+fn cluster_settles_after_mass_pause() {
     let text = text_results(&["crowd", "--peers", "40", "--idle", "2", "--burst", "12", "--stop"]);
     assert!(text.lines().last().is_some_and(|line| line.starts_with("settled ")), "{text}");
 }

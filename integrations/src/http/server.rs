@@ -159,7 +159,7 @@ async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem>
 #[derive(ToSchema)]
 #[schema(min_length = 1)]
 #[expect(dead_code, reason = "it only describes the request body in the OpenAPI document")]
-struct SpokenWords(String);
+struct BroadcastBody(String);
 
 /// Broadcast a message
 ///
@@ -167,7 +167,7 @@ struct SpokenWords(String);
 #[utoipa::path(
     post,
     path = "/v1/broadcast",
-    request_body(content = inline(SpokenWords), content_type = "application/octet-stream"),
+    request_body(content = inline(BroadcastBody), content_type = "application/octet-stream"),
     responses((status = 202, description = "The message was accepted for broadcast"), Problem)
 )]
 async fn broadcast(

@@ -1,4 +1,5 @@
-//! Measures the effects of one fault from the nodes' event logs and the canary's tag updates.
+//! Measures the effects of one fault from the nodes' event logs and the tag updates of the canary, a member that keeps
+//! changing its tags.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -176,7 +176,8 @@ impl HostBench {
         Ok(TimedDeath { first_suspicion: first_suspicion.unwrap_or_default(), last })
     }
 
-    /// Picks a random host of the given kind. It never picks the last peer, whose host runs the canary.
+    /// Picks a random host of the given kind. It never picks the last peer, whose host runs the canary (see
+    /// `canary.rs`).
     pub(super) fn pick_victim(&self, victim: Victim) -> Result<usize, Failure> {
         let leads = |index: usize| self.lab.hosts[index].address.to_string() == self.leader;
         let last = self.lab.hosts.len() - 1;

@@ -60,7 +60,7 @@ async fn update_tags(
     let member = coterie::join(address).seeds(seeds).await?;
     for count in 0_u64.. {
         let requested = wall();
-        let epoch = member.set_tags([("wish", count.to_string())]).await?;
+        let epoch = member.set_tags([("update", count.to_string())]).await?;
         if sender.send(Ok(CanaryUpdate { requested, epoch })).is_err() {
             break;
         }

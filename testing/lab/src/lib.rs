@@ -65,7 +65,8 @@ pub enum HostKind {
 pub struct Lab {
     /// The hosts, seeds first.
     pub hosts: Vec<LabHost>,
-    /// The active strains, by host index. This field precedes the hosts' backend so that it is dropped first.
+    /// The active deadlocks and CPU starvations, by host index. This field precedes the hosts' backend so that it is
+    /// dropped first.
     strains: BTreeMap<usize, Strain>,
     backend: Backend,
     files: tempfile::TempDir,
@@ -192,14 +193,15 @@ impl Lab {
         }
     }
 
-    /// Blocks a node's protocol thread until it is relieved. Its other threads keep running. Requires `strace`.
+    /// Blocks a node's protocol thread until [`Lab::relieve`] is called. Its other threads keep running. Requires
+    /// `strace`.
     pub fn deadlock(&mut self, index: usize) -> io::Result<()> {
         let strain = Strain::deadlock(self.pid(index)?)?;
         self.strains.insert(index, strain);
         Ok(())
     }
 
-    /// Lets a node run for only 5 ms in every 100 ms, until it is relieved.
+    /// Lets a node run for only 5 ms in every 100 ms, until [`Lab::relieve`] is called.
     pub fn starve(&mut self, index: usize) -> io::Result<()> {
         let strain = Strain::starvation(self.pid(index)?)?;
         self.strains.insert(index, strain);

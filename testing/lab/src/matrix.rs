@@ -26,7 +26,8 @@ const QUIET: Duration = Duration::from_secs(1);
 /// The disk size, which fits the smallest ext4 journal.
 const DISK_MIB: u32 = 32;
 
-/// The canary's port. It runs on the last peer's host, which is never a victim.
+/// The port of the canary, a member that keeps updating its tags. The canary runs on the last peer's host, which is
+/// never a victim.
 const CANARY_PORT: u16 = 6999;
 
 /// The number of characters shown from the victim's stderr.

@@ -11,7 +11,8 @@ use std::process::{Child, Command, Stdio};
 /// The marker file that makes the reaper keep a lab's files.
 const KEPT: &str = "kept";
 
-/// A graceful end writes `done`. Otherwise a tool may still be creating something, so the shell waits 2 s.
+/// The shell code that waits for this process to end. A graceful end writes `done`. Otherwise a tool may still be
+/// creating something, so the shell waits 2 s.
 const WAIT: &str = r#"[ "$(cat)" = done ] || sleep 2"#;
 
 const REMOVE_FILES: &str = r#"[ -e "$1/kept" ] || rm -rf -- "$1""#;

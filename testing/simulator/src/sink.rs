@@ -69,6 +69,6 @@ impl Sink {
 
 impl Debug for Sink {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if self.reader.is_some() { "Sink(somebody)" } else { "Sink(nobody)" })
+        f.write_str(if self.reader.is_some() { "Sink(callback)" } else { "Sink(discard)" })
     }
 }

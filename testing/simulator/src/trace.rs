@@ -161,9 +161,9 @@ mod tests {
         assert_eq!(lines, trace(text));
     }
 
-    /// The traces of the page's chapters show what their texts claim.
+    /// Each demo script of the browser page (`chapters.js`) produces the events that its text describes.
     #[test]
-    fn page_chapters_match_their_traces() {
+    fn demo_scripts_produce_the_described_events() {
         let page = include_str!("../wasm/page/chapters.js").replace("'\n      + '", "");
         let scripts = page.split("script: '").skip(1).map(|rest| rest.split('\'').next().unwrap());
         let traces: Vec<Vec<String>> = scripts.map(|script| trace(&script.replace("\\n", "\n"))).collect();

@@ -1,4 +1,5 @@
-//! No removal overtakes a lease, whatever answers the seeds' probes. Each scenario fails with an injected bug.
+//! No member is removed before its lease ends, whatever answers the seeds' probes. Each scenario fails with an injected
+//! bug.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -50,7 +51,7 @@ fn forged_resets_do_not_shorten_a_lease() {
 fn proxy_does_not_shorten_a_lease() {
     for proxy in [Proxy::Closes, Proxy::StaysSilent] {
         let plan = plan([Fault::Proxy(Host::Peer(0), proxy), Fault::Kill(Host::Peer(0))]);
-        assert_lease_holds(plan, "cause_connection_lost", InjectedBug::PromisesAreBroken, "its death");
+        assert_lease_holds(plan, "cause_connection_lost", InjectedBug::VotesIgnoreLeases, "its death");
     }
 }
 
@@ -83,7 +84,8 @@ fn time_to_remove(lease: Duration) -> Duration {
     Duration::from_secs_f64((first.get().unwrap() - AT as f64) / 1e3)
 }
 
-/// The leader repeats a withheld ballot eight times per lease, so the removal may come an eighth of a lease late.
+/// The leader repeats a ballot that a lease blocks eight times per lease, so the removal may come an eighth of a lease
+/// late.
 #[test]
 fn killed_member_is_removed_after_one_lease() {
     let detection = Duration::from_millis(100);

@@ -19,7 +19,7 @@ fn plan(mut faults: Vec<(u64, Fault)>) -> Plan {
     Plan::new(0, Swarm { chaos: 8_000 * MS, start_within: 500 * MS, ..Swarm::calm(3, PEERS) }, faults)
 }
 
-/// A backup at 2 s and a restore at 4 s, with these faults.
+/// Returns a plan with a backup of all seeds at 2 s, a restore at 4 s, and the given faults.
 fn restore_with(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let restore = [(2_000, Fault::BackUpSeeds), (4_000, Fault::RestoreSeeds(100 * MS))];
     plan(restore.into_iter().chain(faults).collect())
@@ -51,7 +51,7 @@ fn peers_ahead_of_the_restored_seeds_rejoin() {
 /// Peer 0 is cut off until the restored seeds have passed its epoch. Only the member list shows that it has tags
 /// which the new history lacks.
 #[test]
-fn peer_whose_epoch_was_passed_finds_the_restore() {
+fn peer_behind_restored_seeds_detects_the_restore() {
     let seeds = (0..3).map(Host::Seed).collect();
     let mut faults = vec![
         (2_500, Fault::Carry(0)),
@@ -67,7 +67,7 @@ fn peer_whose_epoch_was_passed_finds_the_restore() {
 }
 
 /// Peer 0 reconnects while it leaves, and gets a whole view without the tags that it set after the backup. No list of
-/// changes leads to that view, so `followers` fails if the peer takes it.
+/// changes leads to that view, so the `followers` invariant fails if the peer accepts it.
 #[test]
 fn leaving_peer_ignores_a_contradicting_view() {
     let seeds = (0..3).map(Host::Seed).collect();

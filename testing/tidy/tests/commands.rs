@@ -130,7 +130,7 @@ fn documented_commands_are_run() {
     }
 }
 
-/// clap rejects an unknown option before it handles `--help`.
+/// Runs each documented command with `--help`. clap rejects an unknown option before it handles `--help`.
 #[test]
 fn documented_options_exist() {
     let mut tried = 0;

@@ -176,8 +176,8 @@ pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
             });
             tests.extend(function.map(str::to_owned));
         }
-        // The lab's `tell!` macro generates each listed test twice: for containers and for network namespaces.
-        if let Some(list) = text.split("\ntell! {").nth(1).and_then(|rest| rest.split('}').next()) {
+        // The lab's `scenario_tests!` macro generates each listed test for containers and for network namespaces.
+        if let Some(list) = text.split("\nscenario_tests! {").nth(1).and_then(|rest| rest.split('}').next()) {
             tests.extend(list.split_whitespace().map(str::to_owned));
         }
     }
@@ -208,7 +208,7 @@ fn features_and_threats_name_existing_tests() {
     assert!(check_test_rows("SECURITY.md", is_threat) > 0);
 }
 
-/// The compiler cannot tell, because `Counter::ALL` uses every variant.
+/// The compiler cannot detect an unused counter, because `Counter::ALL` uses every variant.
 #[test]
 fn every_counter_is_incremented() {
     let seed = coterie_seed::core::Counter::ALL.iter().map(|counter| ("seed/src", format!("{counter:?}")));

@@ -90,7 +90,7 @@ fn raft_lease_reads_are_not_used() {
     assert!(found.is_empty(), "{found:?}");
 }
 
-/// A simulated node differs from a real one only in these files.
+/// A simulated node differs from a real one only in the files that this test lists.
 #[test]
 fn simulation_cfg_stays_in_known_files() {
     let known = [

@@ -17,7 +17,7 @@ pub(crate) const CRATES: [&str; 11] = [
     "testing/tidy",
 ];
 
-/// The two cores.
+/// The directories of the peer's and the seed's state machines (the cores).
 pub(crate) const CORES: [&str; 2] = ["peer/src/core", "seed/src/core"];
 
 pub(crate) fn root() -> PathBuf {

@@ -179,7 +179,7 @@ impl NodeCluster {
             None => {
                 let at = self.common.seen.borrow().now;
                 Err(Violation {
-                    invariant: "seats",
+                    invariant: "seed_directories",
                     at,
                     message: format!("{host} exited unexpectedly: {what}"),
                 })

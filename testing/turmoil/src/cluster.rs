@@ -16,7 +16,7 @@ use coterie_common::message::{SeedChange, SeedId};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
-use super::disk::{Disk, End};
+use super::disk::{Disk, End, Syncs};
 use super::hosts::{Common, ExitedNode, add_to, hosts, seed_hosts};
 use super::schedule::{Act, Schedule};
 use super::seen::{PeerTap, SeedTap, Seen};
@@ -80,7 +80,8 @@ impl NodeCluster {
         coterie_peer::shell::tap::install(PeerTap(Rc::clone(&seen)));
         let all: BTreeSet<Host> =
             (0..schedule.seeds).map(Host::Seed).chain((0..schedule.peers).map(Host::Peer)).collect();
-        let disk = |(host, n): (Host, u64)| (host, Disk::new(schedule.number << 8 | n, disks_lie));
+        let syncs = if disks_lie { Syncs::Lying } else { Syncs::Honest };
+        let disk = |(host, n): (Host, u64)| (host, Disk::new(schedule.number << 8 | n, syncs));
         let common = Common {
             seen,
             disks: seed_hosts(&schedule).zip(1..).map(disk).collect(),
@@ -211,7 +212,7 @@ impl NodeCluster {
             Some((host, id))
         });
         let (host, id) = records.find(|(host, id)| !seen.is_ready(host.address(), *id))?;
-        Some(("seats", format!("{host} is not ready as seed {id}")))
+        Some(("seed_directories", format!("{host} is not ready as seed {id}")))
     }
 
     /// Starts the seeds whose addition committed although the request got no answer, as an operator would.
@@ -237,7 +238,9 @@ impl NodeCluster {
             let changes = self.common.changes.borrow();
             let pending = changes.front().map(|pending| &pending.change).or(self.changes_to_follow.first());
             let unsettled = match pending {
-                Some(change) => Some(("seats", format!("the seed change {change:?} is still pending"))),
+                Some(change) => {
+                    Some(("seed_directories", format!("the seed change {change:?} is still pending")))
+                }
                 None => self.unready_seed(&seen).or_else(|| seen.unsettled()),
             };
             match unsettled {

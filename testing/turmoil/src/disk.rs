@@ -46,6 +46,15 @@ struct DiskState {
     rng: ChaCha8Rng,
 }
 
+/// What a disk does when a process syncs its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Syncs {
+    /// The disk persists the data.
+    Honest,
+    /// The disk reports success without persisting the data. This is an injected bug.
+    Lying,
+}
+
 /// The way in which a process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
@@ -75,7 +84,7 @@ impl DiskChange {
 
 impl Disk {
     /// Creates an empty disk whose RNG is seeded with `number`.
-    pub(super) fn new(number: u64, lies: bool) -> Self {
+    pub(super) fn new(number: u64, syncs: Syncs) -> Self {
         let state = DiskState {
             content: Vec::new(),
             durable: Vec::new(),
@@ -84,7 +93,7 @@ impl Disk {
             ends: None,
             is_full: false,
             is_broken: false,
-            lies,
+            lies: syncs == Syncs::Lying,
             rng: ChaCha8Rng::seed_from_u64(number),
         };
         Disk { state: Arc::new(Mutex::new(state)) }
@@ -137,6 +146,7 @@ impl Disk {
         !state.is_full && !state.is_broken
     }
 
+    /// Sets whether writes fail for lack of space.
     pub(super) fn set_full(&self, is_full: bool) {
         self.lock().is_full = is_full;
     }
@@ -260,7 +270,7 @@ mod tests {
 
     /// Returns a disk whose first sector is synced and whose other sectors are written but not synced.
     fn written() -> Disk {
-        let disk = Disk::new(1, false);
+        let disk = Disk::new(1, Syncs::Honest);
         let file = disk.open();
         file.set_len(LENGTH as u64).unwrap();
         file.write(0, &[1; SECTOR]).unwrap();

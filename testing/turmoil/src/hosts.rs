@@ -51,6 +51,13 @@ pub(super) struct Common {
     pub(super) changed: Rc<RefCell<VecDeque<SeedChange>>>,
 }
 
+/// A seed's final answer to the operator's request for a seed change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ChangeAnswer {
+    Applied,
+    NothingToChange,
+}
+
 /// A seed change that the operator has yet to make.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PendingChange {
@@ -71,32 +78,32 @@ impl Common {
     }
 
     /// Records the result of an attempt: the change is complete, is no longer needed, or is queued for a retry.
-    fn note_attempt(&self, pending: &PendingChange, made: Option<bool>) {
+    fn note_attempt(&self, pending: &PendingChange, answer: Option<ChangeAnswer>) {
         let change = &pending.change;
         let seed_id = self.seed_id_at(change.address());
         // A seed that lags or is new may not know every seed record, so check its rejection against the true registry.
-        let is_pointless =
-            made == Some(false) && seed_id.is_some() == matches!(change, SeedChange::Add { .. });
+        let is_pointless = answer == Some(ChangeAnswer::NothingToChange)
+            && seed_id.is_some() == matches!(change, SeedChange::Add { .. });
         // An earlier, unanswered attempt has replaced the seed. The new seed may be running, which causes a rejection.
         let is_replaced = matches!(change, SeedChange::Replace { .. }) && seed_id != pending.seed_id;
         let mut changes = self.changes.borrow_mut();
         // The change may have been dropped from the queue meanwhile.
         let is_queued = changes.pop_front_if(|first| first == pending).is_some();
-        let outcome = match made {
-            Some(true) => {
+        let outcome = match answer {
+            Some(ChangeAnswer::Applied) => {
                 self.changed.borrow_mut().push_back(change.clone());
                 "applied"
             }
-            Some(false) | None if is_replaced => {
+            Some(ChangeAnswer::NothingToChange) | None if is_replaced => {
                 self.changed.borrow_mut().push_back(change.clone());
                 "already applied"
             }
-            Some(false) if is_pointless => "no longer needed",
-            Some(false) | None if is_queued => {
+            Some(ChangeAnswer::NothingToChange) if is_pointless => "no longer needed",
+            Some(ChangeAnswer::NothingToChange) | None if is_queued => {
                 changes.push_back(pending.clone());
                 "will be retried"
             }
-            Some(false) | None => "not applied",
+            Some(ChangeAnswer::NothingToChange) | None => "not applied",
         };
         self.seen.borrow_mut().hash(&format!("operator: {change:?} {outcome}"));
     }
@@ -151,7 +158,8 @@ fn list(schedule: &Schedule) -> Vec<SeedEntry> {
     (0..schedule.seeds).map(|index| entry(Host::Seed(index).address())).collect()
 }
 
-/// Returns options that disable the event log. The taps see every event.
+/// Returns options that disable the event log. The simulation observes every event through the shells' `Tap` hooks
+/// instead.
 fn event_log_options() -> EventLogOptions {
     EventLogOptions { files: Vec::new(), format: Format::Text, events: Events::None, stdout: false }
 }
@@ -217,21 +225,21 @@ async fn operate(schedule: Schedule, common: Common) -> turmoil::Result {
             sleep(RETRY_INTERVAL).await;
             continue;
         };
-        let mut made = None;
+        let mut answer = None;
         for host in seed_hosts(&schedule) {
-            made = request_change(&host.address().to_string(), &pending.change).await;
-            if made.is_some() {
+            answer = request_change(&host.address().to_string(), &pending.change).await;
+            if answer.is_some() {
                 break;
             }
         }
-        common.note_attempt(&pending, made);
+        common.note_attempt(&pending, answer);
         sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Sends a change to one seed. Returns `Some(true)` if it was made, `Some(false)` if the seed finds nothing to change,
-/// and `None` on any other failure.
-async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
+/// Sends a change to one seed. Returns `None` if the seed does not answer, or rejects the change for a reason that may
+/// be temporary.
+async fn request_change(seed: &str, change: &SeedChange) -> Option<ChangeAnswer> {
     let mut session =
         timeout(RETRY_INTERVAL * 5, Observer::open(&Authenticator::default(), seed)).await.ok()?.ok()?;
     session.send(SessionMessage::ChangeSeeds(change.clone()));
@@ -240,7 +248,7 @@ async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
         _ => None,
     });
     match answered.await.ok()? {
-        Ok(()) => Some(true),
+        Ok(()) => Some(ChangeAnswer::Applied),
         // An earlier, unanswered attempt made the change, or the seed set has changed since.
         Err(rejection)
             if matches!(
@@ -248,7 +256,7 @@ async fn request_change(seed: &str, change: &SeedChange) -> Option<bool> {
                 RejectReason::Superseded | RejectReason::NonMember | RejectReason::BadRequest
             ) =>
         {
-            Some(false)
+            Some(ChangeAnswer::NothingToChange)
         }
         Err(_) => None,
     }

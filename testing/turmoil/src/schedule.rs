@@ -14,7 +14,7 @@ use coterie_simulator::plan::fault::SPARE_SEEDS;
 /// The earliest time of a fault. The cluster has usually bootstrapped by then.
 const FAULTS_FROM_MS: u64 = 3_000;
 
-/// One scheduled action on the hosts.
+/// One scheduled action on the hosts. Its `Debug` output is part of the run's digest.
 #[derive(Clone, Debug)]
 pub(super) enum Act {
     /// Kills a node as `kill -9` does. A seed is killed between two disk operations.
@@ -27,14 +27,14 @@ pub(super) enum Act {
     Start(Host),
     /// Holds all messages between these hosts and the others until the given time in milliseconds.
     Hold(Vec<Host>, u64),
-    /// Holds all messages between the leader with all peers and the other seeds. The leader gets requests but cannot
-    /// commit.
+    /// Holds all messages between two sides: the leader and all peers on one, and the other seeds on the other. The
+    /// leader gets requests but cannot commit.
     HoldBehindLeader(u64),
     /// Sets the maximum latency to and from a host.
     Slow(Host, Duration),
-    /// Fills a seed's disk, or frees it.
+    /// Fills a seed's disk (`true`), or frees it (`false`).
     FillDisk(Host, bool),
-    /// Makes a seed's disk return errors, or repairs it.
+    /// Makes a seed's disk return errors (`true`), or repairs it (`false`).
     BreakDisk(Host, bool),
     /// Kills a seed and replaces its disk with an empty one.
     ReplaceDisk(Host),

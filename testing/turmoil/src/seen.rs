@@ -60,7 +60,7 @@ struct SeenPeer {
     core: Option<peer::Peer>,
 }
 
-/// The observations, shared by the taps and the simulation loop.
+/// The observations, shared by `SeedTap`, `PeerTap` and the simulation loop.
 pub(super) type Shared = Rc<RefCell<Seen>>;
 
 impl Seen {
@@ -139,12 +139,7 @@ impl Seen {
 
     pub(super) fn unsettled(&self) -> Option<(&'static str, String)> {
         let Seen { checker, seeds, peers, final_broadcasts, max_neighbours, .. } = self;
-        checker.find_unconverged(&processes(
-            checker.truth(),
-            (seeds, peers),
-            final_broadcasts,
-            *max_neighbours,
-        ))
+        checker.find_unconverged(&processes(checker.truth(), seeds, peers, final_broadcasts, *max_neighbours))
     }
 
     pub(super) fn hash(&mut self, what: &str) {
@@ -162,7 +157,7 @@ impl Seen {
             return;
         }
         let Seen { checker, seeds, peers, final_broadcasts, max_neighbours, now, .. } = self;
-        let processes = processes(checker.truth(), (seeds, peers), final_broadcasts, *max_neighbours);
+        let processes = processes(checker.truth(), seeds, peers, final_broadcasts, *max_neighbours);
         checker.check_state(*now, &processes);
     }
 
@@ -195,7 +190,8 @@ impl Seen {
 
 fn processes<'a>(
     truth: &Truth,
-    (seeds, peers): (&'a BTreeMap<Address, SeenSeed>, &'a BTreeMap<Address, SeenPeer>),
+    seeds: &'a BTreeMap<Address, SeenSeed>,
+    peers: &'a BTreeMap<Address, SeenPeer>,
     final_broadcasts: &'a [(Address, Bytes)],
     max_neighbours: usize,
 ) -> Processes<'a> {
@@ -209,7 +205,7 @@ fn processes<'a>(
     }
 }
 
-/// The tap that observes all seeds.
+/// The hook that every seed's shell calls before and after each step of its core.
 pub(super) struct SeedTap(pub(super) Shared);
 
 impl coterie_seed::shell::tap::Tap for SeedTap {
@@ -230,7 +226,7 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
                     seen.observe(&Observed::EntryDelivered { seed: core.id(), index, payload });
                 }
             }
-            seed::Input::IdAssigned { .. } => seen.marks.hit("seats_taken"),
+            seed::Input::IdAssigned { .. } => seen.marks.hit("seed_ids_assigned"),
             seed::Input::Restored(_) => seen.marks.hit("snapshots_installed"),
             seed::Input::Probed { target, finding, .. } => {
                 seen.observe(&Observed::Probed { seed: core.id(), target: *target, finding: *finding });
@@ -263,7 +259,7 @@ impl coterie_seed::shell::tap::Tap for SeedTap {
             seen.observe(&Observed::Applied { seed: core.id(), start, registry: core.registry() });
         }
         for effect in effects {
-            seen.observe_seed_effect((host, me), effect);
+            seen.observe_seed_effect(host, me, effect);
         }
         seen.stepped();
     }
@@ -283,7 +279,7 @@ impl Seen {
         self.observe(&Observed::Probing { by, connections: order.connect_schedule().len() });
     }
 
-    fn observe_seed_effect(&mut self, (host, me): (Host, Address), effect: &seed::Effect) {
+    fn observe_seed_effect(&mut self, host: Host, me: Address, effect: &seed::Effect) {
         match effect {
             seed::Effect::Send { to, message } => {
                 self.observe_suspicion_frames(is_suspicion_traffic(message), 1);
@@ -330,7 +326,7 @@ impl Seen {
     }
 }
 
-/// The tap that observes all peers.
+/// The hook that every peer's shell calls before and after each step of its core.
 pub(super) struct PeerTap(pub(super) Shared);
 
 impl coterie_peer::shell::tap::Tap for PeerTap {
@@ -376,7 +372,7 @@ impl Seen {
             peer::Effect::Send { message, .. } => {
                 self.observe_suspicion_frames(is_suspicion_traffic(message), 1)
             }
-            peer::Effect::RequestVote { .. } => self.observe_suspicion_frames(true, 1),
+            peer::Effect::RequestVote { .. } => self.observe(&Observed::SuspicionFrameSent),
             peer::Effect::SendMany { to, message } => {
                 self.observe_suspicion_frames(is_suspicion_traffic(message), to.len())
             }

@@ -35,7 +35,7 @@ fn runs_40_to_79_keep_invariants() {
     assert_invariants_hold(40, 40);
 }
 
-/// In this run, Raft's stream of results for a batch ends before every entry has a result.
+/// In the run that this test repeats, Raft's stream of results for a batch ends before every entry has a result.
 #[test]
 fn unanswered_batch_does_not_panic() {
     assert_invariants_hold(99_776_933, 1);

@@ -80,7 +80,8 @@ impl Composed {
         std::fs::read_to_string(self.files.path().join(name)).unwrap_or_default()
     }
 
-    /// Waits until each node has logged, after its mark, a line that contains all the `|`-separated `words`.
+    /// Waits until each node has logged, after the line count that `marks` returned for it, a line that contains all
+    /// the `|`-separated `words`.
     fn wait_for(&self, words: &str, marks: &[(String, usize)]) {
         wait_until(words, || {
             let has = |(node, mark): &(String, usize)| {

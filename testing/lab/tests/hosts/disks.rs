@@ -90,8 +90,8 @@ pub(crate) fn hung_follower_disk_is_tolerated(kind: HostKind) {
     assert!(elected.is_empty(), "no election takes place: {elected:?}");
 }
 
-/// The leader commits on the other seeds' disks until it has transferred leadership. It must learn of the new leader
-/// although it cannot persist that.
+/// A leader whose disk hangs commits on the other seeds' disks until it has transferred leadership. It must learn of
+/// the new leader although it cannot persist that.
 pub(crate) fn hung_leader_disk_transfers_leadership(kind: HostKind) {
     let mut hosts = on_real_disks(kind);
     let leader = hosts.leader();
@@ -100,8 +100,8 @@ pub(crate) fn hung_leader_disk_transfers_leadership(kind: HostKind) {
     assert_ne!(hosts.leader(), leader);
 }
 
-/// The process cannot exit and its connections stay open, so it is replaced because it is silent. The entries that it
-/// committed but did not write are on the other seeds' disks.
+/// A leader that is killed while its disk hangs cannot exit, and its connections stay open. The other seeds replace it
+/// because it is silent. The entries that it committed but did not write are on the other seeds' disks.
 pub(crate) fn leader_killed_on_hung_disk_recovers(kind: HostKind) {
     let mut hosts = on_real_disks(kind);
     let leader = hosts.leader();

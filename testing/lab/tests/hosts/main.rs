@@ -145,7 +145,7 @@ fn wan_delay_and_loss_remove_no_member() {
 }
 
 /// Generates two tests for each scenario: one in containers and one in network namespaces.
-macro_rules! tell {
+macro_rules! scenario_tests {
     ($($scenario:ident)*) => {
         mod in_containers {
             $(#[test]
@@ -166,7 +166,7 @@ macro_rules! tell {
     };
 }
 
-tell! {
+scenario_tests! {
     killed_peer_is_removed_and_rejoins
     stopped_node_leaves_gracefully
     paused_peer_is_removed_and_rejoins

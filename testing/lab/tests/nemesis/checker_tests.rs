@@ -161,28 +161,35 @@ fn address(port: u16) -> Address {
     Address::new([127, 0, 0, 1].into(), port)
 }
 
-fn read(history: &History, is_linearizable: bool, found: Roster) {
-    let number = history.call("seed", Call::Read { is_linearizable });
+/// Records a linearizable read that returned `found`.
+fn linearizable_read(history: &History, found: Roster) {
+    let number = history.call("seed", Call::Read { is_linearizable: true });
+    history.answer(number, Answer::Members(found));
+}
+
+/// Records a local read that returned `found`.
+fn local_read(history: &History, found: Roster) {
+    let number = history.call("seed", Call::Read { is_linearizable: false });
     history.answer(number, Answer::Members(found));
 }
 
 #[test]
 fn stale_linearizable_read_is_detected() {
     let history = History::new();
-    read(&history, true, roster(7, &[(1, A, 7)]));
-    read(&history, false, roster(5, &[]));
+    linearizable_read(&history, roster(7, &[(1, A, 7)]));
+    local_read(&history, roster(5, &[]));
     assert_eq!(history.check_epochs(), Ok(()), "a local read may return an older view");
-    read(&history, true, roster(5, &[]));
+    linearizable_read(&history, roster(5, &[]));
     assert!(history.check_epochs().unwrap_err().contains("epoch 5, but 7 was known"));
 }
 
 #[test]
 fn conflicting_views_of_epoch_are_detected() {
     let history = History::new();
-    read(&history, false, roster(7, &[(1, A, 7)]));
-    read(&history, false, roster(7, &[(1, A, 7)]));
+    local_read(&history, roster(7, &[(1, A, 7)]));
+    local_read(&history, roster(7, &[(1, A, 7)]));
     assert_eq!(history.check_epochs(), Ok(()));
-    read(&history, false, roster(7, &[(1, A, 7), (2, B, 6)]));
+    local_read(&history, roster(7, &[(1, A, 7), (2, B, 6)]));
     assert!(history.check_epochs().unwrap_err().contains("epoch 7 is"));
 }
 
@@ -205,8 +212,8 @@ fn false_ended_answer_is_detected() {
 #[test]
 fn run_id_with_two_incarnations_is_detected() {
     let history = History::new();
-    read(&history, false, roster(7, &[(1, A, 7)]));
-    read(&history, false, roster(9, &[(1, A, 9)]));
+    local_read(&history, roster(7, &[(1, A, 7)]));
+    local_read(&history, roster(9, &[(1, A, 9)]));
     assert!(history.keys().unwrap_err().contains("had incarnations 7 and 9"));
 }
 
@@ -219,7 +226,7 @@ fn history_keeps_unanswered_and_drops_rejected_calls() {
     history.answer(open, Answer::Unknown("no answer".to_owned()));
     let rejected = history.call("seed", Call::Register { address: key, run_id });
     history.answer(rejected, Answer::Rejected(RejectReason::NotAnswering.into()));
-    read(&history, true, roster(7, &[(1, A, 7)]));
+    linearizable_read(&history, roster(7, &[(1, A, 7)]));
     let steps = &history.keys().unwrap()[&key];
     let join = Step::Call { number: open, op: join(A, 7), is_answered: false };
     assert_eq!((steps.len(), &steps[0]), (3, &join), "one open call, one read");

@@ -193,18 +193,29 @@ pub(crate) async fn keep_reading(shared: Rc<Shared>, number: u64) {
     while shared.is_running() {
         let seed = shared.random_seed(&mut rng);
         let time_limit = random_duration(&mut rng, TIMEOUT_MS);
-        read(&shared, &seed, rng.random_range(0..3) > 0, time_limit).await;
+        let kind = if rng.random_range(0..3) > 0 { ReadKind::Linearizable } else { ReadKind::Local };
+        read(&shared, &seed, kind, time_limit).await;
         pause(&mut rng, 20..200).await;
     }
+}
+
+/// The consistency that a read requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadKind {
+    /// The view includes every change that was committed before the read began.
+    Linearizable,
+    /// The seed returns its own view, which may be stale.
+    Local,
 }
 
 /// Reads the view from `seed`, and records the call.
 pub(crate) async fn read(
     shared: &Shared,
     seed: &str,
-    is_linearizable: bool,
+    kind: ReadKind,
     time_limit: Duration,
 ) -> Option<Roster> {
+    let is_linearizable = kind == ReadKind::Linearizable;
     let mut session = open(seed, time_limit).await?;
     let number = shared.history.call(seed, Call::Read { is_linearizable });
     session.send(SessionMessage::Observe { linearizable: is_linearizable });

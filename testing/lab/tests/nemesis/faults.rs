@@ -267,7 +267,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Runs an operator's command on the bystander's host.
+    /// Runs an operator's command on the clients' host.
     fn operator(&mut self, args: &[&str]) -> Output {
         let network = self.lab.network(self.client_host).unwrap();
         let run = || {

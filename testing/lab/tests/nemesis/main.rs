@@ -33,7 +33,7 @@ use coterie_common::{Instant, Role, RunId};
 use coterie_lab::{HostKind, HostLayout, Lab, enter, may_make_namespaces};
 use tokio::task::LocalSet;
 
-use clients::{Shared, keep_reading, read, run_peers};
+use clients::{ReadKind, Shared, keep_reading, read, run_peers};
 use faults::{FAULTS, Nemesis};
 use history::History;
 
@@ -50,7 +50,8 @@ const DISK_MIB: u32 = 16;
 /// The time limit for the view to match the running peers after the last fault.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The interval at which the test polls for that. Each poll costs a read on every seed.
+/// The interval at which the test polls whether the view matches the running peers. Each poll costs a read on every
+/// seed.
 const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[test]
@@ -156,7 +157,7 @@ impl Trial {
     }
 }
 
-/// The clients' thread, which runs in their host's network namespace. The clients stop when this is dropped.
+/// The clients' thread, which runs in their host's network namespace. The clients stop when this handle is dropped.
 struct Clients {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -234,7 +235,7 @@ async fn wait_for_convergence(shared: &Rc<Shared>, alive: &[(StubPeer, RunId)]) 
         let mut epochs = std::collections::BTreeSet::new();
         let mut right = 0;
         for seed in &shared.seeds {
-            let found = read(shared, &seed.to_string(), true, Duration::from_secs(5)).await;
+            let found = read(shared, &seed.to_string(), ReadKind::Linearizable, Duration::from_secs(5)).await;
             if let Some(roster) = found.filter(is_right) {
                 epochs.insert(roster.epoch);
                 right += 1;

@@ -79,9 +79,10 @@ pub enum Observed<'a> {
     DirectoryReplaced { host: Host },
     /// The disks of all seeds were backed up.
     SeedsBackedUp,
-    /// All seeds were restored to the latest backup, which has this many committed entries. The truth is already reset.
+    /// All seeds were restored to the latest backup, which has this many committed entries. The ground truth is already
+    /// reset.
     SeedsRestored { entries: u64 },
-    /// A peer had this view when all seeds were restored.
+    /// A running peer had the given view when all seeds were restored.
     SurvivedRestore { peer: Address, view: &'a View },
     /// A peer has discarded its view, because it found that the seeds have another history.
     EpochsReset { peer: Address, start: u64 },

@@ -120,7 +120,7 @@ impl Truth {
         self.stale.contains(&peer)
     }
 
-    /// Records that `peer` knows the present history only.
+    /// Records that `peer` no longer acts on a history that a restore has discarded.
     pub(crate) fn set_current(&mut self, peer: Address) {
         self.stale.remove(&peer);
     }

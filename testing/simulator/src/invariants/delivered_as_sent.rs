@@ -11,7 +11,7 @@ pub(super) struct DeliveredAsSent;
 
 impl Invariant for DeliveredAsSent {
     fn name(&self) -> &'static str {
-        "delivered_as_said"
+        "delivered_as_sent"
     }
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {

@@ -11,7 +11,8 @@ use crate::check::observed::Observed;
 use crate::check::truth::Truth;
 use crate::model::host::Host;
 
-/// At most this many peers have a follower. Each follower keeps a whole view, which is too much in large clusters.
+/// The maximum number of peers whose reported changes are replayed. Each replay keeps a whole view, which takes too
+/// much memory in large clusters.
 const FOLLOWERS_MAX: usize = 32;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Tables stay within their limits.
+//! Each node's tables, links and probe connections stay within their limits.
 
 use std::collections::BTreeMap;
 

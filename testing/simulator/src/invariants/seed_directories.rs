@@ -18,7 +18,7 @@ pub(super) struct SeedDirectories {
 
 impl Invariant for SeedDirectories {
     fn name(&self) -> &'static str {
-        "seats"
+        "seed_directories"
     }
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {

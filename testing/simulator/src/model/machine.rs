@@ -111,14 +111,15 @@ impl Machines {
         machine.free_at().since(now) + machine.last_step * before
     }
 
-    /// Adds a process to its machine's run queue. If the caller must schedule a turn, returns the machine and the time.
+    /// Adds a process to its machine's run queue. If the caller must schedule the machine's next step, returns the
+    /// machine and the time.
     pub(crate) fn queue(&mut self, node: ProcessId) -> Option<(usize, Instant)> {
         let number = self.machine_of(node.0);
         self.all[number].waiting.push_back(node);
         Some((number, self.schedule_next(number)?))
     }
 
-    /// Returns the time of the machine's next turn, if a process is waiting and no turn is scheduled yet.
+    /// Returns the time of the machine's next step, if a process is waiting and no step is scheduled yet.
     pub(crate) fn schedule_next(&mut self, machine: usize) -> Option<Instant> {
         let machine = &mut self.all[machine];
         let is_due = !machine.waiting.is_empty() && !machine.is_scheduled;

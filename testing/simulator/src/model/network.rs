@@ -89,7 +89,7 @@ impl Network {
         self.lossy.insert(host, share);
     }
 
-    /// Adds a rule. It never weakens one that is in force.
+    /// Adds a firewall rule. A new rule never weakens one that is in force.
     pub(crate) fn add_firewall(&mut self, from: Address, to: Address, rule: Firewall) {
         if !self.resets(from, to) {
             self.firewalls.insert((from, to), rule);

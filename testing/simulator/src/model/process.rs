@@ -115,7 +115,8 @@ impl<C, I> Process<C, I> {
         is_due.then_some(self.start)
     }
 
-    /// Returns the next input. Returns `None` if the turn belongs to an earlier start or the process does not run.
+    /// Returns the next input. Returns `None` if the run queue entry belongs to an earlier start or the process does
+    /// not run.
     pub(crate) fn take_turn(&mut self, start: u64) -> Option<I> {
         if start != self.start {
             return None;

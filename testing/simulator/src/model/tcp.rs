@@ -24,7 +24,8 @@ pub(crate) enum Purpose {
     Session(SeedSlot),
     /// One vote request to a juror.
     VoteRequest(Address),
-    /// A mesh connection, with the target's host index and the ID by which the dialling seed knows it.
+    /// A connection between two seeds (a mesh connection), with the target's host index and the ID by which the
+    /// dialling seed knows it.
     Mesh(usize, SeedId),
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct TcpConnection {
     /// The end that dialled, then the end that accepted.
     pub(crate) ends: [TcpEnd; 2],
     pub(crate) purpose: Purpose,
-    /// Whether each end has it open.
+    /// Whether each end has the connection open.
     open: [bool; 2],
     /// The arrival time of the last packet towards each end. Later packets cannot overtake it.
     arrives: [Instant; 2],

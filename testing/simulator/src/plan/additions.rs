@@ -73,7 +73,7 @@ fn middleboxes(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {
     faults
 }
 
-/// A firewall in front of `peer`, against all other hosts or a random part of them.
+/// Generates a firewall in front of `peer`, against all other hosts or a random part of them.
 fn firewall(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Fault {
     let rule = if rng.random_bool(0.7) { Firewall::ResetsAll } else { Firewall::RefusesNew };
     let share = if rng.random_bool(0.5) { 1.0 } else { rng.random_range(0.2..0.9) };
@@ -81,7 +81,7 @@ fn firewall(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Fault {
     Fault::Firewall(peer, rule, others.filter(|_| rng.random_bool(share)).collect())
 }
 
-/// A proxy in front of `peer` or of a seed, whose target then fails.
+/// Generates a proxy in front of `peer` or of a seed, whose target then fails.
 fn proxy(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Faults {
     let seed = Host::Seed(rng.random_range(0..swarm.seeds));
     let host = if rng.random_bool(0.7) { Host::Peer(peer) } else { seed };
@@ -92,7 +92,8 @@ fn proxy(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Faults {
     vec![(at, Fault::Proxy(host, proxy)), (fails_at, failure), restart]
 }
 
-/// A change of leader or a quick restart of a seed soon after `at`, while a removal may be waiting for a lease.
+/// Generates a change of leader or a quick restart of a seed soon after `at`, while a removal may be waiting for a
+/// lease.
 fn seed_failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64) -> Faults {
     let at = at + rng.random_range(0..=swarm.lease.as_millis() as u64 + 300);
     let seed = Host::Seed(rng.random_range(0..swarm.seeds));
@@ -115,7 +116,7 @@ fn revocations(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {
     faults
 }
 
-/// A backup, changes that the restore discards, the restore, and changes that reuse the discarded epochs.
+/// Generates a backup, changes that the restore discards, the restore, and changes that reuse the discarded epochs.
 fn restore(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {
     let until = chaos_ms(swarm);
     let backed_up = rng.random_range(until / 8..until / 2);
@@ -148,7 +149,7 @@ fn restore(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {
     faults
 }
 
-/// At most `most` tag changes, deaths, departures and restarts of peers.
+/// Generates at most `most` tag changes, deaths, departures and restarts of peers.
 fn changes(rng: &mut ChaCha8Rng, swarm: &Swarm, during: Range<u64>, most: usize) -> Faults {
     let mut faults = Vec::new();
     for _ in 0..rng.random_range(0..=most) {

@@ -15,7 +15,7 @@ use crate::model::middlebox::{Firewall, Proxy};
 /// The number of spare hosts on which seeds can be added later.
 pub const SPARE_SEEDS: usize = 3;
 
-/// The time of the first trigger. By then all peers have joined and the cluster is idle.
+/// The time of the first [`Trigger`], a temporary overload. By then all peers have joined and the cluster is idle.
 const FIRST_TRIGGER: Duration = Duration::from_secs(15);
 
 /// The gap between two triggers. It exceeds the 20 s for draining the backlog plus the 10 s for recovery.

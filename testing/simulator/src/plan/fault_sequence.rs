@@ -38,10 +38,10 @@ impl FaultSequence {
     /// Returns the name of the sequence's coverage mark.
     pub fn name(self) -> &'static str {
         match self {
-            FaultSequence::MassReturn => "story_crowd_comes_back",
-            FaultSequence::MassJoin => "story_mass_join",
-            FaultSequence::SeedsChangeAmongLosses => "story_seeds_change_among_losses",
-            FaultSequence::ElectionsFail => "story_elections_fail",
+            FaultSequence::MassReturn => "sequence_mass_return",
+            FaultSequence::MassJoin => "sequence_mass_join",
+            FaultSequence::SeedsChangeAmongLosses => "sequence_seeds_change_among_losses",
+            FaultSequence::ElectionsFail => "sequence_elections_fail",
         }
     }
 

@@ -12,94 +12,94 @@ pub enum InjectedBug {
     /// Seeds omit the last change from a push with several changes.
     PushLeavesOneOut,
     /// A change of leader discards the last committed entry.
-    LogForgets,
+    CommittedEntryLost,
     /// In a secure cluster, a leader can sign votes for other seeds.
-    AnybodySigns,
+    LeaderForgesVotes,
     /// In a secure cluster, peers neither sign nor verify broadcasts.
-    AnybodySpeaks,
+    BroadcastsNotVerified,
     /// Seeds vote for a death regardless of their own probe.
     VoteWithoutProbe,
     /// Seeds' probes use one connection and a hundredth of the timeout, so a lost packet looks like silence.
-    ProbesGiveUp,
+    ProbeTimeoutTooShort,
     /// The leader proposes only deaths that a peer reported.
     AbsenceIsIgnored,
     /// Seeds do not notify a member of its removal.
-    RemovedAreNotTold,
+    RemovalNotSent,
     /// Requests to change tags are dropped.
-    TagsAreForgotten,
+    TagUpdatesDropped,
     /// A forwarded broadcast gets a new sequence number.
     GossipRenumbered,
     /// Peers do not forward broadcasts.
-    GossipNotPassedOn,
+    GossipNotForwarded,
     /// A seed installs a snapshot that is older than its registry.
     OldSnapshot,
     /// A push adds a dead member again.
-    EndedComeBack,
+    DeadMemberResurrected,
     /// A death record swaps the times at which the ballot was opened and proposed.
-    StagesReversed,
+    BallotTimesSwapped,
     /// Every `HELLO` claims to repair the overlay.
-    EveryHelloMends,
+    EveryHelloClaimsRepair,
     /// Seeds' requests to repair the overlay are dropped.
-    NobodyMends,
+    OverlayRepairsDropped,
     /// A leaving peer exits at once, without notifying any node.
-    LeavesWithoutAWord,
+    LeaveNotAnnounced,
     /// One peer's clock runs 1,000 times too fast.
-    WrongUnitOfTime,
+    ClockTooFast,
     /// A seed that lost its data directory votes again.
-    EmptySeedTakesPart,
+    WipedSeedVotes,
     /// Seeds accept a seed that runs on an old copy of its data directory.
-    CopiesGoOn,
+    StaleDirectoryAccepted,
     /// Seeds accept seeds of another cluster.
-    ClustersMix,
+    ForeignSeedAccepted,
     /// Both ends of a session assume that the other belongs to their cluster.
-    SessionsMix,
+    ForeignSessionAccepted,
     /// Nodes log no warnings.
-    NobodyComplains,
+    WarningsNotLogged,
     /// Seeds do not notify a reporter that its report was rejected.
-    RejectionsAreNotTold,
+    RejectionNotSent,
     /// A duplicate link is closed without a `CLOSE` message.
-    DuplicatesEndWithoutAWord,
+    DuplicateLinkClosedSilently,
     /// A removal applies to a newer member that joined at the same address in the same push.
-    RemovalsNameAddresses,
+    RemovalsIgnoreIncarnation,
     /// Reports and votes about a former member apply to the current member at its address.
-    DoubtsNameAddresses,
+    SuspicionsIgnoreIncarnation,
     /// A node counts its own stall as the silence of others, and jurors and seeds always vote dead.
-    SleepersAreBelieved,
+    StalledReporterTrusted,
     /// A `PONG` on a link matches no ping.
-    PongsAnswerNothing,
+    PongsMatchNoPing,
     /// Nodes immediately forget that a suspect was found alive.
-    AcquittalsAreForgotten,
+    NoCoolDown,
     /// A node's health score recovers immediately.
-    NobodyDoubtsItself,
+    NoHealthScore,
     /// A node counts its own stall as the silence of others.
-    LateIsNotLate,
+    NoStallDetection,
     /// Timeouts do not adapt to round-trip times.
-    NothingIsLearnt,
+    NoAdaptiveTimeouts,
     /// The budgets for probes and vote requests are unlimited.
-    BudgetsAreEndless,
+    NoProbeBudgets,
     /// Recent traffic from a suspect does not count as evidence that it is alive.
-    NothingIsHeldAsEvidence,
+    RecentTrafficIgnored,
     /// A node blames its neighbours even if nearly all of them fall silent together.
-    SilenceIsTheOthers,
+    NoIsolationDetection,
     /// Seeds do not slow down removals when many members that were removed as silent rejoin.
-    ReturnsTeachNothing,
-    /// Seeds vote for removals despite their grants.
-    PromisesAreBroken,
+    NoRemovalSlowdown,
+    /// Seeds vote for removals despite the leases that they have granted.
+    VotesIgnoreLeases,
     /// Seeds grant leases to members whose removal they have voted for.
-    VotersPromise,
+    GrantsIgnoreVotes,
     /// A restarted seed votes for removals without waiting for its forgotten grants to expire.
-    StartersForget,
+    RestartsIgnoreLeases,
     /// Members count a lease from the arrival of the grant, not from their request.
-    LeasesCountFromTheAnswer,
+    LeaseStartsAtGrant,
     /// Seeds grant leases while a change of voters is in their log but not applied.
-    FormerVotersPromise,
-    /// A seed votes for a death despite its grant if its probe was refused or another process answered.
+    GrantsIgnoreVoterChanges,
+    /// A seed votes for a death despite a lease that it granted, if its probe was refused or another process answered.
     RefusalsEndLeases,
-    /// A seed votes for a replacing join despite its grant.
+    /// A seed votes for a replacing join despite a lease that it granted.
     JoinsIgnoreLeases,
-    /// A seed passes a revocation on despite its grant.
+    /// A seed forwards a revocation despite a lease that it granted.
     RevocationsIgnoreLeases,
-    /// A peer's history check always succeeds.
+    /// A peer's history check, which detects that the seeds were restored from a backup, always succeeds.
     HistoryIsNotChecked,
     /// A peer's history check makes the linearizable read but does not compare the member list.
     ListsAreNotCompared,
@@ -119,29 +119,29 @@ impl InjectedBug {
     /// Returns the knobs that disable a mechanism for this bug, each with its multiplier.
     pub fn forced_knobs(self) -> &'static [(&'static str, f64)] {
         match self {
-            InjectedBug::AcquittalsAreForgotten => &[
+            InjectedBug::NoCoolDown => &[
                 ("PROBE_SERVES_FOR", 0.0),
                 ("peer/cool_down/FIRST", 1e-6),
                 ("peer/cool_down/MOST", 1e-6),
                 ("ASKED_AGAIN_AFTER", 0.0),
             ],
-            InjectedBug::NobodyDoubtsItself => &[("common/local_health/LASTS", 1e-6)],
-            InjectedBug::LateIsNotLate | InjectedBug::SleepersAreBelieved => {
+            InjectedBug::NoHealthScore => &[("common/local_health/LASTS", 1e-6)],
+            InjectedBug::NoStallDetection | InjectedBug::StalledReporterTrusted => {
                 &[("common/local_health/LATE", 1e6), ("common/local_health/LATENESS_HALVED", 1e-6)]
             }
-            InjectedBug::NothingIsLearnt => &[("peer/round_trips/SAMPLE_MAX", 0.001)],
-            InjectedBug::BudgetsAreEndless => &[
+            InjectedBug::NoAdaptiveTimeouts => &[("peer/round_trips/SAMPLE_MAX", 0.001)],
+            InjectedBug::NoProbeBudgets => &[
                 ("ALLOWANCE", 1e4),
                 ("seed/probes/PROBES", 1e4),
                 ("QUESTIONS_MAX", 1e4),
                 ("PROBES_OF_ASKER_MAX", 1e4),
             ],
-            InjectedBug::NothingIsHeldAsEvidence => {
+            InjectedBug::RecentTrafficIgnored => {
                 &[("peer/probes/HEARD_LATELY", 0.0), ("seed/voter/HEARD_LATELY", 0.0)]
             }
-            InjectedBug::ReturnsTeachNothing => &[("seed/returns/MANY", 1e6)],
-            InjectedBug::StartersForget => &[("FORGOTTEN_FOR", 0.0)],
-            InjectedBug::SilenceIsTheOthers => &[("common/local_health/TOGETHER", 1e6)],
+            InjectedBug::NoRemovalSlowdown => &[("seed/returns/MANY", 1e6)],
+            InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
+            InjectedBug::NoIsolationDetection => &[("common/local_health/TOGETHER", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
             _ => &[],
         }
@@ -151,29 +151,29 @@ impl InjectedBug {
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
     pub const ALL: [(InjectedBug, &'static str); 29] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
-        (InjectedBug::LogForgets, "durability"),
+        (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
-        (InjectedBug::AnybodySigns, "no_unilateral_death"),
-        (InjectedBug::AnybodySpeaks, "delivered_as_said"),
-        (InjectedBug::ProbesGiveUp, "accuracy"),
+        (InjectedBug::LeaderForgesVotes, "no_unilateral_death"),
+        (InjectedBug::BroadcastsNotVerified, "delivered_as_sent"),
+        (InjectedBug::ProbeTimeoutTooShort, "accuracy"),
         (InjectedBug::AbsenceIsIgnored, "completeness"),
-        (InjectedBug::RemovedAreNotTold, "comeback"),
-        (InjectedBug::TagsAreForgotten, "comeback"),
+        (InjectedBug::RemovalNotSent, "comeback"),
+        (InjectedBug::TagUpdatesDropped, "comeback"),
         (InjectedBug::GossipRenumbered, "delivered_once"),
-        (InjectedBug::GossipNotPassedOn, "delivered_to_all"),
+        (InjectedBug::GossipNotForwarded, "delivered_to_all"),
         (InjectedBug::OldSnapshot, "epochs"),
-        (InjectedBug::EndedComeBack, "no_resurrection"),
-        (InjectedBug::StagesReversed, "evidence"),
-        (InjectedBug::EveryHelloMends, "limits"),
-        (InjectedBug::NobodyMends, "overlay"),
-        (InjectedBug::LeavesWithoutAWord, "departures"),
-        (InjectedBug::WrongUnitOfTime, "proportion"),
-        (InjectedBug::EmptySeedTakesPart, "seats"),
-        (InjectedBug::CopiesGoOn, "one_history"),
-        (InjectedBug::ClustersMix, "one_history"),
-        (InjectedBug::SessionsMix, "one_history"),
-        (InjectedBug::NobodyComplains, "not_silent"),
-        (InjectedBug::RejectionsAreNotTold, "calm"),
+        (InjectedBug::DeadMemberResurrected, "no_resurrection"),
+        (InjectedBug::BallotTimesSwapped, "evidence"),
+        (InjectedBug::EveryHelloClaimsRepair, "limits"),
+        (InjectedBug::OverlayRepairsDropped, "overlay"),
+        (InjectedBug::LeaveNotAnnounced, "departures"),
+        (InjectedBug::ClockTooFast, "proportion"),
+        (InjectedBug::WipedSeedVotes, "seed_directories"),
+        (InjectedBug::StaleDirectoryAccepted, "one_history"),
+        (InjectedBug::ForeignSeedAccepted, "one_history"),
+        (InjectedBug::ForeignSessionAccepted, "one_history"),
+        (InjectedBug::WarningsNotLogged, "not_silent"),
+        (InjectedBug::RejectionNotSent, "calm"),
         (InjectedBug::HistoryIsNotChecked, "restores"),
         (InjectedBug::ReadsAreStale, "restores"),
         (InjectedBug::ReadsDenyMembership, "restores"),
@@ -184,24 +184,24 @@ impl InjectedBug {
     /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in
     /// `testing/simulator/tests/long/suspicions.rs` detect them.
     pub const MECHANISMS: [InjectedBug; 8] = [
-        InjectedBug::AcquittalsAreForgotten,
-        InjectedBug::NobodyDoubtsItself,
-        InjectedBug::LateIsNotLate,
-        InjectedBug::NothingIsLearnt,
-        InjectedBug::BudgetsAreEndless,
-        InjectedBug::NothingIsHeldAsEvidence,
-        InjectedBug::SilenceIsTheOthers,
-        InjectedBug::ReturnsTeachNothing,
+        InjectedBug::NoCoolDown,
+        InjectedBug::NoHealthScore,
+        InjectedBug::NoStallDetection,
+        InjectedBug::NoAdaptiveTimeouts,
+        InjectedBug::NoProbeBudgets,
+        InjectedBug::RecentTrafficIgnored,
+        InjectedBug::NoIsolationDetection,
+        InjectedBug::NoRemovalSlowdown,
     ];
 
     /// The bugs that each omit one lease rule. The scenarios in `testing/simulator/tests/long/leases.rs` and
     /// `testing/simulator/tests/leases.rs` detect them.
     pub const LEASE_RULES: [InjectedBug; 8] = [
-        InjectedBug::PromisesAreBroken,
-        InjectedBug::VotersPromise,
-        InjectedBug::StartersForget,
-        InjectedBug::LeasesCountFromTheAnswer,
-        InjectedBug::FormerVotersPromise,
+        InjectedBug::VotesIgnoreLeases,
+        InjectedBug::GrantsIgnoreVotes,
+        InjectedBug::RestartsIgnoreLeases,
+        InjectedBug::LeaseStartsAtGrant,
+        InjectedBug::GrantsIgnoreVoterChanges,
         InjectedBug::RefusalsEndLeases,
         InjectedBug::JoinsIgnoreLeases,
         InjectedBug::RevocationsIgnoreLeases,
@@ -213,6 +213,42 @@ impl InjectedBug {
         [InjectedBug::ListsAreNotCompared, InjectedBug::ChecksAreNotSpread];
 }
 
+/// Earlier names of bugs, which `--inject` still accepts.
+const ALIASES: [(&str, InjectedBug); 32] = [
+    ("LogForgets", InjectedBug::CommittedEntryLost),
+    ("AnybodySigns", InjectedBug::LeaderForgesVotes),
+    ("AnybodySpeaks", InjectedBug::BroadcastsNotVerified),
+    ("ProbesGiveUp", InjectedBug::ProbeTimeoutTooShort),
+    ("RemovedAreNotTold", InjectedBug::RemovalNotSent),
+    ("TagsAreForgotten", InjectedBug::TagUpdatesDropped),
+    ("GossipNotPassedOn", InjectedBug::GossipNotForwarded),
+    ("EndedComeBack", InjectedBug::DeadMemberResurrected),
+    ("StagesReversed", InjectedBug::BallotTimesSwapped),
+    ("EveryHelloMends", InjectedBug::EveryHelloClaimsRepair),
+    ("NobodyMends", InjectedBug::OverlayRepairsDropped),
+    ("LeavesWithoutAWord", InjectedBug::LeaveNotAnnounced),
+    ("WrongUnitOfTime", InjectedBug::ClockTooFast),
+    ("EmptySeedTakesPart", InjectedBug::WipedSeedVotes),
+    ("CopiesGoOn", InjectedBug::StaleDirectoryAccepted),
+    ("ClustersMix", InjectedBug::ForeignSeedAccepted),
+    ("SessionsMix", InjectedBug::ForeignSessionAccepted),
+    ("NobodyComplains", InjectedBug::WarningsNotLogged),
+    ("RejectionsAreNotTold", InjectedBug::RejectionNotSent),
+    ("AcquittalsAreForgotten", InjectedBug::NoCoolDown),
+    ("NobodyDoubtsItself", InjectedBug::NoHealthScore),
+    ("LateIsNotLate", InjectedBug::NoStallDetection),
+    ("NothingIsLearnt", InjectedBug::NoAdaptiveTimeouts),
+    ("BudgetsAreEndless", InjectedBug::NoProbeBudgets),
+    ("NothingIsHeldAsEvidence", InjectedBug::RecentTrafficIgnored),
+    ("SilenceIsTheOthers", InjectedBug::NoIsolationDetection),
+    ("ReturnsTeachNothing", InjectedBug::NoRemovalSlowdown),
+    ("PromisesAreBroken", InjectedBug::VotesIgnoreLeases),
+    ("VotersPromise", InjectedBug::GrantsIgnoreVotes),
+    ("StartersForget", InjectedBug::RestartsIgnoreLeases),
+    ("LeasesCountFromTheAnswer", InjectedBug::LeaseStartsAtGrant),
+    ("FormerVotersPromise", InjectedBug::GrantsIgnoreVoterChanges),
+];
+
 impl fmt::Display for InjectedBug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
@@ -223,6 +259,9 @@ impl FromStr for InjectedBug {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some((_, bug)) = ALIASES.into_iter().find(|(alias, _)| *alias == text) {
+            return Ok(bug);
+        }
         let scenario_bugs = || {
             InjectedBug::MECHANISMS
                 .into_iter()
@@ -230,8 +269,8 @@ impl FromStr for InjectedBug {
                 .chain(InjectedBug::HISTORY_CHECK)
         };
         let all = || InjectedBug::ALL.into_iter().map(|(bug, _)| bug).chain(scenario_bugs());
-        all().find(|planted_bug| planted_bug.to_string() == text).ok_or_else(|| {
-            let all: Vec<String> = all().map(|planted_bug| planted_bug.to_string()).collect();
+        all().find(|bug| bug.to_string() == text).ok_or_else(|| {
+            let all: Vec<String> = all().map(|bug| bug.to_string()).collect();
             format!("unknown bug {text}; choose one of {}", all.join(", "))
         })
     }

@@ -81,7 +81,8 @@ impl Plan {
         Plan { rng_seed, swarm, faults, sequences, injected_bug: None, garbled: None }
     }
 
-    /// Generates a plan with CPU contention whose only faults are triggers. It tests recovery from overload.
+    /// Generates a plan with CPU contention whose only faults are temporary overloads (triggers). It tests recovery
+    /// from overload.
     fn triggered(rng_seed: u64, base: &Swarm, rng: &mut ChaCha8Rng) -> Self {
         let mut swarm = Swarm { overlay: base.overlay, ..Swarm::calm(base.seeds, base.peers) };
         swarm.chaos = Duration::from_secs(rng.random_range(60..150));

@@ -127,7 +127,7 @@ pub struct Swarm {
     pub kinds: Vec<(FaultKind, u32)>,
     /// The number of faults to generate, not counting follow-up faults.
     pub faults: usize,
-    /// Whether each knob gets a random value.
+    /// Whether each knob (a tunable constant of the cores) gets a random value.
     pub has_random_knobs: bool,
     /// Whether seeds behave as if each had thousands of sessions.
     pub is_crowded: bool,

@@ -20,7 +20,7 @@ pub enum Trigger {
     StopAll(Duration),
     /// Every peer sends this number of broadcasts, one per millisecond.
     Flood(u32),
-    /// These peers send each neighbour a vote request about every member at once. Our peers keep to a budget, but
+    /// These peers send each neighbour a vote request about every member at once. Coterie's peers keep to a budget, but
     /// another implementation may not.
     Questions(Vec<usize>),
     /// These peers are killed at once.

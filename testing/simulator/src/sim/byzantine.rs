@@ -60,7 +60,7 @@ impl Simulation {
         let vote = |seed| {
             let vote = Vote::new(seed, ballot, Subject::Death(dead), Finding::Refused);
             // Using the real keys simulates nodes that do not verify signatures.
-            let stolen = self.plan.injected_bug == Some(InjectedBug::AnybodySigns);
+            let stolen = self.plan.injected_bug == Some(InjectedBug::LeaderForgesVotes);
             let theirs = self.seeds.iter().position(|it| it.id == seed).filter(|_| stolen);
             vote.signed(cluster, &theirs.and_then(|index| self.key_of(index)).unwrap_or_else(|| own.clone()))
         };

@@ -22,7 +22,7 @@ use crate::model::tcp::{Packet, Purpose, TcpEnd, UNACKNOWLEDGED_MAX};
 /// How long a shell waits for a connection to be opened.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long a seed waits before it dials another again.
+/// How long a seed waits before it dials another seed again.
 const REDIAL: Duration = Duration::from_millis(250);
 
 /// The time that a seed takes to find that a port refuses connections.

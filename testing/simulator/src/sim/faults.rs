@@ -27,7 +27,7 @@ impl Simulation {
             Fault::Start(Host::Peer(index)) => self.start_peer(*index),
             Fault::Start(Host::Seed(index)) => self.start_seed(*index),
             Fault::Pause(host, time) => self.pause(*host, *time),
-            Fault::Leave(index) if self.plan.injected_bug == Some(InjectedBug::LeavesWithoutAWord) => {
+            Fault::Leave(index) if self.plan.injected_bug == Some(InjectedBug::LeaveNotAnnounced) => {
                 let member = self.peers[*index].core.as_ref().and_then(Peer::incarnation);
                 self.observe_departure(*index, member);
                 self.end_process(Host::Peer(*index));
@@ -265,7 +265,7 @@ impl Simulation {
             && self.seeds.iter().all(|seed| seed.process.is_running() || seed.is_lost || !seed.is_listed)
             && self.seeds.iter().all(|seed| !seed.has_foreign_directory())
             && !self.load.has_trigger()
-            && self.plan.injected_bug != Some(InjectedBug::WrongUnitOfTime);
+            && self.plan.injected_bug != Some(InjectedBug::ClockTooFast);
         self.checker.truth_mut().set_calm(self.now, calm);
     }
 }

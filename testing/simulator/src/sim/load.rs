@@ -36,7 +36,7 @@ impl Load {
         self.disk_slowdown
     }
 
-    /// Makes a trigger the active one, and slows down the CPUs or disks if it calls for that.
+    /// Makes a trigger the active one, and slows down the CPUs or disks if the trigger requires it.
     pub(super) fn start_trigger(&mut self, trigger: &Trigger) {
         self.active_trigger = Some(trigger.clone());
         match (trigger, &mut self.machines) {

@@ -33,7 +33,7 @@ impl Simulation {
     fn accept_seed(&mut self, checker: usize, checked: usize) -> Option<SeedId> {
         let own = self.hello(checker);
         let mut other = self.hello(checked);
-        if self.plan.injected_bug == Some(InjectedBug::ClustersMix) && own.history.is_some() {
+        if self.plan.injected_bug == Some(InjectedBug::ForeignSeedAccepted) && own.history.is_some() {
             other.history.clone_from(&own.history);
         }
         if own.cluster().zip(other.cluster()).is_some_and(|(own, other)| own != other) {
@@ -53,7 +53,7 @@ impl Simulation {
 
     /// Gives a seed the ID that the cluster has reserved for it, and reconnects it under that ID.
     fn assign_seed_id(&mut self, index: usize, seed_id: SeedId) {
-        self.tally.marks.hit("seats_taken");
+        self.tally.marks.hit("seed_ids_assigned");
         let has_record =
             |seed: &SeedHost| seed.replica.history().is_some_and(|h| h.seeds.contains_key(&seed_id));
         let Some(history) =
@@ -168,7 +168,7 @@ impl Simulation {
     }
 
     fn check_directory(&self, checker: usize, checked: usize) -> Result<(), StaleReason> {
-        if self.plan.injected_bug == Some(InjectedBug::CopiesGoOn) {
+        if self.plan.injected_bug == Some(InjectedBug::StaleDirectoryAccepted) {
             return Ok(());
         }
         self.seeds[checker].check_directory(&self.seeds[checked])
@@ -206,7 +206,7 @@ impl Simulation {
             .collect();
         let all: Vec<SeedId> = (0..self.plan.swarm.seeds as u64).map(SeedId).collect();
         let skips_check =
-            self.plan.injected_bug == Some(InjectedBug::EmptySeedTakesPart) && self.raft.committed() > 0;
+            self.plan.injected_bug == Some(InjectedBug::WipedSeedVotes) && self.raft.committed() > 0;
         let address = self.seeds[index].process.address.to_string();
         match decide(id, &address, directory_id, &all, &others, &Waiver::default()) {
             Decision::DataLost(_) | Decision::Wait(_) | Decision::NotASeed(_) | Decision::AdoptId(_)

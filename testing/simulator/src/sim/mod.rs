@@ -215,7 +215,7 @@ impl Simulation {
 
     /// Reports a node's warning to the invariants.
     fn record_warning(&mut self, host: Host, text: &str) {
-        if self.plan.injected_bug != Some(InjectedBug::NobodyComplains) {
+        if self.plan.injected_bug != Some(InjectedBug::WarningsNotLogged) {
             self.observe(&Observed::Warned { by: host, text });
         }
     }

@@ -143,7 +143,7 @@ impl Simulation {
         self.after(DOWNTIME, SimEvent::Fault(Fault::Start(Host::Seed(index))));
     }
 
-    /// Restarts a seed with an empty data directory, if the cluster can do without it.
+    /// Restarts a seed with an empty data directory, if the cluster keeps a quorum without that seed.
     pub(super) fn wipe(&mut self, index: usize) {
         if !self.can_do_without(index, |_| true) {
             return;
@@ -228,7 +228,7 @@ impl Simulation {
 
     // ---- backups of all seeds ----
 
-    /// Takes the backup, unless the cluster does not exist yet.
+    /// Backs up the disks of all seeds, unless the cluster does not exist yet.
     pub(super) fn back_up_seeds(&mut self) {
         if self.checker.truth().registry().cluster().is_none() {
             return;
@@ -309,7 +309,7 @@ impl Simulation {
         self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
     }
 
-    /// Has the leader propose a seed's revocation at once, whatever that seed has granted.
+    /// Has the leader propose a seed's revocation at once, even if that seed has granted the member a lease.
     fn propose_revocation(&mut self, index: usize, member: MemberId) {
         let cluster = self.checker.truth().registry().cluster();
         let (Some(cluster), Some(key), Some(leader)) = (cluster, self.key_of(index), self.leader()) else {

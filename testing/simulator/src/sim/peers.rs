@@ -34,13 +34,14 @@ impl Simulation {
             patience: self.plan.swarm.network.patience(),
             ping_interval: self.plan.swarm.network.ping_interval(),
             ping_misses: self.plan.swarm.network.ping_misses(),
-            signs: self.plan.swarm.is_secure && self.plan.injected_bug != Some(InjectedBug::AnybodySpeaks),
+            signs: self.plan.swarm.is_secure
+                && self.plan.injected_bug != Some(InjectedBug::BroadcastsNotVerified),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             ..Config::default()
         };
         let rng_seed = self.entropy();
         let drift = self.drift();
-        let wrong_unit = self.plan.injected_bug == Some(InjectedBug::WrongUnitOfTime) && index == 0;
+        let wrong_unit = self.plan.injected_bug == Some(InjectedBug::ClockTooFast) && index == 0;
         let drift = if wrong_unit { 999_000_000 } else { drift };
         let host = Host::Peer(index);
         let core = Peer::new(host.address(), config, rng_seed);

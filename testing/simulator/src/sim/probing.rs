@@ -21,8 +21,8 @@ const NEGLIGIBLE_DELAY: Duration = Duration::from_micros(500);
 
 impl Simulation {
     pub(super) fn start_probe(&mut self, from: ProcessId, target: Option<MemberId>, order: ProbeOrder) {
-        let gives_up =
-            self.plan.injected_bug == Some(InjectedBug::ProbesGiveUp) && matches!(from.0, Host::Seed(_));
+        let gives_up = self.plan.injected_bug == Some(InjectedBug::ProbeTimeoutTooShort)
+            && matches!(from.0, Host::Seed(_));
         let effective = if gives_up { ProbeOrder { effort: Effort::FirstOnly, ..order } } else { order };
         let (opens, answers, connections) =
             self.traffic.network.probe(from.0.address(), &effective, &mut self.rng);

@@ -199,7 +199,7 @@ impl Simulation {
     }
 
     fn install_leader(&mut self, winner: usize, group: &BTreeSet<SeedId>) {
-        if self.plan.injected_bug == Some(InjectedBug::LogForgets) && self.raft.committed > 20 {
+        if self.plan.injected_bug == Some(InjectedBug::CommittedEntryLost) && self.raft.committed > 20 {
             self.seeds.iter_mut().for_each(|seed| seed.replica.forget_last());
             self.raft.committed -= 1;
         }

@@ -94,7 +94,7 @@ impl Simulation {
         }
     }
 
-    /// Estimates how long a new input would wait at a node. Each queued input needs one turn.
+    /// Estimates how long a new input would wait at a node. Each queued input needs one pass through the run queue.
     pub(super) fn backlog(&self, host: Host) -> Duration {
         let Some(machines) = self.load.machines() else { return Duration::ZERO };
         let before = match host {

@@ -41,7 +41,7 @@ pub(super) struct SeedHost {
     /// Whether the seed runs on an old copy. It exits when it meets a seed that saw a newer state, so the operator does
     /// not rely on it.
     is_restored: bool,
-    /// The number of its last start before the latest restore of all seeds; 0 without a restore.
+    /// The number of the seed's last start before the latest restore of all seeds; 0 without a restore.
     last_start_before_restore: u64,
 }
 

@@ -127,7 +127,7 @@ impl Simulation {
             Effect::Send { to, message } => self.send_to_session(to, host, message),
             Effect::Grant { to, mut lease } => {
                 let replica = &self.seeds[index].replica;
-                let is_checked = self.plan.injected_bug != Some(InjectedBug::FormerVotersPromise);
+                let is_checked = self.plan.injected_bug != Some(InjectedBug::GrantsIgnoreVoterChanges);
                 lease.granted.take_if(|_| is_checked && replica.voters_at() >= replica.applied);
                 self.send_to_session(to, host, Message::Session(SessionMessage::Lease(lease)));
             }

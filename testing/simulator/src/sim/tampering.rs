@@ -52,15 +52,13 @@ impl Simulation {
                 }
                 Some(Message::Mesh(MeshMessage::Vote(reply)))
             }
-            Message::Close(CloseReason::Duplicate) if bug == InjectedBug::DuplicatesEndWithoutAWord => None,
+            Message::Close(CloseReason::Duplicate) if bug == InjectedBug::DuplicateLinkClosedSilently => None,
             Message::Pong { run_id, address, incarnation, ready, .. }
-                if bug == InjectedBug::PongsAnswerNothing && run_id.is_some() =>
+                if bug == InjectedBug::PongsMatchNoPing && run_id.is_some() =>
             {
                 Some(Message::Pong { nonce: 0, run_id, address, incarnation, ready })
             }
-            Message::Close(_) if bug == InjectedBug::RemovedAreNotTold && matches!(from, Host::Seed(_)) => {
-                None
-            }
+            Message::Close(_) if bug == InjectedBug::RemovalNotSent && matches!(from, Host::Seed(_)) => None,
             other => Some(other),
         }
     }
@@ -68,8 +66,8 @@ impl Simulation {
     /// Returns whether the injected bug makes seeds vote for the death of `dead` regardless of their probes.
     fn votes_without_probe(&self, bug: InjectedBug, dead: MemberId) -> bool {
         match bug {
-            InjectedBug::VoteWithoutProbe | InjectedBug::SleepersAreBelieved => true,
-            InjectedBug::DoubtsNameAddresses => self.checker.truth().has_other_removed_member(dead),
+            InjectedBug::VoteWithoutProbe | InjectedBug::StalledReporterTrusted => true,
+            InjectedBug::SuspicionsIgnoreIncarnation => self.checker.truth().has_other_removed_member(dead),
             _ => false,
         }
     }
@@ -82,10 +80,10 @@ impl Simulation {
         mut message: SessionMessage,
     ) -> Option<SessionMessage> {
         match (bug, &mut message) {
-            (InjectedBug::NobodyMends, SessionMessage::Dial(_))
-            | (InjectedBug::RejectionsAreNotTold, SessionMessage::Rejected { .. })
+            (InjectedBug::OverlayRepairsDropped, SessionMessage::Dial(_))
+            | (InjectedBug::RejectionNotSent, SessionMessage::Rejected { .. })
             | (
-                InjectedBug::TagsAreForgotten,
+                InjectedBug::TagUpdatesDropped,
                 SessionMessage::Own(OwnRequest { action: OwnAction::Update(_), .. }),
             ) => {
                 return None;
@@ -93,7 +91,7 @@ impl Simulation {
             (InjectedBug::PushLeavesOneOut, SessionMessage::Changes { changes, .. }) if changes.len() > 1 => {
                 changes.pop();
             }
-            (InjectedBug::SessionsMix, SessionMessage::Cluster(named)) => {
+            (InjectedBug::ForeignSessionAccepted, SessionMessage::Cluster(named)) => {
                 let seed = self.traffic.connections.get(id).map(|connection| connection.ends[1].host);
                 if let Some(Host::Seed(seed)) = seed {
                     let of_seed = self.seeds[seed].replica.history().map(|history| history.cluster);
@@ -101,11 +99,11 @@ impl Simulation {
                     *named = if matches!(from, Host::Peer(_)) { of_seed } else { of_peers };
                 }
             }
-            (InjectedBug::DoubtsNameAddresses, SessionMessage::Report(report)) => {
+            (InjectedBug::SuspicionsIgnoreIncarnation, SessionMessage::Report(report)) => {
                 let there = self.checker.truth().registry().at(report.dead.address);
                 report.dead = there.map_or(report.dead, |member| member.id);
             }
-            (InjectedBug::EndedComeBack, SessionMessage::Changes { epoch, changes, .. }) => {
+            (InjectedBug::DeadMemberResurrected, SessionMessage::Changes { epoch, changes, .. }) => {
                 let died = changes.iter().find_map(|change| match &change.event {
                     Event::Died(id, _) => self.checker.resurrected_member(*id),
                     Event::Joined(_) | Event::Replaced { .. } | Event::Left(_) | Event::Updated(_) => None,
@@ -114,8 +112,8 @@ impl Simulation {
                     died.map(|member| Change { epoch: *epoch, event: Event::Joined(Arc::new(member)) }),
                 );
             }
-            (InjectedBug::RemovalsNameAddresses, SessionMessage::Changes { changes, .. }) => {
-                removals_name_addresses(changes);
+            (InjectedBug::RemovalsIgnoreIncarnation, SessionMessage::Changes { changes, .. }) => {
+                redirect_removals(changes);
             }
             (InjectedBug::HistoryIsNotChecked, SessionMessage::Confirmed { epoch, is_member, .. }) => {
                 epoch.0 = u64::MAX;
@@ -136,18 +134,18 @@ impl Simulation {
                 epoch.0 = u64::MAX;
                 *is_member = false;
             }
-            (InjectedBug::VotersPromise, SessionMessage::Lease(lease)) => {
+            (InjectedBug::GrantsIgnoreVotes, SessionMessage::Lease(lease)) => {
                 let member = self.member_on(id).map(|member| member.incarnation);
                 lease.granted = lease.granted.or(member);
             }
-            (InjectedBug::LeasesCountFromTheAnswer, SessionMessage::Lease(lease)) => {
+            (InjectedBug::LeaseStartsAtGrant, SessionMessage::Lease(lease)) => {
                 let peer = self.traffic.connections.get(id).map(|connection| connection.ends[0].host);
                 if let Some(Host::Peer(peer)) = peer {
                     // The nonce is the time from which the peer counts the lease.
                     lease.nonce = self.peers[peer].local(self.now + SLOW_ANSWER).as_nanos();
                 }
             }
-            (InjectedBug::RemovedAreNotTold, SessionMessage::Changes { changes, .. }) => {
+            (InjectedBug::RemovalNotSent, SessionMessage::Changes { changes, .. }) => {
                 let peer =
                     self.traffic.connections.get(id).map(|connection| connection.ends[0].host.address());
                 changes.retain(
@@ -173,7 +171,7 @@ impl Simulation {
     /// Applies the injected bug to a proposed entry. Returns `None` if the bug drops it.
     pub(super) fn tamper_with_entry(&self, mut entry: Entry) -> Option<Entry> {
         match (self.plan.injected_bug, &mut entry.body) {
-            (Some(InjectedBug::StagesReversed), Body::Deaths(records)) => {
+            (Some(InjectedBug::BallotTimesSwapped), Body::Deaths(records)) => {
                 for record in records {
                     std::mem::swap(&mut record.stages.opened, &mut record.stages.proposed);
                 }
@@ -228,7 +226,7 @@ impl Simulation {
 /// Returns whether the injected bug lets a seed cast `vote` although it has granted the member a lease.
 fn ignores_grant(bug: InjectedBug, vote: &Vote) -> bool {
     match (bug, &vote.subject) {
-        (InjectedBug::PromisesAreBroken, _) | (InjectedBug::JoinsIgnoreLeases, Subject::Admission { .. }) => {
+        (InjectedBug::VotesIgnoreLeases, _) | (InjectedBug::JoinsIgnoreLeases, Subject::Admission { .. }) => {
             true
         }
         (InjectedBug::RefusalsEndLeases, Subject::Death(_)) => vote.finding != Finding::Silent,
@@ -249,7 +247,7 @@ pub(super) fn tamper_with_reports(bug: Option<InjectedBug>, effects: &mut Vec<Ef
 }
 
 /// Redirects each death in a push to a member that joins at the same address later in that push.
-fn removals_name_addresses(changes: &mut [Change]) {
+fn redirect_removals(changes: &mut [Change]) {
     let joined_after = |changes: &[Change], address| {
         changes.iter().find_map(|change| match &change.event {
             Event::Joined(new) if new.id.address == address => Some(new.id),
@@ -272,13 +270,13 @@ fn removals_name_addresses(changes: &mut [Change]) {
 
 fn tamper_with_link(bug: InjectedBug, from: Host, mut message: LinkMessage) -> Option<LinkMessage> {
     match (bug, &mut message) {
-        (InjectedBug::EveryHelloMends, LinkMessage::Hello { is_repair, .. }) => *is_repair = true,
-        (InjectedBug::SleepersAreBelieved, LinkMessage::SuspectResponse { alive, .. }) => *alive = false,
+        (InjectedBug::EveryHelloClaimsRepair, LinkMessage::Hello { is_repair, .. }) => *is_repair = true,
+        (InjectedBug::StalledReporterTrusted, LinkMessage::SuspectResponse { alive, .. }) => *alive = false,
         (InjectedBug::GossipRenumbered, LinkMessage::Gossip(rumor)) if rumor.origin != from.address() => {
             rumor.sequence += 1_000;
             rumor.id = RumorId::of(rumor.origin, rumor.incarnation, rumor.sequence, &rumor.content);
         }
-        (InjectedBug::GossipNotPassedOn, LinkMessage::Gossip(rumor)) if rumor.origin != from.address() => {
+        (InjectedBug::GossipNotForwarded, LinkMessage::Gossip(rumor)) if rumor.origin != from.address() => {
             return None;
         }
         _ => {}

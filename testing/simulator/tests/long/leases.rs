@@ -53,18 +53,18 @@ fn power_loss(number: u64, lease: Duration) -> Plan {
 }
 
 #[test]
-fn grant_blocks_death_vote() {
-    assert_matters(0..10, |number| power_loss(number, 6_000 * MS), InjectedBug::PromisesAreBroken);
+fn lease_grant_blocks_death_vote() {
+    assert_matters(0..10, |number| power_loss(number, 6_000 * MS), InjectedBug::VotesIgnoreLeases);
 }
 
 /// A peer pauses until it is about to be removed.
 #[test]
-fn death_vote_blocks_grant() {
+fn death_vote_blocks_lease_grant() {
     let paused = |number| {
         let time = (1_000 + 25 * u32::try_from(number).unwrap()) * MS;
         Plan::new(number, far_apart(500 * MS), vec![(AT, Fault::Pause(Host::Peer(0), time))])
     };
-    assert_matters(0..60, paused, InjectedBug::VotersPromise);
+    assert_matters(0..60, paused, InjectedBug::GrantsIgnoreVotes);
 }
 
 /// A lease counts from the sending of the ping, because the answer can be delayed.
@@ -75,7 +75,7 @@ fn lease_counts_from_the_request() {
         let faults = vec![(AT, Fault::Slow(peer, 350 * MS)), (AT + 4_000, Fault::Darken(peer))];
         Plan::new(number, swarm(4_000 * MS), faults)
     };
-    assert_matters(0..100, slow, InjectedBug::LeasesCountFromTheAnswer);
+    assert_matters(0..100, slow, InjectedBug::LeaseStartsAtGrant);
 }
 
 /// A host loses power, and the seeds that granted it a long lease restart.
@@ -89,7 +89,7 @@ fn restarted_seed_waits_for_forgotten_grants() {
         faults.sort_by_key(|(at, _)| *at);
         Plan::new(number, swarm(6_000 * MS), faults)
     };
-    assert_matters(0..5, restarted, InjectedBug::StartersForget);
+    assert_matters(0..5, restarted, InjectedBug::RestartsIgnoreLeases);
 }
 
 /// Two of three seeds are cut off with a peer just as two new seeds become voters. One of the two has the new voters in
@@ -108,5 +108,5 @@ fn pending_voter_change_blocks_grants() {
         ];
         Plan::new(number, far_apart(1_000 * MS), faults)
     };
-    assert_matters(0..100, partitioned, InjectedBug::FormerVotersPromise);
+    assert_matters(0..100, partitioned, InjectedBug::GrantsIgnoreVoterChanges);
 }

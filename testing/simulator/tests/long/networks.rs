@@ -15,22 +15,23 @@ const MS: Duration = Duration::from_millis(1);
 /// The time in milliseconds at which packet loss starts. By then all peers have joined.
 const AT: u64 = 10_000;
 
-/// Runs 30 peers for ten minutes with `lost` percent packet loss, and returns the marks.
-fn ten_minutes(network: NetworkKind, latency: Latency, lost: u32) -> Marks {
+/// Simulates 3 seeds and 30 peers for ten minutes on a network that loses `loss_percent` percent of the packets.
+/// Returns the counts of the run's events, such as suspicions and rejoins.
+fn run_ten_minutes(network: NetworkKind, latency: Latency, loss_percent: u32) -> Marks {
     let swarm = Swarm { chaos: Duration::from_secs(610), latency, network, ..Swarm::calm(3, 30) };
-    run(&Plan::new(0, swarm, vec![(AT, Fault::PacketLoss(lost))]), None).unwrap().marks
+    run(&Plan::new(0, swarm, vec![(AT, Fault::PacketLoss(loss_percent))]), None).unwrap().marks
 }
 
 /// The round-trip time is 130 to 170 ms.
 #[test]
 fn lossy_wan_causes_no_suspicion() {
-    let marks = ten_minutes(NetworkKind::Wan, Latency::Uniform(65 * MS, 85 * MS), 1);
+    let marks = run_ten_minutes(NetworkKind::Wan, Latency::Uniform(65 * MS, 85 * MS), 1);
     assert_eq!((marks.get("rejoins"), marks.suspicions()), (0, 0));
 }
 
 #[test]
 fn lan_jitter_causes_no_suspicion() {
-    let marks = ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, 20 * MS), 0);
+    let marks = run_ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, 20 * MS), 0);
     assert_eq!((marks.get("rejoins"), marks.suspicions()), (0, 0));
 }
 
@@ -38,7 +39,7 @@ fn lan_jitter_causes_no_suspicion() {
 /// finds the suspect alive.
 #[test]
 fn lossy_lan_causes_no_removal() {
-    let marks = ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, MS), 2);
+    let marks = run_ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, MS), 2);
     assert_eq!(marks.get("rejoins"), 0);
     assert!((1..=30 * 600 / 15).contains(&marks.suspicions()), "{} suspicions", marks.suspicions());
 }

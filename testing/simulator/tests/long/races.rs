@@ -43,7 +43,7 @@ fn crossed_dials_cause_no_suspicion() {
     let marks = race(&all_at_once, &[], None).unwrap();
     assert!(marks.get("links_duplicate") > 0, "no dials crossed");
     assert_eq!(marks.suspicions(), 0);
-    let unexplained = race(&all_at_once, &[], Some(InjectedBug::DuplicatesEndWithoutAWord)).unwrap();
+    let unexplained = race(&all_at_once, &[], Some(InjectedBug::DuplicateLinkClosedSilently)).unwrap();
     assert!(unexplained.suspicions() > 0);
 }
 
@@ -56,7 +56,7 @@ fn late_removal_spares_rejoined_member() {
     faults.extend((1..4).map(|peer| (8_000, Fault::Pause(Host::Peer(peer), 3_100 * MS))));
     let marks = race(&swarm(), &faults, None).unwrap();
     assert!(marks.get("rejoins") > 0, "no peer was removed and rejoined");
-    let found = race(&swarm(), &faults, Some(InjectedBug::RemovalsNameAddresses)).unwrap_err();
+    let found = race(&swarm(), &faults, Some(InjectedBug::RemovalsIgnoreIncarnation)).unwrap_err();
     assert_eq!(found.invariant, "agreement");
 }
 
@@ -73,7 +73,7 @@ fn resumed_node_removes_no_member() {
     let marks = race(&swarm(), &faults, None).unwrap();
     assert!(marks.get("loops_late") > 0, "no node stalled");
     assert_eq!(marks.get("rejoins"), 0, "a peer was removed and rejoined");
-    let found = race(&swarm(), &faults, Some(InjectedBug::SleepersAreBelieved)).unwrap_err();
+    let found = race(&swarm(), &faults, Some(InjectedBug::StalledReporterTrusted)).unwrap_err();
     assert_eq!(found.invariant, "no_unilateral_death", "{found:?}");
 }
 
@@ -86,7 +86,7 @@ fn long_round_trips_cause_no_suspicion() {
         Swarm { latency: Latency::Uniform(65 * MS, 85 * MS), chaos: Duration::from_secs(60), ..swarm() };
     let marks = race(&far, &[], None).unwrap();
     assert_eq!(marks.suspicions(), 0);
-    let unlearnt = race(&far, &[], Some(InjectedBug::PongsAnswerNothing)).unwrap_err();
+    let unlearnt = race(&far, &[], Some(InjectedBug::PongsMatchNoPing)).unwrap_err();
     assert_eq!(unlearnt.invariant, "proportion", "{unlearnt:?}");
 }
 
@@ -105,6 +105,6 @@ fn restarted_peer_is_not_mistaken_for_predecessor() {
     assert!(marks.suspicions() > 0, "no suspicion was raised");
     assert!(marks.get("replacements") > 0, "no peer restarted before its predecessor was removed");
     assert_eq!(marks.get("rejoins"), 0, "a new member was removed in place of its predecessor");
-    let found = race(&slow, &faults, Some(InjectedBug::DoubtsNameAddresses)).unwrap_err();
+    let found = race(&slow, &faults, Some(InjectedBug::SuspicionsIgnoreIncarnation)).unwrap_err();
     assert_eq!(found.invariant, "no_unilateral_death", "{found:?}");
 }

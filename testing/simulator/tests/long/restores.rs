@@ -10,11 +10,12 @@ fn assert_passes(number: u64) {
 
 /// A seed's late `Ended` about an incarnation of the discarded history made the peer give up its new incarnation.
 #[test]
-fn late_end_of_a_discarded_incarnation_is_ignored() {
+fn late_removal_of_a_discarded_incarnation_is_ignored() {
     assert_passes(4_643);
 }
 
-/// A removed peer delivered held messages while it rejoined, forgot them in the reset, and delivered them again.
+/// A removed peer delivered buffered broadcasts while it rejoined, forgot them when it reset its epochs, and delivered
+/// them again.
 #[test]
 fn reset_during_rejoin_delivers_no_message_twice() {
     assert_passes(8_507);

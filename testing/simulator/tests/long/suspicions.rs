@@ -62,7 +62,7 @@ fn starved() -> (Swarm, Vec<(u64, Fault)>) {
 fn stall_detection_reduces_suspicions() {
     let (swarm, faults) = starved();
     let (suspicions, connections) = cost(&swarm, &faults, None);
-    let (without, connections_without) = cost(&swarm, &faults, Some(InjectedBug::LateIsNotLate));
+    let (without, connections_without) = cost(&swarm, &faults, Some(InjectedBug::NoStallDetection));
     assert!(without > 10 * suspicions, "{without} suspicions against {suspicions}");
     assert!(connections_without > 4 * connections, "{connections_without} against {connections}");
 }
@@ -72,7 +72,7 @@ fn health_score_reduces_suspicions() {
     let (swarm, faults) = starved();
     // The effect is about 1.5 times, which the dozen suspicions of three runs cannot show reliably.
     let (suspicions, _) = cost_in(4 * RUNS, &swarm, &faults, None);
-    let (without, _) = cost_in(4 * RUNS, &swarm, &faults, Some(InjectedBug::NobodyDoubtsItself));
+    let (without, _) = cost_in(4 * RUNS, &swarm, &faults, Some(InjectedBug::NoHealthScore));
     assert!(2 * without > 3 * suspicions, "{without} suspicions against {suspicions}");
 }
 
@@ -80,7 +80,7 @@ fn health_score_reduces_suspicions() {
 fn adaptive_timeouts_tolerate_packet_loss() {
     let faults = [(AT, Fault::PacketLoss(20))];
     let (suspicions, connections) = cost(&swarm(40), &faults, None);
-    let (without, connections_without) = cost(&swarm(40), &faults, Some(InjectedBug::NothingIsLearnt));
+    let (without, connections_without) = cost(&swarm(40), &faults, Some(InjectedBug::NoAdaptiveTimeouts));
     assert!(without > 3 * suspicions, "{without} suspicions against {suspicions}");
     assert!(connections_without > 2 * connections, "{connections_without} against {connections}");
 }
@@ -93,8 +93,7 @@ fn cool_down_reduces_repeated_suspicions() {
     let cut = |(a, b)| (AT, Fault::Cut(Host::Peer(a), Host::Peer(b)));
     let faults: Vec<(u64, Fault)> = pairs.filter(|(a, b)| (a + b) % 3 == 0).map(cut).collect();
     let (suspicions, connections) = cost(&swarm(peers), &faults, None);
-    let (without, connections_without) =
-        cost(&swarm(peers), &faults, Some(InjectedBug::AcquittalsAreForgotten));
+    let (without, connections_without) = cost(&swarm(peers), &faults, Some(InjectedBug::NoCoolDown));
     assert!(2 * without > 3 * suspicions, "{without} suspicions against {suspicions}");
     assert!(2 * connections_without > 3 * connections, "{connections_without} against {connections}");
 }
@@ -112,7 +111,8 @@ fn isolated_peer_raises_fewer_suspicions() {
     }
     faults.sort_by_key(|(at, _)| *at);
     let (suspicions, connections) = cost(&swarm(peers), &faults, None);
-    let (without, connections_without) = cost(&swarm(peers), &faults, Some(InjectedBug::SilenceIsTheOthers));
+    let (without, connections_without) =
+        cost(&swarm(peers), &faults, Some(InjectedBug::NoIsolationDetection));
     assert!(without > 2 * suspicions, "{without} suspicions against {suspicions}");
     assert!(connections_without > 2 * connections, "{connections_without} against {connections}");
 }
@@ -126,7 +126,7 @@ fn recent_traffic_saves_probes() {
     let mut faults: Vec<(u64, Fault)> = broadcasts.chain(vote_requests).collect();
     faults.sort_by_key(|(at, _)| *at);
     let (_, connections) = cost(&swarm(peers), &faults, None);
-    let (_, without) = cost(&swarm(peers), &faults, Some(InjectedBug::NothingIsHeldAsEvidence));
+    let (_, without) = cost(&swarm(peers), &faults, Some(InjectedBug::RecentTrafficIgnored));
     assert!(5 * without > 6 * connections, "{without} connections against {connections}");
 }
 
@@ -142,7 +142,7 @@ fn vote_request_flood_respects_connection_budget() {
         run(&plan, Some("limits")).err().map(|violation| violation.invariant)
     };
     assert_eq!(found(None), None);
-    assert_eq!(found(Some(InjectedBug::BudgetsAreEndless)), Some("limits"));
+    assert_eq!(found(Some(InjectedBug::NoProbeBudgets)), Some("limits"));
 }
 
 /// The `completeness` invariant checks that all powered-off peers are removed.
@@ -188,7 +188,7 @@ fn rejoins_slow_down_removals() {
         runs.map(|run| run.unwrap().marks.get("rejoins")).sum::<u64>()
     };
     let with = rejoins(None, None);
-    let without = rejoins(Some(InjectedBug::ReturnsTeachNothing), Some("no_unilateral_death"));
+    let without = rejoins(Some(InjectedBug::NoRemovalSlowdown), Some("no_unilateral_death"));
     assert!(2 * without > 3 * with, "{without} rejoins against {with}");
 }
 
