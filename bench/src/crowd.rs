@@ -16,8 +16,9 @@ use coterie_common::{Address, Instant, Role, Timestamp};
 use rand::seq::IndexedRandom;
 use serde_json::Value;
 
-use super::{Results, ResultsArgs, in_directory};
-use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess};
+use super::nodes::{failure_with_logs, with_cluster};
+use super::{Results, ResultsArgs};
+use coterie_local_cluster::{Cluster, Layout, LogEvent, NodeProcess};
 
 /// The number of seeds.
 const SEEDS: usize = 3;
@@ -25,8 +26,10 @@ const SEEDS: usize = 3;
 /// The number of busy threads per core during the overload.
 const LOOPS_PER_CORE: usize = 16;
 
-/// The timeouts for the cluster to form, and to settle after the overload.
+/// The timeout for the cluster to form.
 const FORM_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// The timeout for the cluster to settle after the overload.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The quiet period after which the cluster counts as settled. It exceeds the longest pause between retries.
@@ -61,21 +64,19 @@ pub(super) struct CrowdArgs {
 }
 
 pub(super) fn run(args: &CrowdArgs) -> Result<(), Failure> {
-    in_directory(args.dir.as_deref(), |directory| {
-        let peer_args = vec!["--messages".to_owned(), "0".to_owned()];
-        let layout = Layout { peer_args, uid: args.uid, ..Layout::for_current_exe(SEEDS, args.peers)? };
-        let cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
-        let mut crowd = Crowd { cluster, events: Vec::new(), victim: None };
-        let result = crowd.measure(args);
-        crowd.cluster.stop_all();
-        result
+    let peer_args = vec!["--messages".to_owned(), "0".to_owned()];
+    let layout = Layout { peer_args, uid: args.uid, ..Layout::for_current_exe(SEEDS, args.peers)? };
+    with_cluster(args.dir.as_deref(), layout, |cluster| {
+        Crowd { cluster, events: Vec::new(), victim: None }.measure(args)
     })
 }
 
-struct Crowd {
-    cluster: Cluster,
+/// A running `crowd` benchmark.
+struct Crowd<'a> {
+    cluster: &'a mut Cluster,
     /// The events that were read but not counted yet.
     events: Vec<(usize, LogEvent)>,
+    /// The peer that the benchmark killed.
     victim: Option<Address>,
 }
 
@@ -89,7 +90,7 @@ struct PhaseCounts {
     removed: BTreeSet<String>,
 }
 
-impl Crowd {
+impl Crowd<'_> {
     fn measure(&mut self, args: &CrowdArgs) -> Result<(), Failure> {
         let title = format!("{SEEDS} seeds and {} peers, each a process", args.peers);
         let mut results = Results::new(title, args.results);
@@ -98,7 +99,7 @@ impl Crowd {
         self.wait_for_all("JOINED", FORM_TIME_MAX)?;
         let before = connections_opened();
         let forming = self.take_counts();
-        let took = seconds(&clock);
+        let took = clock.now().since(Instant::START).as_secs_f64();
         let line = format_args!("formed in {took:.1} s: {}", forming.show(None, self.victim));
         results.add("formed", line, &forming.values(took, None, self.victim));
 
@@ -142,8 +143,7 @@ impl Crowd {
         }
         self.watch_for(half);
         let victim = self.cluster.indexes_of(Role::Peer).choose(&mut rand::rng()).copied();
-        let victim = victim
-            .ok_or_else(|| Failure::running("no peer to kill; --peers must be at least 1".to_owned()))?;
+        let victim = victim.ok_or_else(|| Failure::running("no peer to kill; --peers must be at least 1"))?;
         self.victim = Some(self.cluster.nodes[victim].record.address);
         if let Some(process) = &mut self.cluster.nodes[victim].process {
             process.kill();
@@ -160,10 +160,10 @@ impl Crowd {
         self.cluster.nodes.iter_mut().filter_map(|node| node.process.as_mut()).for_each(signal);
     }
 
+    /// Appends the new log events to `events`, and returns the index of the first new one.
     fn read_events(&mut self) -> usize {
         let before = self.events.len();
-        let new_events = self.cluster.events();
-        self.events.extend(new_events);
+        self.events.extend(self.cluster.events());
         before
     }
 
@@ -189,11 +189,8 @@ impl Crowd {
                 return Ok(());
             }
             if clock.now() >= Instant::START + time {
-                let count = missing.len();
-                let place = self.cluster.directory.path().display();
-                let problem =
-                    format!("{count} peers did not log {event} within {time:?}; the logs are in {place}");
-                return Err(Failure::running(problem));
+                let problem = format!("{} peers did not log {event} within {time:?}", missing.len());
+                return Err(failure_with_logs(self.cluster, &problem));
             }
             std::thread::park_timeout(POLL_INTERVAL);
         }
@@ -325,10 +322,6 @@ impl Drop for BusyLoops {
             let _ = thread.join();
         }
     }
-}
-
-fn seconds(clock: &Clock) -> f64 {
-    clock.now().since(Instant::START).as_secs_f64()
 }
 
 /// Returns the kernel's count of outgoing TCP connections on this machine, if it is available.

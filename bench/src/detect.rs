@@ -14,11 +14,12 @@ use coterie_common::net::options::parse_duration;
 use coterie_common::net::platform::lower_thread_priority;
 use rand::seq::IndexedRandom;
 
+use super::fault::Fault;
 use super::floor::Floor;
+use super::nodes::{failure_with_logs, restart, with_cluster};
 use super::others::{CompareArgs, serf};
-use super::{Results, ResultsArgs, Series, in_directory, logs};
-use coterie_local_cluster::process::STOP_TIME_MAX;
-use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, TimesArgs};
+use super::{Results, ResultsArgs, Series, logs};
+use coterie_local_cluster::{Cluster, Layout, LogEvent, TimesArgs};
 
 /// The range of the random extra pause between rounds with `--stop`, in milliseconds.
 ///
@@ -65,24 +66,21 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
         let problem = format!("--peers {} --rounds {}", args.peers, args.rounds);
         return Err(Failure::usage(format!("{problem}: needs at least two peers and one round")));
     }
-    let rounds = in_directory(args.dir.as_deref(), |directory| {
-        let mut seed_args = args.times.for_seeds();
-        let peer_args = args.times.for_quiet_peers();
-        if args.readers > 0 {
-            seed_args.extend(["--http".to_owned(), "0".to_owned()]);
-        }
-        let layout = Layout::for_current_exe(args.seeds, args.peers)?;
-        let layout = Layout { seed_args, peer_args, secure: args.secure, ..layout };
-        let cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
-        let floor = Floor::prepare(directory).map_err(Failure::running)?;
-        let mut bench = Bench { cluster, floor, pauses: args.stop, pause: args.pause };
-        let result = bench.measure(args.rounds, args.readers);
-        bench.cluster.stop_all();
-        result
+    let fault = if args.stop { Fault::Pause } else { Fault::Kill };
+    let mut seed_args = args.times.for_seeds();
+    let peer_args = args.times.for_quiet_peers();
+    if args.readers > 0 {
+        seed_args.extend(["--http".to_owned(), "0".to_owned()]);
+    }
+    let layout = Layout::for_current_exe(args.seeds, args.peers)?;
+    let layout = Layout { seed_args, peer_args, secure: args.secure, ..layout };
+    let rounds = with_cluster(args.dir.as_deref(), layout, |cluster| {
+        let floor = Floor::prepare(cluster.directory.path()).map_err(Failure::running)?;
+        Bench { cluster, floor, fault, pause: args.pause }.measure(args.rounds, args.readers)
     })?;
-    let description = if args.stop { "SIGSTOP" } else { "kill -9" };
     let title = format!(
-        "{description} -> DEAD_CONFIRMED, {} seeds, {} peers, {} rounds{}",
+        "{} -> DEAD_CONFIRMED, {} seeds, {} peers, {} rounds{}",
+        fault.name(),
         args.seeds,
         args.peers,
         rounds.len(),
@@ -105,7 +103,7 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     results.print_line(
         "floor: a kill -9, six loopback round trips and two disk syncs on this machine, without Coterie",
     );
-    let measure_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, args.stop, rounds);
+    let measure_serf = |directory: &Path, rounds| serf::detect(directory, args.peers, fault, rounds);
     args.others.compare(&mut results, "serf", &both, measure_serf)?;
     results.finish();
     Ok(())
@@ -123,22 +121,23 @@ fn read_events(address: &str) -> io::Result<()> {
     Ok(())
 }
 
-struct Bench {
-    cluster: Cluster,
+/// A running `detect` benchmark.
+struct Bench<'a> {
+    cluster: &'a mut Cluster,
     floor: Floor,
-    /// Whether peers are paused instead of killed.
-    pauses: bool,
+    fault: Fault,
+    /// The time between a peer's restart and the next fault.
     pause: Duration,
 }
 
-/// One round's result: the floor measured just before it, and the delays until the last peer and seed confirmed.
+/// One round's result: the machine's lower bound (see `floor`), and the delays until the last peer and seed confirmed.
 struct Round {
     floor: Duration,
     last_peer: Duration,
     last_seed: Duration,
 }
 
-impl Bench {
+impl Bench<'_> {
     fn measure(&mut self, rounds: usize, readers: usize) -> Result<Vec<Round>, Failure> {
         self.cluster.start_all()?;
         let peers = self.cluster.indexes_of(Role::Peer);
@@ -156,12 +155,8 @@ impl Bench {
         let mut results = Vec::new();
         for _ in 0..rounds {
             // Let the overlay repair itself before the next death.
-            let settled = if self.pauses {
-                self.pause + Duration::from_millis(rand::random_range(SETTLE_MS))
-            } else {
-                self.pause
-            };
-            logs::settle(settled, || self.cluster.events());
+            let jitter = if self.fault == Fault::Pause { rand::random_range(SETTLE_MS) } else { 0 };
+            logs::settle(self.pause + Duration::from_millis(jitter), || self.cluster.events());
             let floor = self.floor.measure().map_err(Failure::running)?;
             let victim = peers.choose(&mut rand::rng()).copied().unwrap_or_default();
             results.push(self.kill(victim, floor)?);
@@ -177,7 +172,7 @@ impl Bench {
         let seeds: BTreeSet<usize> = self.cluster.indexes_of(Role::Seed).into_iter().collect();
         let killed = wall();
         if let Some(process) = &mut self.cluster.nodes[victim].process {
-            if self.pauses { process.pause() } else { process.kill() }
+            self.fault.inject(process);
         }
         let mut last_peer = Duration::ZERO;
         let mut last_seed = Duration::ZERO;
@@ -192,12 +187,7 @@ impl Bench {
     }
 
     fn restart(&mut self, victim: usize) -> Result<(), Failure> {
-        if let Some(mut process) = self.cluster.nodes[victim].process.take() {
-            // With `--stop` the process is only paused, so kill it now.
-            process.kill();
-            process.wait_or_kill(STOP_TIME_MAX);
-        }
-        self.cluster.start(victim)?;
+        restart(self.cluster, victim)?;
         let mut joined = false;
         let mut linked = false;
         self.wait("the killed peer to rejoin", |index, event| {
@@ -208,9 +198,7 @@ impl Bench {
     }
 
     fn wait(&mut self, description: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
-        logs::wait(description, || self.cluster.events(), done).map_err(|problem| {
-            let directory = self.cluster.directory.path().display();
-            Failure::running(format!("{problem}; the logs are in {directory}"))
-        })
+        logs::wait(description, || self.cluster.events(), done)
+            .map_err(|problem| failure_with_logs(self.cluster, &problem))
     }
 }

@@ -11,11 +11,12 @@ use coterie_common::net::{Authenticator, Failure, Identity, Stream};
 use coterie_common::{Address, Message, Role, RunId, Wire};
 use tokio::time::timeout;
 
+use super::fault::Fault;
+use super::nodes::{failure_with_logs, restart, with_cluster};
 use super::others::{CompareArgs, etcd};
 use super::stub_peer::StubPeer;
-use super::{Results, ResultsArgs, Series, in_directory, logs};
-use coterie_local_cluster::process::STOP_TIME_MAX;
-use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
+use super::{Results, ResultsArgs, Series, logs};
+use coterie_local_cluster::{Cluster, Layout, LogEvent};
 
 /// The pause between a seed's restart and the next kill.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
@@ -52,50 +53,44 @@ pub(super) fn run(args: &FailoverArgs) -> Result<(), Failure> {
         )));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let times = in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::for_current_exe(args.seeds, 0)?;
-        let cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
-        let mut bench = Failover { cluster, leader: None };
-        let result = runtime.block_on(bench.measure(args));
-        bench.cluster.stop_all();
-        result
+    let fault = if args.stop { Fault::Pause } else { Fault::Kill };
+    let times = with_cluster(args.dir.as_deref(), Layout::for_current_exe(args.seeds, 0)?, |cluster| {
+        runtime.block_on(Failover { cluster, fault, leader: None }.measure(args.rounds))
     })?;
-    let signal = if args.stop { "SIGSTOP" } else { "kill -9" };
+    let signal = fault.name();
     let title =
         format!("{signal} of the leader -> next registration, {} seeds, {} rounds", args.seeds, times.len());
     let mut results = Results::new(title, args.results);
     let times = Series::new(times);
     results.add_series("registered", &times);
-    let measure_etcd = |directory: &Path, rounds| etcd::failover(directory, args.seeds, args.stop, rounds);
+    let measure_etcd = |directory: &Path, rounds| etcd::failover(directory, args.seeds, fault, rounds);
     args.others.compare(&mut results, "etcd", &times, measure_etcd)?;
     results.finish();
     Ok(())
 }
 
-struct Failover {
-    cluster: Cluster,
+/// A running `failover` benchmark.
+struct Failover<'a> {
+    cluster: &'a mut Cluster,
+    fault: Fault,
     /// The leader's address, from the most recent `LEADER` event.
     leader: Option<String>,
 }
 
-impl Failover {
-    async fn measure(&mut self, args: &FailoverArgs) -> Result<Vec<Duration>, Failure> {
+impl Failover<'_> {
+    async fn measure(&mut self, rounds: usize) -> Result<Vec<Duration>, Failure> {
         self.cluster.start_all()?;
         let mut following = self.cluster.indexes_of(Role::Seed);
         let mut times = Vec::new();
-        for _ in 0..args.rounds {
+        for _ in 0..rounds {
             self.wait("all seeds to follow a leader", |index, event| {
                 following.retain(|seed| *seed != index || event.event != "LEADER");
                 following.is_empty()
             })?;
             logs::settle(SETTLE_TIME, || self.events());
             let leader = self.leader_index()?;
-            times.push(self.measure_failover(leader, args.stop).await?);
-            if let Some(mut process) = self.cluster.nodes[leader].process.take() {
-                process.kill();
-                process.wait_or_kill(STOP_TIME_MAX);
-            }
-            self.cluster.start(leader)?;
+            times.push(self.measure_failover(leader).await?);
+            restart(self.cluster, leader)?;
             following = vec![leader];
         }
         Ok(times)
@@ -114,7 +109,7 @@ impl Failover {
     }
 
     /// Kills or pauses the leader, registers at another seed, and returns the time until admission.
-    async fn measure_failover(&mut self, leader: usize, stop: bool) -> Result<Duration, Failure> {
+    async fn measure_failover(&mut self, leader: usize) -> Result<Duration, Failure> {
         let other = self.cluster.indexes_of(Role::Seed).into_iter().find(|seed| *seed != leader);
         let Some(other) = other else { return Err(Failure::usage("failover needs more than one seed")) };
         let stub = StubPeer::bind(([127, 0, 0, 1], 0).into())?;
@@ -125,10 +120,8 @@ impl Failover {
             Authenticator::default().dial(seed, Identity::Any(Wire::Native), ANSWER_TIME_MAX).await?;
         let clock = Clock::start();
         let began = clock.now();
-        match &mut self.cluster.nodes[leader].process {
-            Some(process) if stop => process.pause(),
-            Some(process) => process.kill(),
-            None => {}
+        if let Some(process) = &mut self.cluster.nodes[leader].process {
+            self.fault.inject(process);
         }
         let registered = register(&mut session, stub.address(), run_id);
         timeout(ANSWER_TIME_MAX, registered).await.map_err(Failure::running)??;
@@ -144,10 +137,8 @@ impl Failover {
     }
 
     fn wait(&mut self, description: &str, done: impl FnMut(usize, &LogEvent) -> bool) -> Result<(), Failure> {
-        logs::wait(description, || self.events(), done).map_err(|problem| {
-            let directory = self.cluster.directory.path().display();
-            Failure::running(format!("{problem}; the logs are in {directory}"))
-        })
+        logs::wait(description, || self.events(), done)
+            .map_err(|problem| failure_with_logs(self.cluster, &problem))
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct Series(Vec<Duration>);
 
 impl Series {
-    /// Sorts `series`.
+    /// Creates a series from durations in any order.
     pub fn new(mut series: Vec<Duration>) -> Self {
         series.sort_unstable();
         Series(series)

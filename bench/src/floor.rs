@@ -12,7 +12,7 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use coterie_common::Instant;
@@ -47,8 +47,7 @@ impl Floor {
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         }
-        let path: PathBuf = directory.join("floor");
-        Ok(Floor { client, server, log: File::create(path)? })
+        Ok(Floor { client, server, log: File::create(directory.join("floor"))? })
     }
 
     /// Measures the floor once.

@@ -15,7 +15,7 @@ use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Incarnation, Instant, Role};
+use coterie_common::{Address, Incarnation, Instant};
 use coterie_peer::core::Config;
 use coterie_peer::shell::{self as peer, Handle, PeerEvent};
 use serde_json::Value;
@@ -23,9 +23,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
+use super::nodes::{seed_addresses, seed_entry, with_cluster};
 use super::processes::CpuTracker;
-use super::{Results, ResultsArgs, Series, in_directory};
-use coterie_local_cluster::{Cluster, Directory, Layout, free_base_port};
+use super::{Results, ResultsArgs, Series};
+use coterie_local_cluster::{Cluster, Layout, free_base_port};
 
 const SEEDS: usize = 3;
 
@@ -64,15 +65,11 @@ pub(super) fn run(args: &FormArgs) -> Result<(), Failure> {
             args.stopped, args.peers
         )));
     }
-    in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::for_current_exe(SEEDS, 0)?;
-        let base_port = free_base_port(layout.ip, SEEDS + args.peers + args.newcomers)?;
-        let layout = Layout { base_port: Some(base_port), ..layout };
-        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
-        let result =
-            FormBench::start(&mut cluster, base_port, args).and_then(|mut bench| bench.measure(args));
-        cluster.stop_all();
-        result
+    let layout = Layout::for_current_exe(SEEDS, 0)?;
+    let base_port = free_base_port(layout.ip, SEEDS + args.peers + args.newcomers)?;
+    let layout = Layout { base_port: Some(base_port), ..layout };
+    with_cluster(args.dir.as_deref(), layout, |cluster| {
+        FormBench::start(cluster, base_port, args)?.measure(args)
     })
 }
 
@@ -85,6 +82,7 @@ struct SeenViews {
     views: usize,
     /// The time of the latest update.
     at: Instant,
+    /// Whether updates were lost because the benchmark read them too slowly.
     has_missed: bool,
 }
 
@@ -113,7 +111,9 @@ struct FormBench {
     clock: Clock,
     seeds: Vec<SeedEntry>,
     cpu: CpuTracker,
+    /// The address of the next peer to start.
     next: Address,
+    /// The runtime of the peers that keep running.
     staying: Runtime,
     /// The runtime of the peers that will be stopped. Shutting it down closes all of their sockets.
     stopping: Runtime,
@@ -126,16 +126,11 @@ impl FormBench {
         let title = format!("{SEEDS} seeds, and {} peers in one process", args.peers);
         let results = Results::new(title, args.results);
         cluster.start_all()?;
-        let entry = |index: &usize| {
-            let address = cluster.nodes[*index].record.address;
-            SeedEntry { host: address.ip().to_string(), port: address.port(), key: None }
-        };
-        let seeds: Vec<SeedEntry> = cluster.indexes_of(Role::Seed).iter().map(entry).collect();
         let first = base_port.saturating_add(u16::try_from(SEEDS).unwrap_or_default());
         Ok(FormBench {
             clock: Clock::start(),
             next: Address::new(cluster.layout.ip, first),
-            seeds,
+            seeds: seed_addresses(cluster).into_iter().map(seed_entry).collect(),
             cpu: CpuTracker::new(cluster.nodes.iter().filter_map(|node| node.record.pid)),
             staying: Builder::new_multi_thread().enable_all().build()?,
             stopping: Builder::new_multi_thread().enable_all().build()?,
@@ -295,12 +290,10 @@ impl FormBench {
         self.wait(is_seen, description).map_err(|problem| {
             let mut sizes: Vec<usize> = self.peers.iter().map(|peer| peer.seen().members).collect();
             sizes.sort_unstable();
-            let least = sizes.first().copied();
-            let most = sizes.last().copied();
             Failure::running(format!(
                 "{problem}: expected {count} members, but views have {} to {} (median {})",
-                least.unwrap_or_default(),
-                most.unwrap_or_default(),
+                sizes.first().copied().unwrap_or_default(),
+                sizes.last().copied().unwrap_or_default(),
                 sizes.get(sizes.len() / 2).copied().unwrap_or_default(),
             ))
         })?;

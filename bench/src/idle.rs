@@ -9,9 +9,10 @@ use coterie_common::Role;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
+use super::nodes::with_cluster;
 use super::processes::{CpuTracker, private_memory, resident_memory};
-use super::{Results, ResultsArgs, in_directory, logs};
-use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, NodeProcess, TimesArgs};
+use super::{Results, ResultsArgs, logs};
+use coterie_local_cluster::{Cluster, Layout, LogEvent, NodeProcess, TimesArgs};
 
 /// The pause after the last join, during which peers still open links and free memory.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
@@ -38,17 +39,12 @@ pub(super) struct IdleArgs {
 }
 
 pub(super) fn run(args: &IdleArgs) -> Result<(), Failure> {
-    in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout {
-            seed_args: args.times.for_seeds(),
-            peer_args: args.times.for_quiet_peers(),
-            ..Layout::for_current_exe(args.seeds, args.peers)?
-        };
-        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
-        let result = measure(&mut cluster, args);
-        cluster.stop_all();
-        result
-    })
+    let layout = Layout {
+        seed_args: args.times.for_seeds(),
+        peer_args: args.times.for_quiet_peers(),
+        ..Layout::for_current_exe(args.seeds, args.peers)?
+    };
+    with_cluster(args.dir.as_deref(), layout, |cluster| measure(cluster, args))
 }
 
 fn measure(cluster: &mut Cluster, args: &IdleArgs) -> Result<(), Failure> {

@@ -11,6 +11,7 @@
 mod crowd;
 mod detect;
 mod failover;
+mod fault;
 mod figures;
 mod floor;
 mod form;
@@ -19,6 +20,7 @@ mod idle;
 mod instructions;
 pub mod logs;
 mod memory;
+mod nodes;
 mod operations;
 mod others;
 mod processes;
@@ -33,7 +35,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use coterie_common::net::Failure;
-use coterie_common::net::process::{self};
+use coterie_common::net::process;
 
 pub use figures::Series;
 pub use results::{Results, ResultsArgs};

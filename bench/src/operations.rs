@@ -120,7 +120,7 @@ fn deliver(peer: &mut Peer, message: Message) {
 
 fn rumor(sequence: u64) -> Message {
     let MemberId { address: origin, incarnation } = id(1);
-    let content = Bytes::from_static(b"something that is said");
+    let content = Bytes::from_static(b"example gossip payload");
     let id = RumorId::of(origin, incarnation, sequence, &content);
     let rumor = Rumor { id, origin, incarnation, sequence, via: None, content, proof: None };
     Message::Link(LinkMessage::Gossip(rumor))

@@ -26,6 +26,7 @@ use coterie_common::{Address, Instant, RunId, Timeouts};
 use coterie_seed::raft;
 use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 
+use super::nodes::seed_entry;
 use super::stub_peer::StubPeer;
 use super::{Results, ResultsArgs, Series, in_directory};
 
@@ -150,13 +151,11 @@ fn start_seeds(directory: &Path, probe_mode: ProbeMode) -> Result<Vec<Handle>, F
         .iter()
         .map(|socket| socket.local_addr().map(Address::from))
         .collect::<std::io::Result<_>>()?;
-    let entry =
-        |address: &Address| SeedEntry { host: address.ip().to_string(), port: address.port(), key: None };
-    let list: Vec<SeedEntry> = addresses.iter().map(entry).collect();
+    let list: Vec<SeedEntry> = addresses.iter().copied().map(seed_entry).collect();
     let mut seeds = Vec::new();
     for (socket, address) in sockets.into_iter().zip(addresses) {
         let options = Options {
-            own: entry(&address),
+            own: seed_entry(address),
             address,
             list: list.clone(),
             config: "bench".to_owned(),

@@ -9,22 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use coterie_common::Address;
 use coterie_common::clock::Clock;
 use coterie_common::message::SeedStatus;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Address, Role};
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
+use super::nodes::{seed_addresses, with_cluster};
 use super::processes::CpuTracker;
 use super::stub_members::{RETURN_WITHIN, StubMembers, TIME_MAX};
 use super::stub_peer::StubPeers;
-use super::{Results, ResultsArgs, Series, in_directory};
-use coterie_local_cluster::{Cluster, Directory, Layout};
+use super::{Results, ResultsArgs, Series};
+use coterie_local_cluster::{Cluster, Layout};
 
 const SEEDS: usize = 3;
 
-/// How long to watch for wrong removals after the restart. The absence check is suspended after an election.
+/// How long to watch for wrong removals after the restart. After an election, the leader waits before it checks for
+/// members without a session.
 const ABSENCE_WATCH_TIME: Duration = Duration::from_secs(15);
 
 /// The number of joins whose CPU cost is measured.
@@ -53,27 +56,18 @@ pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
     if args.members == 0 {
         return Err(Failure::usage("--members must be greater than zero"));
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::for_current_exe(SEEDS, 0)?;
-        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
+    let runtime = Builder::new_multi_thread().enable_all().build()?;
+    with_cluster(args.dir.as_deref(), Layout::for_current_exe(SEEDS, 0)?, |cluster| {
         cluster.start_all()?;
-        let result = measure(&mut cluster, args, &runtime);
-        cluster.stop_all();
-        result
+        measure(cluster, args, &runtime)
     })
 }
 
-fn measure(
-    cluster: &mut Cluster,
-    args: &ReturnArgs,
-    runtime: &tokio::runtime::Runtime,
-) -> Result<(), Failure> {
+fn measure(cluster: &mut Cluster, args: &ReturnArgs, runtime: &Runtime) -> Result<(), Failure> {
     let title = format!("{} members, restart of all seeds", args.members);
     let mut results = Results::new(title, args.results);
     let clock = Clock::start();
-    let all: Vec<Address> =
-        cluster.indexes_of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
+    let all = seed_addresses(cluster);
     runtime.block_on(wait_for_status(&all, |status| status.leader.is_some()))?;
     let up = if args.one_down { 1..SEEDS } else { 0..SEEDS };
     if args.one_down {
@@ -108,20 +102,16 @@ fn measure(
     let after = runtime.block_on(wait_for_status(&seeds, |_| true))?;
     let line = format_args!("        {} members {ABSENCE_WATCH_TIME:?} later", after.members);
     results.add("left", line, &[("members", after.members)]);
-    match (after.members == expected, after.term == restarted.term) {
-        (false, _) => Err(Failure::running(format!(
-            "expected {expected} members after the restart, found {}",
-            after.members
-        ))),
-        (_, false) => Err(Failure::running(format!(
-            "unexpected election: the term rose from {} to {}",
-            restarted.term, after.term
-        ))),
-        (true, true) => {
-            results.finish();
-            Ok(())
-        }
+    if after.members != expected {
+        let problem = format!("expected {expected} members after the restart, found {}", after.members);
+        return Err(Failure::running(problem));
     }
+    if after.term != restarted.term {
+        let problem = format!("unexpected election: the term rose from {} to {}", restarted.term, after.term);
+        return Err(Failure::running(problem));
+    }
+    results.finish();
+    Ok(())
 }
 
 /// Measures each seed's idle CPU use and its extra CPU time per join.
@@ -131,7 +121,7 @@ fn measure_cpu(
     cluster: &Cluster,
     crowd: &StubMembers,
     members: u32,
-    runtime: &tokio::runtime::Runtime,
+    runtime: &Runtime,
     results: &mut Results,
 ) -> Result<(), Failure> {
     let mut cpu = CpuTracker::new(cluster.nodes.iter().filter_map(|node| node.record.pid));

@@ -4,7 +4,7 @@
 //! thousands of members requests fewer pings.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,15 +15,16 @@ use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
-use coterie_common::{Address, Message, Role, RunId, Wire};
-use tokio::net::TcpSocket;
+use coterie_common::{Address, Message, RunId, Wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
 
+use super::nodes::{seed_addresses, with_cluster};
 use super::processes::{CpuTime, CpuTracker, resident_memory};
+use super::stub_members::connect_from;
 use super::stub_peer::StubPeer;
-use super::{Results, ResultsArgs, Series, in_directory};
-use coterie_local_cluster::{Cluster, Directory, Layout};
+use super::{Results, ResultsArgs, Series};
+use coterie_local_cluster::{Cluster, Layout};
 
 const SEEDS: usize = 3;
 
@@ -65,25 +66,20 @@ pub(super) fn run(args: &SessionsArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{option} must be greater than zero")));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    in_directory(args.dir.as_deref(), |directory| {
-        let layout = Layout::for_current_exe(SEEDS, 0)?;
-        let mut cluster = Cluster::prepare(Directory::open_fresh(directory)?, layout)?;
+    with_cluster(args.dir.as_deref(), Layout::for_current_exe(SEEDS, 0)?, |cluster| {
         cluster.start_all()?;
-        let result = runtime.block_on(measure(&cluster, args));
-        cluster.stop_all();
-        result
+        runtime.block_on(measure(cluster, args))
     })
 }
 
 async fn measure(cluster: &Cluster, args: &SessionsArgs) -> Result<(), Failure> {
     let mut results =
         Results::new(format!("{} sessions with one of {SEEDS} seeds", args.sessions), args.results);
-    let seeds: Vec<Address> =
-        cluster.indexes_of(Role::Seed).iter().map(|seed| cluster.nodes[*seed].record.address).collect();
+    let seeds = seed_addresses(cluster);
     let processes: Vec<u32> = cluster.nodes.iter().filter_map(|node| node.record.pid).collect();
     let mut cpu = CpuTracker::new(processes.iter().copied());
     // Admit a first member, so that the view is not empty.
-    let mut joiners = Joiners::new(seeds[1]);
+    let mut joiners = Joiners { seed: seeds[1], stubs: Vec::new() };
     let first = async {
         while joiners.join().await.is_err() {
             sleep(POLL_INTERVAL).await;
@@ -199,10 +195,6 @@ struct Joiners {
 }
 
 impl Joiners {
-    fn new(seed: Address) -> Self {
-        Joiners { seed, stubs: Vec::new() }
-    }
-
     async fn join(&mut self) -> Result<(), Failure> {
         let stub = StubPeer::bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let run_id = RunId(1);
@@ -239,10 +231,7 @@ impl IdleSessions {
         for number in 0..count {
             let [high, low] =
                 u16::try_from(number / SESSIONS_PER_HOST).map_err(Failure::usage)?.to_be_bytes();
-            let socket = TcpSocket::new_v4()?;
-            socket.bind(SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 80, high, low)), 0))?;
-            let stream = socket.connect(seed.socket()).await?;
-            stream.set_nodelay(true)?;
+            let stream = connect_from(Ipv4Addr::new(127, 80, high, low), seed).await?;
             let outbox = connection::spawn(number, &Authenticator::default(), stream, events.clone());
             let observe = Message::Session(SessionMessage::Observe { linearizable: false });
             outbox.send_message(&observe, Wire::Native, seed).map_err(Failure::running)?;
@@ -348,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waits_for_a_lagging_seed() {
+    async fn benchmark_waits_until_the_seed_has_a_member() {
         let (seed, replies) = mock_seed(vec![rejection(), view(0), view(1)]).await;
         wait_until_serving(seed).await.unwrap();
         assert!(replies.is_finished(), "the wait ended before the seed had the member");

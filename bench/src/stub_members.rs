@@ -2,7 +2,7 @@
 //!
 //! Each has its own loopback address. `stub_peer` answers the probes of those addresses.
 
-use std::future::Future;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use coterie_common::net::observer::PING_EVERY;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
 use coterie_common::{Address, Epoch, Instant, MemberId, Message, RunId, Wire};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -38,6 +38,7 @@ pub(super) struct StubMembers {
     common: StubMember,
 }
 
+/// The sessions on which a ready seed has answered a ping, and the members' first error.
 #[derive(Clone, Debug, Default)]
 struct Served {
     count: u32,
@@ -85,31 +86,25 @@ impl StubMembers {
         StubMembers { returned, served: served_receiver, common }
     }
 
-    pub(super) fn wait_for_served(
-        &self,
-        count: u32,
-        description: &'static str,
-    ) -> impl Future<Output = Result<(), Failure>> {
+    /// Waits until the seeds serve exactly `count` sessions. Fails on a timeout or on a member's error.
+    pub(super) async fn wait_for_served(&self, count: u32, description: &str) -> Result<(), Failure> {
         let mut served = self.served.clone();
-        async move {
-            let done = served.wait_for(|served| served.count == count || served.problem.is_some());
-            let Ok(seen) = timeout(TIME_MAX, done).await else {
-                let count = served.borrow().count;
-                return Err(Failure::running(format!(
-                    "timed out after {TIME_MAX:?} waiting for {description}: {count} sessions are served"
-                )));
-            };
-            match seen.map_err(Failure::running)?.problem.clone() {
-                Some(problem) => Err(Failure::running(problem)),
-                None => Ok(()),
-            }
+        let done = served.wait_for(|served| served.count == count || served.problem.is_some());
+        let Ok(seen) = timeout(TIME_MAX, done).await else {
+            let count = self.served.borrow().count;
+            return Err(Failure::running(format!(
+                "timed out after {TIME_MAX:?} waiting for {description}: {count} sessions are served"
+            )));
+        };
+        match seen.map_err(Failure::running)?.problem.clone() {
+            Some(problem) => Err(Failure::running(problem)),
+            None => Ok(()),
         }
     }
 
     /// Registers one more member, which keeps no session. The benchmark ends before the seeds find it absent.
-    pub(super) fn join_without_session(&self, number: u32) -> impl Future<Output = Result<(), String>> {
-        let member = self.common.clone();
-        async move { member.join(address_of(number), member.seeds[0]).await.map(drop) }
+    pub(super) async fn join_without_session(&self, number: u32) -> Result<(), String> {
+        self.common.join(address_of(number), self.common.seeds[0]).await.map(drop)
     }
 
     pub(super) fn reconnect_times(&self) -> Vec<Duration> {
@@ -257,6 +252,15 @@ fn address_of(number: u32) -> Ipv4Addr {
     Ipv4Addr::new(127, 64 + high, middle, low)
 }
 
+/// Connects to `seed` from the loopback address `from`. The seed counts each source address as a separate host.
+pub(super) async fn connect_from(from: Ipv4Addr, seed: Address) -> io::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(SocketAddr::new(from.into(), 0))?;
+    let stream = socket.connect(seed.socket()).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
 /// One member's session with a seed.
 struct MemberSession {
     outbox: Outbox,
@@ -265,16 +269,9 @@ struct MemberSession {
 }
 
 impl MemberSession {
-    /// Connects from the member's own address, so that the seeds count each member as a separate host.
     async fn open(from: Ipv4Addr, seed: Address) -> Result<Self, String> {
-        let open = async {
-            let socket = TcpSocket::new_v4()?;
-            socket.bind(SocketAddr::new(from.into(), 0))?;
-            let stream = socket.connect(seed.socket()).await?;
-            stream.set_nodelay(true)?;
-            Ok::<_, std::io::Error>(stream)
-        };
-        let stream = open.await.map_err(|problem| format!("{from} cannot connect to {seed}: {problem}"))?;
+        let failed = |problem: io::Error| format!("{from} cannot connect to {seed}: {problem}");
+        let stream = connect_from(from, seed).await.map_err(failed)?;
         let (events, inbox) = mpsc::channel(16);
         Ok(MemberSession {
             outbox: connection::spawn((), &Authenticator::default(), stream, events),

@@ -4,7 +4,7 @@ use coterie_common::clock::wall;
 use coterie_common::message::SeedStatus;
 use coterie_common::net::request::request_node;
 use coterie_common::net::{Authenticator, Identity};
-use coterie_common::{Address, Member, MemberId, Message, RunId, Timestamp, Wire};
+use coterie_common::{Member, MemberId, Message, Timestamp, Wire};
 use futures_util::future::join_all;
 
 /// The maximum number of nodes to query. A longer list would be too long to read.
@@ -20,10 +20,10 @@ pub fn query_confirmation_times<'a, M: Iterator<Item = &'a Member>>(
     dead: MemberId,
 ) -> impl Future<Output = Vec<(String, Timestamp)>> + Send + use<'a, M> {
     let members = members.filter(|member| member.wire == Wire::Native);
-    let seeds = status.seeds.iter().map(|(seed, _)| (seed.clone(), None));
-    let nodes = seeds.chain(members.map(|member| {
-        let address = member.id.address;
-        (address.to_string(), Some((address, member.life)))
+    let seeds = status.seeds.iter().map(|(seed, _)| QueriedNode { address: seed.clone(), member: None });
+    let nodes = seeds.chain(members.map(|member| QueriedNode {
+        address: member.id.address.to_string(),
+        member: Some(Identity::Member(member.id.address, member.life, Wire::Native)),
     }));
     query_all(auth.clone(), nodes.take(NODES_MAX).collect(), status.leader.clone(), dead)
 }
@@ -35,8 +35,12 @@ struct Confirmation {
     ahead: i64,
 }
 
-/// A node to query: its address as text and, for a member, its address and run ID.
-type QueriedNode = (String, Option<(Address, RunId)>);
+/// A seed or member to query.
+struct QueriedNode {
+    address: String,
+    /// The identity that a member must have. `None` for a seed.
+    member: Option<Identity<'static>>,
+}
 
 async fn query_all(
     auth: Authenticator,
@@ -55,22 +59,16 @@ async fn query_all(
     answers.into_iter().flatten().filter_map(when).collect()
 }
 
-async fn query_node(
-    auth: &Authenticator,
-    (node, identity): QueriedNode,
-    dead: MemberId,
-) -> Option<Confirmation> {
+async fn query_node(auth: &Authenticator, node: QueriedNode, dead: MemberId) -> Option<Confirmation> {
     let extract_answer = |message| match message {
         Message::ConfirmedAt { at, clock } => Some((at, clock)),
         _ => None,
     };
     let sent_at = wall();
-    let target = identity.map_or(Identity::Seed(&node), |(address, identity)| {
-        Identity::Member(address, identity, Wire::Native)
-    });
+    let target = node.member.unwrap_or(Identity::Seed(&node.address));
     let request = Message::ConfirmedRequest(dead);
-    let (at, clock) = request_node(auth, &node, target, &request, extract_answer).await.ok()?;
-    Some(Confirmation { node, at, ahead: ahead(clock, sent_at, wall()) })
+    let (at, clock) = request_node(auth, &node.address, target, &request, extract_answer).await.ok()?;
+    Some(Confirmation { node: node.address, at, ahead: ahead(clock, sent_at, wall()) })
 }
 
 /// Returns the smallest offset from this host's clock, in microseconds, that explains the reading `clock`.
@@ -86,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offset_is_zero_within_the_round_trip() {
+    fn clock_offset_is_zero_within_the_round_trip() {
         let at = Timestamp::from_micros;
         let ahead = [5, 10, 15, 20, 26].map(|clock| ahead(at(clock), at(10), at(20)));
         assert_eq!(ahead, [-5, 0, 0, 0, 6]);

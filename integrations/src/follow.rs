@@ -1,8 +1,9 @@
 //! Follows a seed's view through an observer session.
 //!
-//! A seed uses this on itself, because it publishes view changes only to its sessions.
+//! A seed opens such a session to itself, because it publishes view changes only to its sessions.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::SessionMessage;
@@ -17,11 +18,7 @@ use crate::known::KnownMembers;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps `known` equal to the view of `seed`. Never returns.
-pub async fn follow_seed(
-    auth: Authenticator,
-    seed: String,
-    known: std::sync::Arc<watch::Sender<KnownMembers>>,
-) {
+pub async fn follow_seed(auth: Authenticator, seed: String, known: Arc<watch::Sender<KnownMembers>>) {
     loop {
         if let Ok(mut session) = Observer::open(&auth, &seed).await {
             let Err(failure) = follow_session(&mut session, &known).await;

@@ -37,7 +37,7 @@ pub(crate) enum Update {
 pub struct KnownMembers {
     view: Arc<View>,
     steps: VecDeque<Step>,
-    /// The oldest epoch from which the kept steps lead on. A reader at an earlier epoch needs the whole view.
+    /// The epoch just before the oldest kept step. A reader at an earlier epoch needs the whole view.
     floor: Epoch,
     /// A random ID, generated at each reset. A reader whose cursor has another ID needs the whole view.
     history_id: u64,
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn death_or_gap_means_possible_death() {
+    fn may_have_died_is_true_after_death_or_gap() {
         let mut known = KnownMembers::default();
         known.reset(View::new(Epoch(4), []));
         let before = Some(known.cursor());

@@ -103,7 +103,7 @@ impl IntegrationArgs {
             let file = file.as_deref().unwrap_or(Path::new("")).display();
             Failure::usage(format!("--on-death-file {file}: {reason}"))
         })?;
-        Ok(Integrations::new(http, ViewHooks::new(files, self.on_event.clone()), on_death))
+        Ok(Integrations { http, view_hooks: ViewHooks::new(files, self.on_event.clone()), on_death })
     }
 }
 

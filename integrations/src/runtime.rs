@@ -22,9 +22,9 @@ use crate::node::NodeApi;
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
 #[derive(Debug)]
 pub struct Integrations {
-    http: Option<BoundHttp>,
-    view_hooks: ViewHooks,
-    on_death: Option<DeathCommand>,
+    pub(crate) http: Option<BoundHttp>,
+    pub(crate) view_hooks: ViewHooks,
+    pub(crate) on_death: Option<DeathCommand>,
 }
 
 /// An HTTP listener that is bound but not serving yet.
@@ -38,14 +38,6 @@ pub(crate) struct BoundHttp {
 }
 
 impl Integrations {
-    pub(crate) fn new(
-        http: Option<BoundHttp>,
-        view_hooks: ViewHooks,
-        on_death: Option<DeathCommand>,
-    ) -> Self {
-        Integrations { http, view_hooks, on_death }
-    }
-
     /// Returns the HTTP server's address, if HTTP is enabled.
     pub fn http(&self) -> Option<SocketAddr> {
         self.http.as_ref().and_then(|http| http.listener.local_addr().ok())

@@ -13,9 +13,9 @@ use coterie_common::net::ports::free;
 use coterie_common::{Address, Instant};
 use serde_json::Value;
 
+use crate::fault::{Fault, reap};
 use crate::logs;
 use coterie_local_cluster::NodeProcess;
-use coterie_local_cluster::process::STOP_TIME_MAX;
 
 /// The timeout for one request.
 ///
@@ -27,7 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn failover(
     directory: &Path,
     servers: usize,
-    pauses: bool,
+    fault: Fault,
     rounds: usize,
 ) -> Result<Vec<Duration>, Failure> {
     let mut clients = free(Ipv4Addr::LOCALHOST.into(), 2 * servers)?;
@@ -41,14 +41,9 @@ pub(crate) fn failover(
         let leader = leader.map_err(Failure::running)?;
         let process = &mut processes[leader];
         let clock = Clock::start();
-        if pauses {
-            process.pause();
-        } else {
-            process.kill();
-        }
+        fault.inject(process);
         times.push(etcd.write((leader + 1) % servers, clock)?.since(Instant::START));
-        process.kill();
-        process.wait_or_kill(STOP_TIME_MAX);
+        reap(process);
         *process = etcd.start(leader)?;
     }
     Ok(times)

@@ -15,15 +15,15 @@ use coterie_common::net::Failure;
 use coterie_common::net::ports::free;
 use coterie_common::{Address, Instant};
 
+use crate::fault::{Fault, reap};
 use crate::logs;
-use coterie_local_cluster::process::STOP_TIME_MAX;
 use coterie_local_cluster::{NodeProcess, Tail};
 
 /// Runs `rounds` rounds on `agents` Serf agents. Each round kills or pauses a random agent and then restarts it.
 pub(crate) fn detect(
     directory: &Path,
     agents: usize,
-    pauses: bool,
+    fault: Fault,
     rounds: usize,
 ) -> Result<Vec<Duration>, Failure> {
     let mut gossip = free(Ipv4Addr::LOCALHOST.into(), 2 * agents)?;
@@ -41,15 +41,10 @@ pub(crate) fn detect(
         let victim = rand::random_range(0..agents);
         let process = &mut processes[victim];
         let clock = Clock::start();
-        if pauses {
-            process.pause();
-        } else {
-            process.kill();
-        }
+        fault.inject(process);
         serf.wait_for_event("EventMemberFailed", victim, (0..agents).filter(|agent| *agent != victim))?;
         times.push(clock.now().since(Instant::START));
-        process.kill();
-        process.wait_or_kill(STOP_TIME_MAX);
+        reap(process);
         *process = serf.start(victim, agents)?;
         serf.wait_for_event("EventMemberJoin", victim, 0..agents)?;
     }

@@ -48,7 +48,7 @@ impl ManagedFile {
         Ok(ManagedFile { path: path.into(), format: Format::Template(Box::new(template)), text: None })
     }
 
-    /// Names the file by its option, for warnings.
+    /// Returns the command-line option that configures the file, for use in warnings.
     pub(crate) fn option(&self) -> String {
         match self.format {
             Format::Hosts => "--hosts-file".to_owned(),

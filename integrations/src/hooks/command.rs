@@ -4,7 +4,6 @@
 //! Changes that arrive meanwhile wait in `KnownMembers`.
 
 use std::io;
-use std::pin::Pin;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -13,38 +12,32 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A running command. The future resolves when the command exits or times out.
-pub(crate) type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
-
-/// Starts `command` with `event` on its stdin. It is killed after `time_max`. An error means that it did not start.
-pub(crate) fn start(command: &str, event: &Value, time_max: Duration) -> io::Result<Running> {
+/// Runs `command` with `event` on its stdin. Kills the command after `time_max`.
+pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
     let mut shell = Command::new("sh");
     // Redirect stdout, because the node's stdout is its event log, which other programs parse.
     shell.args(["-c", command]).stdin(Stdio::piped()).stdout(io::stderr()).kill_on_drop(true);
     #[cfg(unix)]
     shell.process_group(0);
-    let mut child = shell.spawn()?;
+    let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;
     let group = child.id();
-    let stdin = child.stdin.take();
     let event = format!("{event}\n");
-    Ok(Box::pin(async move {
-        let run = async {
-            if let Some(mut stdin) = stdin {
-                // The command need not read its stdin.
-                let _ = stdin.write_all(event.as_bytes()).await;
-            }
-            child.wait().await
-        };
-        match timeout(time_max, run).await {
-            Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(status.to_string()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => {
-                kill_group(group);
-                Err(format!("timed out after {} s and was killed", time_max.as_secs()))
-            }
+    let exit = async {
+        if let Some(mut stdin) = child.stdin.take() {
+            // The command need not read its stdin.
+            let _ = stdin.write_all(event.as_bytes()).await;
         }
-    }))
+        child.wait().await
+    };
+    match timeout(time_max, exit).await {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(status.to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => {
+            kill_group(group);
+            Err(format!("timed out after {} s and was killed", time_max.as_secs()))
+        }
+    }
 }
 
 /// Kills the shell's process group, which includes the processes that the shell started.

@@ -11,7 +11,7 @@ use coterie_common::{Epoch, Timestamp};
 
 use crate::files::managed_file::replace;
 
-/// All deaths up to and including `epoch` are handled.
+/// A position in a cluster's history. `--on-death` has handled all deaths up to and including `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) cluster: ClusterId,
@@ -21,7 +21,7 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The position of `epoch` in `record`.
+    /// Returns the position of `epoch` in the seeds' history `record`.
     pub(crate) fn at(record: &Departures, epoch: Epoch) -> Self {
         let made_at = record.past.iter().find(|past| past.epoch == epoch).and_then(|past| past.at);
         Checkpoint { cluster: record.cluster, epoch, made_at }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn file_keeps_the_released_format() {
+    fn checkpoint_file_keeps_the_released_format() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("done");
         assert_eq!(Checkpoint::read(&file), Ok(None));

@@ -13,15 +13,15 @@ use std::time::Duration;
 use coterie_common::message::ClusterId;
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
-use coterie_common::{Ended, Ending, Epoch, MemberId, Tags};
+use coterie_common::{Ended, Epoch, MemberId, Tags};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::hooks::command::start;
+use crate::hooks::command::run;
 use crate::hooks::death_checkpoint::Checkpoint;
 use crate::hooks::health::HookHealth;
-use crate::http::deaths::{EndedJson, EvidenceJson};
+use crate::http::deaths::{EndedJson, EvidenceJson, is_death};
 use crate::http::seed_client::{Consistency, SeedClient};
 use crate::known::KnownMembers;
 use crate::node::NodeApi;
@@ -41,6 +41,7 @@ pub(crate) struct DeathCommand {
     command: String,
     /// The checkpoint file.
     file: Option<PathBuf>,
+    /// The position up to which all deaths are handled.
     done: Option<Checkpoint>,
     /// The node has seen that no member died between `done` and this epoch.
     quiet_through: Epoch,
@@ -111,14 +112,11 @@ impl DeathCommand {
             );
         }
         for past in record.past.iter().filter(|past| past.epoch > before) {
-            let deaths = past.ended.iter().filter(|(tombstone, _)| matches!(tombstone.how, Ending::Died(_)));
-            let deaths: Vec<&(Ended, Tags)> = deaths.collect();
+            let deaths: Vec<_> = past.ended.iter().filter(|(tombstone, _)| is_death(tombstone)).collect();
             for (tombstone, tags) in &deaths {
                 let input =
                     describe(record.cluster, *tombstone, tags.clone(), evidence(seeds, tombstone.id).await?)?;
-                start(&self.command, &input, TIME_MAX)
-                    .map_err(|error| format!("cannot start sh: {error}"))?
-                    .await?;
+                run(&self.command, &input, TIME_MAX).await?;
             }
             // Write the checkpoint only after the whole epoch, because an epoch may contain several deaths.
             if !deaths.is_empty() {

@@ -10,13 +10,16 @@ use tokio::time::{sleep, timeout};
 
 use crate::cursor::Cursor;
 use crate::files::managed_file::ManagedFile;
-use crate::hooks::command::{Running, start};
+use crate::hooks::command::run;
 use crate::hooks::health::HookHealth;
 use crate::http::events::as_json;
 use crate::known::KnownMembers;
 
-/// The first and the longest pause before a failed file or command is retried. The pause doubles.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// The first pause before a failed file or command is retried. The pause doubles after each failure.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+
+/// The longest pause before a retry.
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// After this many failures in a row, a newer change takes the place of the failed one. A command that always fails
 /// for one kind of change must not block all later changes.
@@ -52,7 +55,7 @@ impl ViewHooks {
         let written = watch::Sender::new(None);
         let commands = run_commands(self.command.take(), written.subscribe(), &health);
         let files = async {
-            let mut backoff = Backoff::new(RETRY_AFTER.0, RETRY_AFTER.1);
+            let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             loop {
                 let latest = known.borrow_and_update().clone();
                 let is_written = self.write(latest.view(), &health);
@@ -98,31 +101,30 @@ async fn run_commands(
 ) {
     let Some(command) = command else { return std::future::pending().await };
     let hook = format!("--on-event {command}");
-    let mut backoff = Backoff::new(RETRY_AFTER.0, RETRY_AFTER.1);
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut failures = 0;
     let mut done: Option<Cursor> = None;
     while let Some((cursor, event)) = next_event(&mut written, done).await {
-        let result = run(&command, &event).await;
+        let result = run(&command, &event, TIME_MAX).await;
         health.record(&hook, &result);
-        if result.is_ok() {
-            done = Some(cursor);
-            failures = 0;
-            backoff.reset();
-            continue;
-        }
-        failures += 1;
-        if failures < FAILURES_BEFORE_SKIP {
-            sleep(backoff.next_delay()).await;
-        } else if timeout(backoff.next_delay(), next_event(&mut written, Some(cursor))).await.is_ok() {
+        if result.is_err() {
+            failures += 1;
+            if failures < FAILURES_BEFORE_SKIP {
+                sleep(backoff.next_delay()).await;
+                continue;
+            }
+            if timeout(backoff.next_delay(), next_event(&mut written, Some(cursor))).await.is_err() {
+                continue;
+            }
             tracing::warn!("{hook}: skipping epoch {} after {failures} failures", cursor.epoch);
-            done = Some(cursor);
-            failures = 0;
-            backoff.reset();
         }
+        done = Some(cursor);
+        failures = 0;
+        backoff.reset();
     }
 }
 
-/// Waits for the change after `done`, and returns it as the command reads it.
+/// Waits for the change after `done`, and returns its cursor and the JSON for the command's stdin.
 async fn next_event(
     written: &mut watch::Receiver<Option<KnownMembers>>,
     done: Option<Cursor>,
@@ -132,12 +134,6 @@ async fn next_event(
     let (name, mut event) = as_json(&change);
     event["event"] = name.into();
     Some((cursor, event))
-}
-
-async fn run(command: &str, event: &Value) -> Result<(), String> {
-    let running: Running =
-        start(command, event, TIME_MAX).map_err(|error| format!("cannot start sh: {error}"))?;
-    running.await
 }
 
 #[cfg(test)]

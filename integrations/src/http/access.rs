@@ -38,6 +38,13 @@ impl Endpoints {
     }
 }
 
+/// Whether the cluster authenticates its nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Security {
+    Insecure,
+    Secure,
+}
+
 /// Headers by which proxies name their client or themselves, besides those that begin with `x-forwarded-`.
 const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy-external-address"];
 
@@ -48,7 +55,7 @@ fn is_local(request: &Request) -> bool {
         && !request.headers().keys().any(|name| is_forwarding(name.as_str()))
 }
 
-/// Whether the request carries `token` as a bearer token. The comparison takes the same time wherever they differ.
+/// Whether the request carries `token` as a bearer token. The comparison takes constant time.
 fn has_token(request: &Request, token: &str) -> bool {
     let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     let Some((scheme, sent)) = header.and_then(|value| value.split_once(' ')) else { return false };
@@ -57,7 +64,7 @@ fn has_token(request: &Request, token: &str) -> bool {
 }
 
 /// Checks a write. The error says what the client must supply.
-fn check_write(request: &Request, token: Option<&str>, is_secure: bool) -> Result<(), &'static str> {
+fn check_write(request: &Request, token: Option<&str>, security: Security) -> Result<(), &'static str> {
     if is_cross_origin(request.headers()) {
         return Err("cross-origin writes are not allowed; open this page by its IP address or as localhost");
     }
@@ -66,7 +73,7 @@ fn check_write(request: &Request, token: Option<&str>, is_secure: bool) -> Resul
         Some(_) => {
             Err("missing or wrong token; send the token from --http-token as `Authorization: Bearer TOKEN`")
         }
-        None if is_secure => {
+        None if security == Security::Secure => {
             Err("in a secure cluster a write needs a token; start this node with --http-token")
         }
         None if is_local(request) => Ok(()),
@@ -77,8 +84,8 @@ fn check_write(request: &Request, token: Option<&str>, is_secure: bool) -> Resul
 }
 
 /// Checks a read. The error says what the client must supply.
-fn check_read(request: &Request, token: Option<&str>, is_secure: bool) -> Result<(), &'static str> {
-    let is_public = !is_secure || !request.uri().path().starts_with("/v1/");
+fn check_read(request: &Request, token: Option<&str>, security: Security) -> Result<(), &'static str> {
+    let is_public = security == Security::Insecure || !request.uri().path().starts_with("/v1/");
     if is_public || is_local(request) || token.is_some_and(|token| has_token(request, token)) {
         return Ok(());
     }
@@ -86,14 +93,15 @@ fn check_read(request: &Request, token: Option<&str>, is_secure: bool) -> Result
          `Authorization: Bearer TOKEN`")
 }
 
-/// Middleware for every request.
+/// Middleware that answers 403 to an API request that the access rules forbid.
 pub(crate) async fn authorize(
     State(shared): State<HttpState>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
     let check = if request.method().is_safe() { check_read } else { check_write };
-    check(&request, shared.options.token.as_deref(), shared.options.auth.is_secure())
+    let security = if shared.options.auth.is_secure() { Security::Secure } else { Security::Insecure };
+    check(&request, shared.options.token.as_deref(), security)
         .map_err(|reason| Problem(StatusCode::FORBIDDEN, reason.to_owned()))?;
     Ok(next.run(request).await)
 }
@@ -112,6 +120,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::Security::{Insecure, Secure};
     use super::*;
 
     #[test]
@@ -136,7 +145,7 @@ mod tests {
     fn configured_token_is_required_for_every_write() {
         for remote in ["127.0.0.1", "10.0.0.8"] {
             let allows = |headers: &[_]| {
-                check_write(&request(remote, "/v1/leave", headers), Some("secret"), false).is_ok()
+                check_write(&request(remote, "/v1/leave", headers), Some("secret"), Insecure).is_ok()
             };
             assert!(allows(&[TOKEN]) && allows(&[TOKEN, ("x-forwarded-for", "10.0.0.9")]));
             assert!(!allows(&[]));
@@ -147,26 +156,26 @@ mod tests {
     }
 
     #[test]
-    fn tokenless_write_must_be_local_and_insecure() {
-        let allows = |remote, headers: &[_], is_secure| {
-            check_write(&request(remote, "/v1/leave", headers), None, is_secure).is_ok()
+    fn tokenless_write_needs_local_client_and_insecure_cluster() {
+        let allows = |remote, headers: &[_], security| {
+            check_write(&request(remote, "/v1/leave", headers), None, security).is_ok()
         };
-        assert!(allows("127.0.0.1", &[], false));
-        assert!(!allows("127.0.0.1", &[], true) && !allows("10.0.0.8", &[], false));
+        assert!(allows("127.0.0.1", &[], Insecure));
+        assert!(!allows("127.0.0.1", &[], Secure) && !allows("10.0.0.8", &[], Insecure));
         for header in ["Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-IP", "Via"] {
-            assert!(!allows("127.0.0.1", &[(header, "127.0.0.1")], false), "{header}");
+            assert!(!allows("127.0.0.1", &[(header, "127.0.0.1")], Insecure), "{header}");
         }
     }
 
     #[test]
     fn forwarded_secure_read_needs_the_token() {
         let forwarded = ("x-forwarded-for", "10.0.0.9");
-        let allows = |path, headers: &[_], is_secure| {
-            check_read(&request("127.0.0.1", path, headers), Some("secret"), is_secure).is_ok()
+        let allows = |path, headers: &[_], security| {
+            check_read(&request("127.0.0.1", path, headers), Some("secret"), security).is_ok()
         };
-        assert!(!allows("/v1/members", &[forwarded], true));
-        assert!(allows("/v1/members", &[forwarded, TOKEN], true) && allows("/v1/members", &[], true));
-        assert!(allows("/metrics", &[forwarded], true) && allows("/v1/members", &[forwarded], false));
+        assert!(!allows("/v1/members", &[forwarded], Secure));
+        assert!(allows("/v1/members", &[forwarded, TOKEN], Secure) && allows("/v1/members", &[], Secure));
+        assert!(allows("/metrics", &[forwarded], Secure) && allows("/v1/members", &[forwarded], Insecure));
     }
 
     #[test]

@@ -168,7 +168,7 @@ impl EvidenceJson {
 /// the epoch at which the member joined, so this list and the current view together give the members of past epochs.
 #[utoipa::path(get, path = "/v1/ended", responses((status = 200, description = "The departures, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn ended(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
-    Ok(Json(shared.ended().await?.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect()))
+    shared.departures_where(|_| true).await.map(Json)
 }
 
 /// List deaths
@@ -176,8 +176,7 @@ pub(crate) async fn ended(State(shared): State<HttpState>) -> Result<Json<Vec<En
 /// Returns the deaths among the last 10,000 departures.
 #[utoipa::path(get, path = "/v1/deaths", responses((status = 200, description = "The deaths, newest first", body = [EndedJson]), Problem))]
 pub(crate) async fn deaths(State(shared): State<HttpState>) -> Result<Json<Vec<EndedJson>>, Problem> {
-    let died = shared.ended().await?.filter(|(tombstone, _)| matches!(tombstone.how, Ending::Died(_)));
-    Ok(Json(died.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect()))
+    shared.departures_where(is_death).await.map(Json)
 }
 
 /// Get the evidence for a death
@@ -197,9 +196,8 @@ pub(crate) async fn death(
     let invalid =
         |_| Problem::bad_request(format!("invalid incarnation {incarnation:?}: expected a whole number"));
     let number: u64 = incarnation.parse().map_err(invalid)?;
-    let is_match = |(tombstone, _): &(Ended, Tags)| {
-        tombstone.id.incarnation.0 == number && matches!(tombstone.how, Ending::Died(_))
-    };
+    let is_match =
+        |(tombstone, _): &(Ended, Tags)| tombstone.id.incarnation.0 == number && is_death(tombstone);
     let unknown =
         || Problem::not_found(format!("no record of a death for incarnation {number}; see /v1/deaths"));
     let (tombstone, _) = shared.ended().await?.find(is_match).ok_or_else(unknown)?;
@@ -216,9 +214,23 @@ pub(crate) async fn death(
     Ok(Json(EvidenceJson::new(evidence, confirmed)))
 }
 
+/// Whether the member died, as opposed to leaving or being replaced.
+pub(crate) fn is_death(tombstone: &Ended) -> bool {
+    matches!(tombstone.how, Ending::Died(_))
+}
+
 impl HttpState {
     /// Returns the departures that the seeds remember, newest first.
-    pub(crate) async fn ended(&self) -> Result<impl Iterator<Item = (Ended, Tags)>, Problem> {
+    async fn ended(&self) -> Result<impl Iterator<Item = (Ended, Tags)>, Problem> {
         Ok(self.seeds().past().await?.into_iter().flat_map(|past| past.ended.into_iter().rev()))
+    }
+
+    /// Returns the JSON of the departures that satisfy `is_wanted`, newest first.
+    pub(crate) async fn departures_where(
+        &self,
+        is_wanted: impl Fn(&Ended) -> bool,
+    ) -> Result<Vec<EndedJson>, Problem> {
+        let wanted = self.ended().await?.filter(|(tombstone, _)| is_wanted(tombstone));
+        Ok(wanted.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect())
     }
 }

@@ -22,7 +22,7 @@ use crate::known::{KnownMembers, Step, Update};
 
 /// The delay before a change is sent to readers.
 ///
-/// It lets the other nodes on this host process a death first. Otherwise 50 readers on the same cores would delay them.
+/// The other nodes on this host can then process a death before the readers compete with them for CPU.
 const SEND_DELAY: Duration = Duration::from_millis(10);
 
 /// Stream membership changes
@@ -67,13 +67,9 @@ pub(crate) fn as_json(update: &Update) -> (&'static str, Value) {
     }
 }
 
-fn change_json(change_json: &Change) -> Value {
-    let gone = |kind: &str, id: &MemberId| {
-        let address = id.address.to_string();
-        let incarnation = id.incarnation.0;
-        json!({ "what": kind, "address": address, "incarnation": incarnation })
-    };
-    match &change_json.event {
+fn change_json(change: &Change) -> Value {
+    let gone = |kind: &str, id: &MemberId| json!({ "what": kind, "address": id.address.to_string(), "incarnation": id.incarnation.0 });
+    match &change.event {
         Event::Joined(member) => json!({ "what": "joined", "member": MemberJson::from(&**member) }),
         Event::Replaced { old, new } => {
             let former = old.incarnation.0;

@@ -65,7 +65,8 @@ pub(crate) struct ViewQuery {
 
 /// The current and former members at one address.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct LivesJson {
+#[schema(as = LivesJson)]
+pub(crate) struct AddressHistoryJson {
     /// The address, as `IP:PORT`.
     address: String,
     /// The incarnation of the current member. Null if the address has no member.
@@ -97,8 +98,8 @@ pub(crate) async fn view(
 ) -> Result<Response, Problem> {
     let Query(query) = query?;
     // A proxy that compresses the response makes the ETag weak, as in `W/"9-4f"`.
-    let known = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
-    let tag: Option<Cursor> = headers.get(IF_NONE_MATCH).and_then(|tag| known(tag.to_str().ok()?));
+    let parse_tag = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
+    let tag: Option<Cursor> = headers.get(IF_NONE_MATCH).and_then(|tag| parse_tag(tag.to_str().ok()?));
     let mut known = shared.known.subscribe();
     // The client has this node's present view. If the seeds are restored meanwhile, the next epoch may be any number.
     let current = Some(known.borrow().cursor()).filter(|newest| query.epoch == Some(newest.epoch.0));
@@ -170,31 +171,27 @@ pub(crate) async fn members(
     get,
     path = "/v1/members/{address}",
     params(("address" = String, Path, description = "The member's address, for example `10.0.0.7:6001`")),
-    responses((status = 200, description = "The member at the address and its predecessors", body = LivesJson), Problem)
+    responses((status = 200, description = "The member at the address and its predecessors", body = AddressHistoryJson), Problem)
 )]
 pub(crate) async fn member(
     State(shared): State<HttpState>,
     address: Result<Path<String>, PathRejection>,
-) -> Result<Json<LivesJson>, Problem> {
+) -> Result<Json<AddressHistoryJson>, Problem> {
     let Path(address) = address?;
     let parsed: Address = address
         .parse()
         .map_err(|_| Problem::bad_request(format!("{address:?} is not an address; expected IP:PORT")))?;
     let view = shared.view()?;
     let member = view.at(parsed);
-    let ended = match (shared.ended().await, member) {
+    let ended = match shared.departures_where(|tombstone| tombstone.id.address == parsed).await {
         // The address has no member now, and only the seeds know whether it had one.
-        (Err(problem), None) => return Err(problem),
-        (ended, _) => ended.ok(),
+        Err(problem) if member.is_none() => return Err(problem),
+        ended => ended.ok(),
     };
-    let ended: Option<Vec<EndedJson>> = ended.map(|departures| {
-        let at_address = departures.filter(|(tombstone, _)| tombstone.id.address == parsed);
-        at_address.map(|(tombstone, tags)| EndedJson::new(tombstone, tags)).collect()
-    });
     if member.is_none() && ended.as_ref().is_none_or(Vec::is_empty) {
         return Err(Problem::not_found(format!("{address} is not a member and has no recorded departure")));
     }
     let incarnation = member.map(|member| member.id.incarnation.0);
     let tags = member.map(|member| member.tags.clone()).unwrap_or_default();
-    Ok(Json(LivesJson { address: parsed.to_string(), incarnation, tags, ended }))
+    Ok(Json(AddressHistoryJson { address: parsed.to_string(), incarnation, tags, ended }))
 }

@@ -30,15 +30,25 @@ impl Collector for Scrape {
 
 /// Returns the metrics that both seeds and peers export, with zero values.
 pub fn common_metric_catalog() -> Vec<Metric> {
-    view_metrics(0, 0, false).into_iter().chain(HookHealth::default().metrics()).collect()
+    NodeSummary::default().metrics().into_iter().chain(HookHealth::default().metrics()).collect()
 }
 
-fn view_metrics(epoch: u64, members: usize, is_ready: bool) -> [Metric; 3] {
-    [
-        Metric::gauge("epoch", "Epoch of this node's view", epoch),
-        Metric::gauge("members", "Number of members in this node's view", members as u64),
-        Metric::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(is_ready)),
-    ]
+/// The epoch and size of a node's view, and the node's readiness.
+#[derive(Default)]
+struct NodeSummary {
+    epoch: u64,
+    members: usize,
+    is_ready: bool,
+}
+
+impl NodeSummary {
+    fn metrics(&self) -> [Metric; 3] {
+        [
+            Metric::gauge("epoch", "Epoch of this node's view", self.epoch),
+            Metric::gauge("members", "Number of members in this node's view", self.members as u64),
+            Metric::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(self.is_ready)),
+        ]
+    }
 }
 
 /// Get this node's metrics in the Prometheus or OpenMetrics text format
@@ -54,7 +64,7 @@ pub(crate) async fn metrics(
     let mut samples = shared.node.metrics().await;
     let view = shared.known.borrow().view().clone();
     let is_ready = shared.check_ready().await.is_ok();
-    samples.extend(view_metrics(view.epoch.0, view.len(), is_ready));
+    samples.extend(NodeSummary { epoch: view.epoch.0, members: view.len(), is_ready }.metrics());
     samples.extend(shared.options.hooks.metrics());
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(Scrape(samples)));

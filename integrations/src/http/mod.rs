@@ -1,7 +1,8 @@
 //! The HTTP API, which seeds and peers both serve.
 //!
 //! `server` accepts connections, enforces the limits and builds the router. The OpenAPI document is generated from the
-//! same routes, so the doc comments of handlers and `*Json` types are public text. So are their names.
+//! same routes, so the doc comments of handlers and `*Json` types are public text. So are their names,
+//! unless `#[schema(as = ...)]` gives a type its released schema name.
 //!
 //! Every API request passes the checks in `access`. A handler answers from the node's own view in `KnownMembers`, or
 //! queries the seeds through `seed_client` for history, evidence and status. Errors use the RFC 9457 format of

@@ -72,15 +72,16 @@ struct SeedStatusJson {
     /// Seconds since the seed was last ready, or since it started if it never was. 0 while it is ready.
     behind_seconds: f64,
     /// The active health warnings.
-    health_warnings: Vec<TroubleJson>,
+    health_warnings: Vec<HealthWarningJson>,
     /// Deprecated alias of `health_warnings`.
     #[schema(deprecated)]
-    troubles: Vec<TroubleJson>,
+    troubles: Vec<HealthWarningJson>,
 }
 
 /// A health warning of a seed.
 #[derive(Clone, Debug, Serialize, ToSchema)]
-struct TroubleJson {
+#[schema(as = TroubleJson)]
+struct HealthWarningJson {
     /// The problem and its cause.
     what: String,
     /// How long the problem has lasted, in seconds.
@@ -89,9 +90,11 @@ struct TroubleJson {
 
 impl From<SeedStatus> for SeedStatusJson {
     fn from(status: SeedStatus) -> Self {
-        let warning =
-            |(what, duration): (String, Duration)| TroubleJson { what, seconds: duration.as_secs_f64() };
-        let warnings: Vec<TroubleJson> = status.warnings.into_iter().map(warning).collect();
+        let warning = |(what, duration): (String, Duration)| HealthWarningJson {
+            what,
+            seconds: duration.as_secs_f64(),
+        };
+        let warnings: Vec<HealthWarningJson> = status.warnings.into_iter().map(warning).collect();
         SeedStatusJson {
             leader: status.leader,
             term: status.term,

@@ -61,7 +61,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Set if the node must leave after the response is written. If it left earlier, it could exit before responding.
+/// A flag that makes the node leave after the response is written. Leaving earlier could end the process first.
 #[derive(Clone, Debug, Default)]
 struct LeaveRequested(Arc<AtomicBool>);
 
@@ -157,7 +157,7 @@ async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem>
 
 /// The message: any bytes, from 1 byte to 1 MiB.
 #[derive(ToSchema)]
-#[schema(min_length = 1)]
+#[schema(as = SpokenWords, min_length = 1)]
 #[expect(dead_code, reason = "it only describes the request body in the OpenAPI document")]
 struct BroadcastBody(String);
 

@@ -13,6 +13,7 @@ use tokio::time::{Sleep, sleep};
 /// How long a write may make no progress. The value is an estimate.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// A TCP stream whose writes fail after `WRITE_TIME_MAX` without progress.
 pub(crate) struct WriteTimeoutStream {
     stream: TcpStream,
     /// The timer of the blocked write, if there is one.
