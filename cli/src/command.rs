@@ -360,37 +360,38 @@ pub enum Command {
 impl Command {
     /// Runs the command and returns the process's exit code.
     pub fn execute(self) -> ExitCode {
-        let (name, result) = match self {
-            Command::Seed(args) => ("seed", args.execute()),
-            Command::Peer(args) => ("peer", args.execute()),
-            Command::Up(args) => ("coterie", block_on(up::run(args))),
-            Command::Members(args) => ("coterie", block_on(members(args))),
-            Command::Watch { seed, limit } => ("coterie", block_on(watch(seed, limit))),
-            Command::Explain { death, format, seed } => ("coterie", block_on(explain(seed, death, format))),
-            Command::Top { seed } => ("coterie", block_on(top(seed))),
-            Command::Reach { seed } => ("coterie", block_on(reach(seed))),
-            Command::Rtt { from, to, seed } => ("coterie", block_on(rtt(seed, from, to))),
-            Command::Doctor { seed } => ("coterie", block_on(doctor(seed))),
-            Command::Send { seed, words } => ("coterie", block_on(seed_client::send(seed, words.join(" ")))),
-            Command::Status { seed, explain } => ("coterie", block_on(seed_client::status(seed, explain))),
-            Command::SeedAdd { address, key, seed } => {
-                ("coterie", change(seed, SeedChange::Add { address, key }))
-            }
+        let name = match self {
+            Command::Seed(_) => "seed",
+            Command::Peer(_) => "peer",
+            _ => "coterie",
+        };
+        let result = match self {
+            Command::Seed(args) => args.execute(),
+            Command::Peer(args) => args.execute(),
+            Command::Up(args) => block_on(up::run(args)),
+            Command::Members(args) => block_on(members(args)),
+            Command::Watch { seed, limit } => block_on(watch(seed, limit)),
+            Command::Explain { death, format, seed } => block_on(explain(seed, death, format)),
+            Command::Top { seed } => block_on(top(seed)),
+            Command::Reach { seed } => block_on(reach(seed)),
+            Command::Rtt { from, to, seed } => block_on(rtt(seed, from, to)),
+            Command::Doctor { seed } => block_on(doctor(seed)),
+            Command::Send { seed, words } => block_on(seed_client::send(seed, words.join(" "))),
+            Command::Status { seed, explain } => block_on(seed_client::status(seed, explain)),
+            Command::SeedAdd { address, key, seed } => change(seed, SeedChange::Add { address, key }),
             Command::Keygen { config, exchange, to } => {
-                ("coterie", keygen(config.as_deref(), exchange.as_deref(), to.as_deref()))
+                keygen(config.as_deref(), exchange.as_deref(), to.as_deref())
             }
-            Command::Revoke { member, token, seed } => ("coterie", block_on(revoke(seed, member, token))),
-            Command::Token { key_file, lasts, uses, to } => {
-                ("coterie", token(&key_file, lasts, uses, to.as_deref()))
-            }
-            Command::SeedRemove { address, seed } => ("coterie", change(seed, SeedChange::Remove(address))),
+            Command::Revoke { member, token, seed } => block_on(revoke(seed, member, token)),
+            Command::Token { key_file, lasts, uses, to } => token(&key_file, lasts, uses, to.as_deref()),
+            Command::SeedRemove { address, seed } => change(seed, SeedChange::Remove(address)),
             Command::SeedReplace { address, force, seed } => {
-                ("coterie", change(seed, SeedChange::Replace { address, force }))
+                change(seed, SeedChange::Replace { address, force })
             }
-            Command::Share { directory } => ("coterie", share::run(&directory)),
-            Command::Completions { shell } => ("coterie", manual::completions(Cli::command(), shell)),
-            Command::Man { page } => ("coterie", manual::man(Cli::command(), page.as_deref())),
-            Command::Bench(args) => ("coterie", coterie_bench::run(args)),
+            Command::Share { directory } => share::run(&directory),
+            Command::Completions { shell } => manual::completions(Cli::command(), shell),
+            Command::Man { page } => manual::man(Cli::command(), page.as_deref()),
+            Command::Bench(args) => coterie_bench::run(args),
         };
         exit(name, result)
     }

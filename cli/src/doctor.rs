@@ -29,9 +29,9 @@ type CheckResult = Result<String, String>;
 pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
     let names = seed.addresses()?;
     let mut results = vec![check_descriptor_limit(), check_icmp()];
-    results.extend(names.iter().filter_map(|name| port(name, ephemeral_ports()?)));
+    results.extend(names.iter().filter_map(|name| check_port(name, ephemeral_ports()?)));
     for name in &names {
-        results.extend(address(name).await);
+        results.extend(check_host_name(name).await);
     }
     let list: Option<BTreeSet<&str>> = seed.has_list().then(|| names.iter().map(String::as_str).collect());
     let mut cluster = None;
@@ -41,7 +41,7 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             Ok(status) => {
                 cluster = cluster.or(status.cluster);
                 results.extend(check_seed_status(&status, list.as_ref(), cluster));
-                results.extend(clock(&status.seed, status.metrics.clock, wall()));
+                results.extend(check_clock(&status.seed, status.metrics.clock, wall()));
             }
             Err::<_, Failure>(failure) => {
                 results.push(Err(format!(
@@ -100,7 +100,8 @@ fn is_reserved(list: &str, port: u16) -> bool {
     ranges.any(|range| range.contains(&port))
 }
 
-fn port(name: &str, ephemeral: RangeInclusive<u16>) -> Option<CheckResult> {
+/// Checks that no outgoing connection can take a seed's port. Returns `None` if `name` has no valid port.
+fn check_port(name: &str, ephemeral: RangeInclusive<u16>) -> Option<CheckResult> {
     let port = parse_port(split_host_port(name).ok()?.1).ok()?;
     let reserved = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_reserved_ports").unwrap_or_default();
     if !ephemeral.contains(&port) || is_reserved(&reserved, port) {
@@ -112,15 +113,14 @@ fn port(name: &str, ephemeral: RangeInclusive<u16>) -> Option<CheckResult> {
     };
     Some(Err(format!(
         "{name}: port {port} is in this host's ephemeral range ({} to {}). An outgoing connection may take it and keep \
-         the seed from starting. Use another port, or run `sysctl net.ipv4.ip_local_reserved_ports={}`",
+         the seed from starting. Use another port, or run `sysctl net.ipv4.ip_local_reserved_ports={all}`",
         ephemeral.start(),
-        ephemeral.end(),
-        all
+        ephemeral.end()
     )))
 }
 
 /// Checks that a seed's host name resolves, and not to loopback. Returns `None` for an IP address or `localhost`.
-async fn address(name: &str) -> Option<CheckResult> {
+async fn check_host_name(name: &str) -> Option<CheckResult> {
     let (host, port) = split_host_port(name).ok()?;
     if host.parse::<IpAddr>().is_ok() || host == "localhost" {
         return None;
@@ -180,7 +180,7 @@ fn check_seed_status(
 }
 
 /// Checks the skew between a seed's clock and this host's. A seed reads the system clock only at startup.
-fn clock(seed: &str, seed_time: Timestamp, local_time: Timestamp) -> Option<CheckResult> {
+fn check_clock(seed: &str, seed_time: Timestamp, local_time: Timestamp) -> Option<CheckResult> {
     let (skew, direction) = if seed_time > local_time {
         (seed_time.since(local_time), "ahead of")
     } else {
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn clock_skew_fails_the_check() {
         let at = |seconds| Timestamp::default().after(Duration::from_secs(seconds));
-        let describe = |local_time| clock("s1:5001", at(10), at(local_time));
+        let describe = |local_time| check_clock("s1:5001", at(10), at(local_time));
         assert!(describe(9).is_none() && describe(11).is_none());
         assert!(
             matches!(describe(3), Some(Err(reason)) if reason.starts_with("s1:5001: its clock is 7.0 s ahead of "))
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_ports_match_singles_and_ranges() {
+    fn reserved_list_matches_single_ports_and_ranges() {
         assert!(is_reserved("5011,6001-6100\n", 5011) && is_reserved("5011,6001-6100\n", 6050));
         assert!(!is_reserved("5011,6001-6100\n", 5012) && !is_reserved("\n", 5011));
     }

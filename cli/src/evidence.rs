@@ -5,8 +5,8 @@ use coterie_common::message::{Evidence, Stages};
 
 /// Converts the timestamps of a death to microseconds since its first step.
 ///
-/// The reporter's clock and the leader's may differ, so they are never compared. The ballot counts as opened at the
-/// moment of the report.
+/// The reporter is the peer that reported the death. Its clock and the leader's may differ, so they are never compared.
+/// The ballot, in which the seeds vote on the removal, counts as opened at the moment of the report.
 pub(crate) struct DeathClock {
     began: Timestamp,
     /// The time from the suspicion to the report, in microseconds.
@@ -27,7 +27,7 @@ impl DeathClock {
         micros_between(self.began, at).min(self.jury_micros)
     }
 
-    /// Converts a timestamp of the leader. A finding from before the ballot counts as made when the ballot opened.
+    /// Converts a timestamp of the leader. A time before the ballot counts as the opening of the ballot.
     pub(crate) fn leader_micros(&self, at: Timestamp) -> u64 {
         self.jury_micros + micros_between(self.opened, at)
     }
@@ -43,9 +43,9 @@ fn micros_between(from: Timestamp, to: Timestamp) -> u64 {
 pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -> Vec<String> {
     let Stages { suspected, reported, opened, carried: passed, proposed } = evidence.stages;
     let clock = DeathClock::new(&evidence.stages);
+    let dead_votes = evidence.jurors.iter().filter(|vote| vote.dead).count();
     let mut steps = Vec::new();
     if let Some(reporter) = evidence.reporter {
-        let dead = evidence.jurors.iter().filter(|vote| vote.dead).count();
         let jury = evidence.jurors.len();
         steps.extend(suspected.map(|_| (0, format!("{reporter} suspects it: {}", evidence.cause))));
         steps.extend(evidence.jurors.iter().map(|vote| {
@@ -53,32 +53,23 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
             (clock.reporter_micros(vote.at), format!("juror {} votes {found}", vote.juror.address))
         }));
         let report =
-            format!("{reporter} reports it: {dead} of the {jury} jurors that had answered voted dead");
+            format!("{reporter} reports it: {dead_votes} of the {jury} jurors that had answered voted dead");
         steps.extend(reported.map(|at| (clock.reporter_micros(at), report)));
     }
     let cause = if evidence.reporter.is_none() { format!(": {}", evidence.cause) } else { String::new() };
-    steps.push((clock.leader_micros(opened), format!("the leader opens ballot {}{cause}", evidence.ballot)));
-    let found = evidence.seeds.iter();
-    steps.extend(
-        found.map(|it| (clock.leader_micros(it.at), format!("seed {} probes it: {}", it.seed, it.finding))),
-    );
-    steps.push((
-        clock.leader_micros(passed),
-        format!("the ballot passes with the votes of {} seeds", evidence.seeds.len()),
-    ));
-    steps.push((
-        clock.leader_micros(proposed),
-        format!("the leader proposes the removal as epoch {}", evidence.epoch),
-    ));
-    let confirmations = confirmed.iter();
-    steps.extend(
-        confirmations.map(|(node, at)| {
-            (clock.leader_micros((*at).max(proposed)), format!("{node} learns of the death"))
-        }),
-    );
+    let mut add_leader_step = |at: Timestamp, text: String| steps.push((clock.leader_micros(at), text));
+    add_leader_step(opened, format!("the leader opens ballot {}{cause}", evidence.ballot));
+    for probe in &evidence.seeds {
+        add_leader_step(probe.at, format!("seed {} probes it: {}", probe.seed, probe.finding));
+    }
+    add_leader_step(passed, format!("the ballot passes with the votes of {} seeds", evidence.seeds.len()));
+    add_leader_step(proposed, format!("the leader proposes the removal as epoch {}", evidence.epoch));
+    for (node, at) in confirmed {
+        add_leader_step((*at).max(proposed), format!("{node} learns of the death"));
+    }
     steps.sort_by_key(|(at, _)| *at);
     let line = |(at, description): (u64, String)| format!("{:>12.3} ms  {description}", at as f64 / 1e3);
-    let members = match evidence.jurors.iter().filter(|vote| vote.dead).count() {
+    let members = match dead_votes {
         0 => String::new(),
         1 => "1 member and ".to_owned(),
         several => format!("{several} members and "),

@@ -1,8 +1,9 @@
 //! `coterie members`: lists the members as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
+use coterie_common::message::Roster;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Member, format_tags};
+use coterie_common::{Member, MemberId, format_tags};
 use coterie_integrations::MemberJson;
 use coterie_peer::shell::parse_tag;
 use serde::Serialize;
@@ -46,20 +47,17 @@ struct MemberWithDegree<'a> {
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, format } = args;
-    let (mut roster, status) =
+    let (Roster { epoch, mut members }, status) =
         if linearizable { seed.members_linearizable().await? } else { seed.members().await? };
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
     let has_tags = |member: &Member| tags.iter().all(|(key, value)| member.tags.get(key) == Some(value));
-    roster.members.retain(|(member, _)| has_tags(member));
-    let epoch = roster.epoch;
-    let members = roster.members;
+    members.retain(|(member, _)| has_tags(member));
     let output = match format {
         MembersFormat::Table => {
             let lines = members.iter().map(|(member, degree)| {
-                let address = member.id.address;
-                let incarnation = member.id.incarnation;
+                let MemberId { address, incarnation } = member.id;
                 format!("{address} incarnation={incarnation} degree={degree}{}", format_tags(&member.tags))
             });
             let head = format!("epoch {epoch}, {} members", members.len());
@@ -74,8 +72,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
         }
         MembersFormat::Csv => {
             let rows = members.iter().map(|(member, degree)| {
-                let address = member.id.address;
-                let incarnation = member.id.incarnation;
+                let MemberId { address, incarnation } = member.id;
                 let tags = format_tags(&member.tags).replace('"', "\"\"");
                 let tags = tags.strip_prefix(' ').unwrap_or_default();
                 format!("{address},{incarnation},{degree},\"{tags}\"")

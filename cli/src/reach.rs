@@ -45,9 +45,7 @@ pub async fn reach(seed: AnySeed) -> Result<(), Failure> {
     }
     failures.sort();
     failures.iter().try_for_each(|line| print(line).map(drop))?;
-    let all = nodes.len();
-    let ready = nodes.len() - failures.len();
-    let summary = format!("{ready} of {all} nodes are ready");
+    let summary = format!("{} of {} nodes are ready", nodes.len() - failures.len(), nodes.len());
     if failures.is_empty() {
         print(&format!("{summary}; the slowest answered in {:.1} ms", longest.as_secs_f64() * 1e3)).map(drop)
     } else {

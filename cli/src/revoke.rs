@@ -10,7 +10,7 @@ use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{RejectReason, Rejection};
 
-use crate::seed_client::{AnySeed, print};
+use crate::seed_client::{AnySeed, find_member, print};
 
 /// Sends the revocation to each seed in turn, until a majority has recorded it.
 ///
@@ -51,7 +51,7 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
     Err(Failure::running(progress.shortfall()))
 }
 
-/// A seed's answer: how many more seeds must record the revocation, or why this one has not.
+/// A seed's answer: how many more seeds must record the revocation, or why the answering seed has not recorded it.
 type Answer = Result<Result<u32, Rejection>, Failure>;
 
 /// Waits for a seed's answer, for at most the request timeout plus `extra`.
@@ -66,7 +66,7 @@ async fn answer(session: &mut Observer, extra: Duration) -> Answer {
 /// What the seeds have answered so far.
 #[derive(Default)]
 struct Progress {
-    /// The lowest number of missing seeds that a seed has reported.
+    /// How many more seeds must record the revocation, according to the lowest answer so far.
     missing: Option<u32>,
     /// Whether a seed has reported that the member is gone.
     is_gone: bool,
@@ -87,6 +87,7 @@ impl Progress {
         self.missing == Some(0)
     }
 
+    /// Returns the error message for a revocation that has not taken effect.
     fn shortfall(&self) -> String {
         match self.missing {
             _ if self.is_gone => {
@@ -113,8 +114,5 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
 async fn resolve_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {
     let address = seed.resolve_node(member, "")?;
     let (roster, _) = seed.members().await?;
-    let found = roster.members.iter().find(|(member, _)| member.id.address == address);
-    let found =
-        found.ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))?;
-    Ok(Revoked::Member(found.0.id))
+    Ok(Revoked::Member(find_member(&roster, address)?.id))
 }

@@ -5,23 +5,15 @@ use coterie_common::net::request::request_node;
 use coterie_common::net::{Authenticator, Failure, Identity};
 use coterie_common::{Address, Member, Message, Wire};
 
-use crate::seed_client::{AnySeed, print};
+use crate::seed_client::{AnySeed, find_member, print};
 
 /// Asks each of the two members to ping the other, because the network may be slow in one direction only.
 pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure> {
-    let resolve = |word: &str| seed.resolve_node(word, "");
-    let from = resolve(&from)?;
-    let to = resolve(&to)?;
+    let from = seed.resolve_node(&from, "")?;
+    let to = seed.resolve_node(&to, "")?;
     let (roster, _) = seed.members().await?;
-    let member = |address: Address| {
-        let mut members = roster.members.iter().map(|(member, _)| member);
-        members
-            .find(|member| member.id.address == address)
-            .ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))
-    };
     let auth = seed.auth()?;
-    let both = [(member(from)?, to), (member(to)?, from)];
-    for (member, to) in both {
+    for (member, to) in [(find_member(&roster, from)?, to), (find_member(&roster, to)?, from)] {
         let from = member.id.address;
         let result = match member.wire {
             Wire::Json => "not measured, because the sender uses the JSON protocol".to_owned(),

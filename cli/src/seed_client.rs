@@ -16,7 +16,7 @@ use coterie_common::net::options::find_seed_list;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::SeedList;
-use coterie_common::{Address, RejectReason, Rejection};
+use coterie_common::{Address, Member, RejectReason, Rejection};
 use coterie_seed::core::Counter;
 use tokio::time::timeout;
 
@@ -91,26 +91,20 @@ impl AnySeed {
         Ok(auth)
     }
 
-    /// Runs `request` against each seed in turn and returns the first success.
-    ///
-    /// If all fail, returns the error of the last seed that was reached, because it is more informative than a
-    /// connection error.
+    /// Runs `request` against each seed in turn and returns the first success, or the most informative error.
     pub(crate) async fn query<T>(
         &self,
         request: impl AsyncFn(Observer) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let mut last_error = None;
-        let mut connect_error = None;
+        let mut attempts = Attempts::default();
         for name in self.addresses()? {
-            match Observer::open(&self.auth_for(&name)?, &name).await {
-                Ok(session) => match request(session).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(failure) => last_error = Some(failure),
-                },
-                Err(failure) => connect_error = Some(failure),
+            let Some(session) = attempts.connect(self, &name).await? else { continue };
+            match request(session).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => attempts.session_error = Some(failure),
             }
         }
-        Err(last_error.or(connect_error).unwrap_or_else(no_seed))
+        Err(attempts.into_error().unwrap_or_else(no_seed))
     }
 
     /// Fetches the member list, and the status of the seed that served it.
@@ -138,7 +132,7 @@ impl AnySeed {
 
     /// Resolves an address, or a node name such as `p3` if `coterie up` created the seed list.
     ///
-    /// `other` lists the caller's other accepted forms, for the error message.
+    /// `other` names the further forms of `word` that the command accepts, for the error message.
     pub(crate) fn resolve_node(&self, word: &str, other: &str) -> Result<Address, Failure> {
         if let Ok(address) = word.parse() {
             return Ok(address);
@@ -159,6 +153,34 @@ impl AnySeed {
     pub(crate) fn has_list(&self) -> bool {
         self.seed.is_none()
     }
+}
+
+/// The latest errors of a command that tries the seeds in turn.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    /// The error from the last seed that was reached.
+    pub(crate) session_error: Option<Failure>,
+    connect_error: Option<Failure>,
+}
+
+impl Attempts {
+    /// Opens a session with the seed `name`. If the connection fails, records the error and returns `None`.
+    pub(crate) async fn connect(&mut self, seed: &AnySeed, name: &str) -> Result<Option<Observer>, Failure> {
+        let session = Observer::open(&seed.auth_for(name)?, name).await;
+        Ok(session.map_err(|failure| self.connect_error = Some(failure)).ok())
+    }
+
+    /// Returns the error to report. An error from a seed that was reached says more than a connection error.
+    pub(crate) fn into_error(self) -> Option<Failure> {
+        self.session_error.or(self.connect_error)
+    }
+}
+
+/// Returns the member at `address`, or an error for the operator.
+pub(crate) fn find_member(roster: &Roster, address: Address) -> Result<&Member, Failure> {
+    let found =
+        roster.members.iter().map(|(member, _)| &**member).find(|member| member.id.address == address);
+    found.ok_or_else(|| Failure::running(format!("{address} is not a member; see `coterie members`")))
 }
 
 pub(crate) fn no_seed() -> Failure {
@@ -183,24 +205,19 @@ pub(crate) fn staleness_warning(status: &SeedStatus) -> Option<String> {
 
 /// Runs `coterie send`: asks a seed to pass `text` to a peer for broadcast.
 pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
-    let mut last_error = None;
-    let mut connect_error = None;
+    let mut attempts = Attempts::default();
     for name in seed.addresses()? {
-        let mut session = match Observer::open(&seed.auth_for(&name)?, &name).await {
-            Ok(session) => session,
-            Err(failure) => {
-                connect_error = Some(failure);
-                continue;
-            }
-        };
+        let Some(mut session) = attempts.connect(&seed, &name).await? else { continue };
         let via = session.me().to_string();
         session.send(SessionMessage::Broadcast { content: text.clone().into(), via });
         // If the answer is lost, the seed may still have forwarded the message. A retry could broadcast it twice.
         match session.answer().await? {
             SessionMessage::BroadcastResult(Ok(peer)) => {
-                return print(&format!("passed to {peer} for broadcast")).map(|_| ());
+                return print(&format!("passed to {peer} for broadcast")).map(drop);
             }
-            SessionMessage::BroadcastResult(Err(reason)) => last_error = Some(session.failure(&reason)),
+            SessionMessage::BroadcastResult(Err(reason)) => {
+                attempts.session_error = Some(session.failure(&reason));
+            }
             _ => {
                 return Err(
                     session.failure("unexpected reply; the message may or may not have been broadcast")
@@ -208,7 +225,7 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
             }
         }
     }
-    Err(last_error.or(connect_error).unwrap_or_else(no_seed))
+    Err(attempts.into_error().unwrap_or_else(no_seed))
 }
 
 /// Changes the seed set of a running cluster, and prints the operator's next step.
@@ -223,7 +240,7 @@ pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failu
             format!("replaced seed {address}; start it with an empty data directory to make it a voter again")
         }
     })
-    .map(|_| ())
+    .map(drop)
 }
 
 /// Sends `change` to the first reachable seed. Skips the seed that the change affects, unless `--seed` names it.
@@ -232,16 +249,9 @@ pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failu
 async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure> {
     let target = change.address();
     let is_named = seed.seed.is_some();
-    let mut last_error = None;
-    let mut connect_error = None;
+    let mut attempts = Attempts::default();
     for name in seed.addresses()?.iter().filter(|name| is_named || *name != target) {
-        let mut session = match Observer::open(&seed.auth_for(name)?, name).await {
-            Ok(session) => session,
-            Err(failure) => {
-                connect_error = Some(failure);
-                continue;
-            }
-        };
+        let Some(mut session) = attempts.connect(&seed, name).await? else { continue };
         session.send(SessionMessage::ChangeSeeds(change.clone()));
         // The request was sent, so it may take effect even if the answer is lost.
         let unknown = |failure: Failure| {
@@ -251,14 +261,14 @@ async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failur
         };
         match wait_for_change(&mut session).await.map_err(unknown)? {
             Err(rejection) if rejection.reason == RejectReason::NotAllowed => {
-                last_error = Some(session.failure(&rejection.to_string()));
+                attempts.session_error = Some(session.failure(&rejection.to_string()));
             }
             answer => return answer.map_err(|rejection| session.failure(&rejection.to_string())),
         }
     }
     let no_other_seed =
         || Failure::usage(format!("the seed list names only {target}; pass another seed with --seed"));
-    Err(last_error.or(connect_error).unwrap_or_else(no_other_seed))
+    Err(attempts.into_error().unwrap_or_else(no_other_seed))
 }
 
 /// Waits for the answer for as long as a seed may take to find a leader. Prints a notice after `WAIT_NOTICE_AFTER`.
@@ -325,7 +335,7 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
     }
     for (name, count) in status.metrics.counters {
         print(&format!("{} {count}", coterie_integrations::standard_metric_name(&name)))?;
-        if let (true, Some(text)) = (explains, Counter::from_name(&name).map(Counter::description)) {
+        if let Some(text) = Counter::from_name(&name).filter(|_| explains).map(Counter::description) {
             print(&format!("  {text}"))?;
         }
     }

@@ -8,7 +8,7 @@ use coterie_common::message::{Roster, SeedStatus};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::process::stop_signal;
-use coterie_common::{Epoch, Instant, format_tags};
+use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -38,7 +38,7 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
     let first = fetch_overview(&seed, &clock).await?;
     let mut screen = Screen::open(Vec::new(), &["quit"], "type quit or press Ctrl-C to exit")?;
     if !screen.is_terminal() {
-        return print(&first.picture(None).text()).map(drop);
+        return print(&first.dashboard(None).text()).map(drop);
     }
     // Catch the stop signal, so that the terminal is restored.
     let watched = tokio::select! {
@@ -50,7 +50,7 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
 }
 
 async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overview) -> Result<(), Failure> {
-    let mut latest = first.picture(None);
+    let mut latest = first.dashboard(None);
     let mut before = first;
     loop {
         // A query to a silent seed takes seconds, so keep handling keys meanwhile.
@@ -62,12 +62,12 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
             if screen.poll_lines()?.iter().any(|line| ["quit", "q", "exit"].contains(&line.trim())) {
                 return Ok(());
             }
-            let mut picture = latest.clone();
+            let mut dashboard = latest.clone();
             let age = clock.now().since(before.at);
             if age >= STALE_AFTER {
-                picture.head[0] += &format!(", as of {} s ago", age.as_secs());
+                dashboard.head[0] += &format!(", as of {} s ago", age.as_secs());
             }
-            screen.draw(&picture)?;
+            screen.draw(&dashboard)?;
             tokio::select! {
                 answer = &mut next => break answer,
                 () = sleep(DRAW_INTERVAL) => {}
@@ -75,12 +75,12 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
         };
         match answer {
             Ok(overview) => {
-                latest = overview.picture(Some((before.at, before.roster.epoch)));
+                latest = overview.dashboard(Some(&before));
                 before = overview;
             }
             // Keep the last known state on the screen.
             Err(failure) => {
-                latest = Dashboard { alarm: Some(format!("NO ANSWER: {failure}")), ..before.picture(None) };
+                latest = Dashboard { alarm: Some(format!("NO ANSWER: {failure}")), ..before.dashboard(None) };
             }
         }
     }
@@ -104,15 +104,15 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
 }
 
 impl Overview {
-    /// Formats the overview. `before` is the previous time and epoch, from which the rate of view changes is computed.
-    fn picture(&self, before: Option<(Instant, Epoch)>) -> Dashboard {
+    /// Formats the overview. The rate of view changes is measured since the overview `before`.
+    fn dashboard(&self, before: Option<&Overview>) -> Dashboard {
         let answering = self.seeds.iter().filter_map(|(_, status)| status.as_ref().ok());
         let leader = answering.clone().find_map(|status| Some((status.leader.clone()?, status.term)));
-        let leader_text = leader
-            .as_ref()
-            .map_or("NO LEADER".to_owned(), |(name, term)| format!("leader {name}, term {term}"));
-        let changes = before.map_or(0.0, |(at, epoch)| {
-            self.roster.epoch.0.saturating_sub(epoch.0) as f64 / self.at.since(at).as_secs_f64()
+        let leader_text =
+            leader.map_or("NO LEADER".to_owned(), |(name, term)| format!("leader {name}, term {term}"));
+        let changes = before.map_or(0.0, |before| {
+            self.roster.epoch.0.saturating_sub(before.roster.epoch.0) as f64
+                / self.at.since(before.at).as_secs_f64()
         });
         let mut head = vec![
             format!(
@@ -126,15 +126,14 @@ impl Overview {
         ];
         head.extend(self.seeds.iter().map(|(name, status)| match status {
             Ok(status) => {
-                let numbers = &status.metrics;
                 let is_leader = status.leader.as_ref() == Some(name);
                 let warnings = status.warnings.iter().map(|(warning, _)| format!("; {warning}"));
                 format!(
                     "{name:<22} {:>7} {:>8} {:>6} {:>6}  {}{}",
                     status.epoch,
                     status.sessions,
-                    numbers.health_score,
-                    numbers.probes,
+                    status.metrics.health_score,
+                    status.metrics.probes,
                     if is_leader { "leader" } else { "follower" },
                     warnings.collect::<String>()
                 )

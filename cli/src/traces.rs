@@ -28,16 +28,12 @@ pub(crate) fn perfetto(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
     spans.extend(evidence.seeds.iter().map(|found| {
         (found.seed.clone(), format!("probe: {}", found.finding), opened, clock.leader_micros(found.at))
     }));
-    spans.push((
-        "log".to_owned(),
-        format!("epoch {}", evidence.epoch),
-        passed,
-        clock.leader_micros(proposed),
-    ));
-    let confirmations = confirmed.iter().map(|(node, at)| (node, clock.leader_micros((*at).max(proposed))));
-    spans.extend(confirmations.map(|(node, at)| {
-        (node.clone(), "learns of the death".to_owned(), clock.leader_micros(proposed), at)
-    }));
+    let proposed = clock.leader_micros(proposed);
+    spans.push(("log".to_owned(), format!("epoch {}", evidence.epoch), passed, proposed));
+    for (node, at) in confirmed {
+        let learned = clock.leader_micros(*at).max(proposed);
+        spans.push((node.clone(), "learns of the death".to_owned(), proposed, learned));
+    }
     let name = json!({ "name": format!("death of {dead}") });
     let mut events = vec![json!({ "name": "process_name", "ph": "M", "pid": 1, "args": name })];
     for (track, (track_name, description, from, to)) in (1..).zip(spans) {

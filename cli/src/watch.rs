@@ -11,7 +11,7 @@ use coterie_common::net::process::stop_signal;
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, View};
 use tokio::time::{sleep, timeout_at};
 
-use crate::seed_client::{AnySeed, no_seed, print, staleness_warning};
+use crate::seed_client::{AnySeed, Attempts, no_seed, print, staleness_warning};
 
 /// The pause before the seeds are tried again.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,29 +31,22 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
     let end = limit.map(|limit| clock.now() + limit);
     let names = seed.addresses()?;
     let mut shown = WatchState::default();
-    let mut last_error = None;
-    let mut connect_error = None;
+    let mut attempts = Attempts::default();
     loop {
         for name in &names {
             if end.is_some_and(|end| clock.now() >= end) && shown.has_view {
                 return Ok(());
             }
-            let mut session = match Observer::open(&seed.auth_for(name)?, name).await {
-                Ok(session) => session,
-                Err(failure) => {
-                    connect_error = Some(failure);
-                    continue;
-                }
-            };
+            let Some(mut session) = attempts.connect(seed, name).await? else { continue };
             let Err(failure) = follow(&mut session, &mut shown, &clock, end).await else { return Ok(()) };
             if shown.has_view && !std::mem::replace(&mut shown.is_interrupted, true) {
                 diagnostics::print_line(&format!("coterie: {failure}; trying again"));
             }
-            last_error = Some(failure);
+            attempts.session_error = Some(failure);
         }
         // If no seed has ever answered, the configuration is probably wrong. Fail instead of waiting.
         if !shown.has_view {
-            return Err(last_error.or(connect_error).unwrap_or_else(no_seed));
+            return Err(attempts.into_error().unwrap_or_else(no_seed));
         }
         sleep(RECONNECT_INTERVAL).await;
     }
@@ -119,10 +112,12 @@ struct WatchState {
     is_interrupted: bool,
     /// Whether the seed last reported that it is out of sync with the cluster.
     is_stale: bool,
-    /// Whether the seed's view was older than the one shown. A linearizable read distinguishes lag from a restore.
+    /// Whether the seed's view was older than the one shown. A linearizable read then shows whether
+    /// the seed lags or all seeds were restored from a backup.
     is_checking: bool,
 }
 
+/// Applies a message from the seed to `shown`, and returns the lines to print.
 fn handle_message(shown: &mut WatchState, message: SessionMessage, session: &Observer) -> Vec<String> {
     let view = &mut shown.view;
     match message {
@@ -209,10 +204,6 @@ fn handle_change(change: &Change, view: &View, session: &Observer) -> String {
     if let Event::Died(dead, _) = change.event {
         session.send(SessionMessage::EvidenceRequest(dead));
     }
-    describe(change, view.len())
-}
-
-fn describe(change: &Change, members: usize) -> String {
     let description = match &change.event {
         Event::Joined(member) => format!("{} joined", member.id.address),
         Event::Replaced { new, .. } => format!("{} rejoined with a new run ID", new.id.address),
@@ -220,5 +211,5 @@ fn describe(change: &Change, members: usize) -> String {
         Event::Died(id, _) => format!("{} died", id.address),
         Event::Updated(member) => format!("{} changed its tags", member.id.address),
     };
-    format!("epoch {}: {description}; {members} members", change.epoch)
+    format!("epoch {}: {description}; {} members", change.epoch, view.len())
 }

@@ -21,7 +21,8 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Raises a copy's start count above its original's, so that only missing data can reveal the copy.
+/// Raises the number of seed starts that a copied directory records above that of the original. Then only missing data
+/// can reveal the copy.
 fn raise_start_count(directory: &Path) {
     let store = coterie_seed::raft::Store::open(directory).unwrap();
     let runs: Vec<u64> = (0..9).map(|_| store.begin_run().unwrap()).collect();
@@ -207,7 +208,7 @@ fn rejection_at_start(cluster: &mut TestCluster, seed: usize) -> String {
 }
 
 #[test]
-fn operator_clears_a_wrong_copy_mark_once() {
+fn clear_copy_mark_option_applies_only_once() {
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let mark = |cluster: &mut TestCluster| {
         cluster.stop(0);

@@ -37,8 +37,8 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
     peer::start(listener, options).unwrap().0
 }
 
-/// Forty messages of the maximum size exceed an outbox. While the neighbour is paused, `broadcast` must wait. An
-/// overflow would close the link and make both ends suspect each other.
+/// Forty messages of the maximum size exceed a link's send queue. While the neighbour is paused, `broadcast` must wait.
+/// An overflow would close the link and make both ends suspect each other.
 #[tokio::test(flavor = "multi_thread")]
 async fn broadcast_burst_waits_for_slow_neighbour() {
     let mut cluster = TestCluster::form_with_long_timeouts(3, 1, &["--log-events", "membership"]);

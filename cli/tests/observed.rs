@@ -1,4 +1,4 @@
-//! Collects what the running product produces, in the notation of the released lists.
+//! Collects what the running product produces, in the notation of the compatibility lists in `released/`.
 
 #[path = "../../released/manifest.rs"]
 pub(crate) mod manifest;

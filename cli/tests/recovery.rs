@@ -11,7 +11,7 @@ fn data_dir(cluster: &TestCluster, seed: usize) -> PathBuf {
 }
 
 /// Returns the cluster ID as `status` prints it.
-fn name(cluster: &TestCluster, seed: usize) -> String {
+fn cluster_id(cluster: &TestCluster, seed: usize) -> String {
     let status_text = status(cluster.socket(seed));
     let after = status_text.split("cluster ").nth(1).unwrap_or_else(|| panic!("{status_text}"));
     after.chars().take_while(char::is_ascii_hexdigit).collect()
@@ -49,7 +49,7 @@ fn force_and_expect_exit(cluster: &mut TestCluster, seed: usize, name: &str) -> 
 #[test]
 fn forced_recovery_keeps_members() {
     let mut cluster = TestCluster::form(3, 3, &["--messages", "0"]);
-    let former = name(&cluster, 0);
+    let former = cluster_id(&cluster, 0);
     let (epoch, before) = members(&cluster, 0);
     assert_eq!(before.len(), 3, "{before:?}");
     for seed in [1, 2] {
@@ -72,7 +72,7 @@ fn forced_recovery_keeps_members() {
     let (after_epoch, after) = members(&cluster, 0);
     assert_eq!(after, before);
     assert!(after_epoch >= epoch + 1_000_000, "{after_epoch} after {epoch}");
-    let successor = name(&cluster, 0);
+    let successor = cluster_id(&cluster, 0);
     assert_ne!(successor, former);
     // The recovered cluster commits a death and stays ready.
     cluster.kill(peers[0]);
@@ -97,10 +97,10 @@ fn forced_recovery_keeps_members() {
             "cluster {successor} has replaced cluster {former} and does not include {third}; empty"
         ))
     });
-    assert_eq!(name(&cluster, 0), successor);
+    assert_eq!(cluster_id(&cluster, 0), successor);
     let (_, last) = members(&cluster, 0);
     assert_eq!(last.len(), 2, "{last:?}");
-    assert_eq!(name(&cluster, 2), former);
+    assert_eq!(cluster_id(&cluster, 2), former);
     assert!(!run(&["seed", "--check", &cluster.socket(2).to_string()]).status.success());
 }
 
@@ -109,7 +109,7 @@ fn forced_recovery_keeps_members() {
 #[test]
 fn force_new_cluster_is_guarded_and_idempotent() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
-    let former = name(&cluster, 0);
+    let former = cluster_id(&cluster, 0);
     assert_eq!(cluster.stop(0), Some(0));
     let other = if former == "0000" { "0001" } else { "0000" };
     let printed = force_and_expect_exit(&mut cluster, 0, other);
@@ -133,11 +133,11 @@ fn force_new_cluster_is_guarded_and_idempotent() {
     cluster.cluster.layout.seed_args = ["--force-new-cluster", &former].map(str::to_owned).to_vec();
     cluster.start(0);
     wait_until("the seed to lead alone", || status_contains(socket, "1 of 1 voters"));
-    let successor = name(&cluster, 0);
+    let successor = cluster_id(&cluster, 0);
     cluster.kill(0);
     cluster.start(0);
     wait_until("the seed to lead again", || status_contains(socket, "1 of 1 voters"));
-    assert_eq!(name(&cluster, 0), successor);
+    assert_eq!(cluster_id(&cluster, 0), successor);
     let printed = std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[0].record)).unwrap();
     assert!(printed.contains(&format!("already recovered as cluster {successor}")), "{printed}");
 }

@@ -77,7 +77,7 @@ pub struct Directory {
 }
 
 /// Prefixes the message of `error` with `path`.
-fn with_path(path: &Path, error: &io::Error) -> io::Error {
+pub(super) fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -88,14 +88,13 @@ impl Directory {
         fs::create_dir_all(path).map_err(named)?;
         let path = &path.canonicalize().map_err(named)?;
         let lock = lock(&path.join(LOCK)).map_err(named)?;
-        let mut directory = Directory { path: path.clone(), nodes: Vec::new(), _lock: lock };
-        directory.nodes = read_records(path).map_err(named)?;
-        if directory.nodes.is_empty() && path.join(SEEDS).exists() {
+        let nodes = read_records(path).map_err(named)?;
+        if nodes.is_empty() && path.join(SEEDS).exists() {
             let problem =
                 format!("would overwrite a {SEEDS} that `coterie up` did not create; use another --dir");
             return Err(named(io::Error::new(io::ErrorKind::AlreadyExists, problem)));
         }
-        Ok(directory)
+        Ok(Directory { path: path.clone(), nodes, _lock: lock })
     }
 
     /// Opens the directory like [`open`](Self::open), and deletes the earlier cluster's files.
@@ -172,7 +171,7 @@ impl Directory {
                 format!("{},{}{key}\n", node.address.ip(), node.address.port())
             })
             .collect();
-        let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", self.path.display()));
+        let named = |e| with_path(&self.path, &e);
         let json = serde_json::to_vec_pretty(&nodes).map_err(io::Error::other)?;
         replace(&self.path.join(RECORDS), &json).map_err(named)?;
         replace(&self.path.join(SEEDS), seeds.as_bytes()).map_err(named)?;
@@ -183,21 +182,20 @@ impl Directory {
     /// Removes the files that the cluster created, and no others.
     fn clear(&mut self) -> io::Result<()> {
         for node in std::mem::take(&mut self.nodes) {
-            ignore_not_found(fs::remove_file(&node.log))?;
-            ignore_not_found(fs::remove_file(stderr_path(&node)))?;
+            remove_if_present(&node.log)?;
+            remove_if_present(&stderr_path(&node))?;
             if let Some(data) = node.data {
-                ignore_not_found(fs::remove_file(data.join("log.redb")))?;
+                remove_if_present(&data.join("log.redb"))?;
                 // This fails if the directory has other files, which must stay.
                 let _ = fs::remove_dir(&data);
             }
-            ignore_not_found(fs::remove_file(self.key_path(node.address)))?;
+            remove_if_present(&self.key_path(node.address))?;
         }
         let _ = fs::remove_dir(self.path.join("data"));
-        ignore_not_found(fs::remove_file(self.token_path()))?;
-        ignore_not_found(fs::remove_file(self.path.join(HTTP_TOKEN)))?;
-        ignore_not_found(fs::remove_file(self.orders_path()))?;
-        ignore_not_found(fs::remove_file(self.path.join(SEEDS)))?;
-        ignore_not_found(fs::remove_file(self.path.join(RECORDS)))
+        for file in [TOKEN, HTTP_TOKEN, ORDERS, SEEDS, RECORDS] {
+            remove_if_present(&self.path.join(file))?;
+        }
+        Ok(())
     }
 }
 
@@ -241,8 +239,8 @@ pub fn seed_list_path(directory: &Path) -> PathBuf {
     directory.join(SEEDS)
 }
 
-fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
-    match result {
+fn remove_if_present(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }

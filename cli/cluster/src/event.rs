@@ -25,16 +25,12 @@ impl LogEvent {
     /// Parses a line. Returns `None` if it has fewer than four words.
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.splitn(5, ' ');
-        let time = words.next()?;
-        let _role = words.next()?;
-        let node = words.next()?;
-        let event = words.next()?;
-        let fields = parse_fields(words.next().unwrap_or_default());
         Some(LogEvent {
-            time: time.to_owned(),
-            node: node.to_owned(),
-            event: event.to_owned(),
-            fields,
+            time: words.next()?.to_owned(),
+            // Skip the role.
+            node: words.nth(1)?.to_owned(),
+            event: words.next()?.to_owned(),
+            fields: parse_fields(words.next().unwrap_or_default()),
             line: line.to_owned(),
         })
     }
@@ -51,7 +47,7 @@ impl LogEvent {
 
     /// Returns the time from `moment` to this event, or zero if the event came first.
     ///
-    /// It compares only the time of day, so the two must be less than 12 hours apart.
+    /// Only the time of day is compared, so `moment` and the event must be less than 12 hours apart.
     pub fn after(&self, moment: Timestamp) -> Duration {
         let of_day = self.micros_of_day().unwrap_or_default();
         let micros = (of_day + DAY_MICROS - moment.as_micros() % DAY_MICROS) % DAY_MICROS;
@@ -102,7 +98,7 @@ mod tests {
     proptest! {
         /// The writer and the parser must agree on escapes, including those of control characters.
         #[test]
-        fn any_value_round_trips(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
+        fn any_field_value_round_trips(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
             let line = EventLine::new("GOSSIP").with("first", text.as_str()).with("number", number);
             let line = line.with("last", text.as_str()).to_text(Timestamp::default(), Role::Peer, "127.0.0.1:6001");
             prop_assert_eq!(line.matches('\n').count(), 1);

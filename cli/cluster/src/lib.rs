@@ -68,7 +68,7 @@ pub struct Node {
     pub tail: Tail,
 }
 
-/// A cluster whose processes die with this one.
+/// A local cluster. Its nodes are child processes that die with the calling process.
 #[derive(Debug)]
 pub struct Cluster {
     /// The directory with the cluster's files.
@@ -109,19 +109,16 @@ impl Cluster {
             Role::Seed => self.layout.seed_args.clone(),
             Role::Peer => self.layout.peer_args.clone(),
         };
-        let http = node.record.http.clone();
         match node.record.role() {
             Role::Seed if self.layout.is_demo => {
                 // Reuse the previous port if it is free, so that an open web page keeps working.
                 let is_free = |http: &String| http.parse().is_ok_and(|http| tcp::bind(http).is_ok());
-                let http = http.filter(is_free).unwrap_or_else(|| "0".to_owned());
+                let http = node.record.http.clone().filter(is_free).unwrap_or_else(|| "0".to_owned());
                 let orders = self.directory.orders_path().display().to_string();
                 args.extend(["--http".to_owned(), http, "--orders".to_owned(), orders]);
                 if self.directory.token_path().exists() {
-                    args.extend([
-                        "--http-token".to_owned(),
-                        self.directory.http_token_path()?.display().to_string(),
-                    ]);
+                    let token = self.directory.http_token_path()?.display().to_string();
+                    args.extend(["--http-token".to_owned(), token]);
                 }
             }
             Role::Peer if self.layout.is_demo => {
@@ -139,7 +136,7 @@ impl Cluster {
         self.write_records()
     }
 
-    /// The token that HTTP writes need, if the cluster is secure.
+    /// Returns the token that HTTP writes need, if the cluster is secure.
     pub fn http_token(&self) -> io::Result<Option<String>> {
         if !self.directory.token_path().exists() {
             return Ok(None);
@@ -250,11 +247,8 @@ impl Layout {
             None => free(self.ip, count)?,
         };
         let role = |index| if index < self.seeds { Role::Seed } else { Role::Peer };
-        let mut records: Vec<NodeRecord> = addresses
-            .iter()
-            .enumerate()
-            .map(|(i, address)| directory.new_record(role(i), *address))
-            .collect();
+        let record = |index: usize| directory.new_record(role(index), addresses[index]);
+        let mut records: Vec<NodeRecord> = (0..addresses.len()).map(record).collect();
         if self.is_demo {
             let others =
                 free(self.ip, count + self.seeds)?.into_iter().filter(|http| !addresses.contains(http));

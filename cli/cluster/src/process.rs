@@ -1,8 +1,7 @@
 //! Starts, signals and stops a node's process.
 
 use std::fs::File;
-use std::io;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Stdio};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use coterie_common::Role;
 use coterie_common::clock::Clock;
 
-use super::directory::{NodeRecord, seed_list_path, stderr_path};
+use super::directory::{NodeRecord, seed_list_path, stderr_path, with_path};
 use super::signal::{self, NodeSignal};
 
 /// How long a node may take to stop gracefully.
@@ -67,11 +66,10 @@ impl Command {
         Command { command, stderr: stderr_path(record) }
     }
 
-    /// Starts the node. On Linux, it dies when the calling thread exits.
+    /// Starts the node. On Linux, the node dies when the calling thread exits.
     pub fn spawn(mut self) -> io::Result<NodeProcess> {
         let stderr = File::options().create(true).append(true).open(&self.stderr);
-        let stderr =
-            stderr.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.stderr.display())))?;
+        let stderr = stderr.map_err(|e| with_path(&self.stderr, &e))?;
         NodeProcess::spawn(self.command.stderr(stderr))
     }
 }

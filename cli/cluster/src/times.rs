@@ -1,6 +1,6 @@
 //! Timing options for a whole cluster.
 //!
-//! They are validated here, because a node that rejects an option would only show up as missing from the cluster.
+//! The parent validates the options, because a node that rejects one would only show up as missing from the cluster.
 
 use std::fmt;
 use std::time::Duration;

@@ -102,13 +102,13 @@ impl Screen {
         None
     }
 
-    /// Draws `picture`, the events and the prompt.
-    pub(crate) fn draw(&mut self, picture: &Dashboard) -> io::Result<()> {
+    /// Draws `dashboard`, the events and the prompt.
+    pub(crate) fn draw(&mut self, dashboard: &Dashboard) -> io::Result<()> {
         let Some(terminal) = &mut self.terminal else { return Ok(()) };
         terminal.draw(|frame| {
             let mut above = frame.area();
             above.height = above.height.saturating_sub(2);
-            self.scene.draw(picture, above, frame.buffer_mut());
+            self.scene.draw(dashboard, above, frame.buffer_mut());
             let mut below = frame.area().rows().skip(usize::from(above.height));
             if let Some(row) = below.next() {
                 draw_line(&Line::styled(self.help, Modifier::DIM), row, frame.buffer_mut());

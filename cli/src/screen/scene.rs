@@ -11,7 +11,7 @@ use ratatui_core::widgets::Widget;
 /// The maximum number of events kept for scrolling back.
 const EVENTS_MAX: usize = 1_000;
 
-/// The content above the events.
+/// The top part of the screen: an alarm, a summary and a table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dashboard {
     /// A critical message, shown as a red banner.
@@ -69,22 +69,22 @@ impl Scene {
         }
     }
 
-    /// Draws `picture` and the events into all of `area`.
-    pub(super) fn draw(&mut self, picture: &Dashboard, area: Rect, buffer: &mut Buffer) {
+    /// Draws `dashboard` and the events into all of `area`.
+    pub(super) fn draw(&mut self, dashboard: &Dashboard, area: Rect, buffer: &mut Buffer) {
         let mut lines = Vec::new();
-        if let Some(alarm) = &picture.alarm {
+        if let Some(alarm) = &dashboard.alarm {
             let width = usize::from(area.width);
             let style = Style::new().fg(Color::White).bg(Color::Red).add_modifier(Modifier::BOLD);
             lines.extend(["", alarm, ""].map(|text| Line::styled(format!("{text:^width$}"), style)));
         }
-        let (columns, above) =
-            picture.head.split_last().map_or((None, &[][..]), |(last, all)| (Some(last), all));
-        lines.extend(above.iter().map(|line| Line::styled(line.clone(), Modifier::BOLD)));
-        lines.extend(columns.map(|line| Line::styled(line.clone(), Modifier::DIM)));
+        if let Some((columns, above)) = dashboard.head.split_last() {
+            lines.extend(above.iter().map(|line| Line::styled(line.clone(), Modifier::BOLD)));
+            lines.push(Line::styled(columns.clone(), Modifier::DIM));
+        }
         // If there are events, reserve a third of the screen for them, however many nodes there are.
         let height = usize::from(area.height);
         let most = if self.events.is_empty() { height } else { 2 * height / 3 };
-        lines.extend(self.visible_rows(&picture.rows, most.saturating_sub(lines.len())));
+        lines.extend(self.visible_rows(&dashboard.rows, most.saturating_sub(lines.len())));
         lines.push(Line::styled(
             if self.event_scroll > 0 { "… PageDown for newer events" } else { "" },
             Modifier::DIM,
@@ -100,10 +100,10 @@ impl Scene {
     /// Returns the rows that fit in `free_lines`. If some do not fit, the last line counts them.
     fn visible_rows(&mut self, rows: &[String], free_lines: usize) -> Vec<Line<'static>> {
         let shown = if rows.len() <= free_lines { rows.len() } else { free_lines.saturating_sub(1) };
-        self.row_scroll = self.row_scroll.min(rows.len() - shown);
+        let hidden = rows.len() - shown;
+        self.row_scroll = self.row_scroll.min(hidden);
         let seen = rows.iter().skip(self.row_scroll).take(shown);
         let mut lines: Vec<Line<'static>> = seen.map(|row| Line::styled(row.clone(), colour(row))).collect();
-        let hidden = rows.len() - shown;
         if hidden > 0 {
             let keys = if self.events.is_empty() { "PageDown" } else { "Shift+Up/Down" };
             lines.push(Line::styled(format!("… {hidden} more: {keys}"), Modifier::DIM));
@@ -117,9 +117,9 @@ pub(super) fn draw_line(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
     if line.width() <= usize::from(row.width) {
         return line.render(row, buffer);
     }
-    let Some(free_lines) = row.width.checked_sub(1) else { return };
-    line.render(Rect { width: free_lines, ..row }, buffer);
-    buffer[(row.x + free_lines, row.y)].set_symbol("…");
+    let Some(width) = row.width.checked_sub(1) else { return };
+    line.render(Rect { width, ..row }, buffer);
+    buffer[(row.x + width, row.y)].set_symbol("…");
 }
 
 /// Picks a line's colour: red for deaths and lost quorum, yellow for suspicions and pauses, green for joins.
@@ -142,14 +142,14 @@ mod tests {
 
     const SIZE: Rect = Rect { x: 0, y: 0, width: 30, height: 12 };
 
-    fn drawn(scene: &mut Scene, picture: &Dashboard) -> Vec<String> {
+    fn drawn(scene: &mut Scene, dashboard: &Dashboard) -> Vec<String> {
         let mut buffer = Buffer::empty(SIZE);
-        scene.draw(picture, SIZE, &mut buffer);
+        scene.draw(dashboard, SIZE, &mut buffer);
         let row = |y| (0..SIZE.width).map(|x| buffer[(x, y)].symbol()).collect::<String>();
         (0..SIZE.height).map(|y| row(y).trim_end().to_owned()).collect()
     }
 
-    fn picture(rows: usize) -> Dashboard {
+    fn dashboard(rows: usize) -> Dashboard {
         let rows = (1..=rows).map(|row| format!("p{row}")).collect();
         Dashboard { alarm: None, head: vec!["all agree".to_owned(), "node".to_owned()], rows }
     }
@@ -158,11 +158,11 @@ mod tests {
     fn long_table_scrolls_and_leaves_space_for_events() {
         let mut scene = Scene::default();
         (1..=9).for_each(|event| scene.add_event(format!("event {event}")));
-        let seen = drawn(&mut scene, &picture(20));
+        let seen = drawn(&mut scene, &dashboard(20));
         assert_eq!(seen[..4], ["all agree", "node", "p1", "p2"]);
         assert_eq!(seen[7..], ["… 15 more: Shift+Up/Down", "", "event 7", "event 8", "event 9"]);
         scene.scroll_rows(100);
-        assert_eq!(drawn(&mut scene, &picture(20))[2..7], ["p16", "p17", "p18", "p19", "p20"]);
+        assert_eq!(drawn(&mut scene, &dashboard(20))[2..7], ["p16", "p17", "p18", "p19", "p20"]);
     }
 
     #[test]
@@ -170,19 +170,19 @@ mod tests {
         let mut scene = Scene::default();
         (1..=20).for_each(|event| scene.add_event(format!("event {event}")));
         scene.scroll_events(10);
-        let before = drawn(&mut scene, &picture(1));
+        let before = drawn(&mut scene, &dashboard(1));
         assert_eq!(before[3..5], ["… PageDown for newer events", "event 3"]);
         scene.add_event("event 21".to_owned());
-        assert_eq!(drawn(&mut scene, &picture(1)), before);
+        assert_eq!(drawn(&mut scene, &dashboard(1)), before);
         scene.scroll_events(-100);
-        assert_eq!(drawn(&mut scene, &picture(1))[11], "event 21");
+        assert_eq!(drawn(&mut scene, &dashboard(1))[11], "event 21");
     }
 
     #[test]
     fn alarm_comes_first_and_long_rows_truncate() {
         let alarm = Some("NO QUORUM".to_owned());
         let wide = "東京".repeat(20);
-        let seen = drawn(&mut Scene::default(), &Dashboard { alarm, rows: vec![wide], ..picture(0) });
+        let seen = drawn(&mut Scene::default(), &Dashboard { alarm, rows: vec![wide], ..dashboard(0) });
         assert_eq!(seen[..2], ["", "          NO QUORUM"]);
         assert!(seen[5].ends_with('…'), "{}", seen[5]);
     }

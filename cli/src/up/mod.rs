@@ -12,7 +12,7 @@ mod table;
 mod timeline;
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::pin::pin;
 use std::time::Duration;
 
 use coterie_common::clock::{Clock, wall};
@@ -65,7 +65,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
         remote_commands,
         clock,
         screen,
-        formed: None,
+        is_formed: false,
         last_progress_line: String::new(),
         disrupted: BTreeSet::new(),
         death: None,
@@ -85,6 +85,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     result
 }
 
+/// The state of a running `coterie up`.
 struct Up {
     args: UpArgs,
     /// Whether the directory already held a cluster.
@@ -95,13 +96,16 @@ struct Up {
     board: StatusBoard,
     clock: Clock,
     screen: Screen,
-    formed: Option<Instant>,
+    /// Whether a quorum of seeds has had a leader while all expected peers were members.
+    is_formed: bool,
     last_progress_line: String,
     /// The nodes that were killed, paused or shut down on purpose. Startup does not wait for them.
     disrupted: BTreeSet<usize>,
+    /// The timeline that is being recorded, and the time at which its fault was injected.
     death: Option<(Instant, Timeline)>,
     /// The timelines that were printed, oldest first, for the `why` command.
     timelines: Vec<Timeline>,
+    /// Whether `--kill-after` has fired.
     killed: bool,
 }
 
@@ -116,8 +120,7 @@ impl Up {
     }
 
     async fn run_loop(&mut self) -> Result<(), Failure> {
-        let stop = stop_signal();
-        tokio::pin!(stop);
+        let mut stop = pin!(stop_signal());
         loop {
             let pause = self.clock.timer(self.clock.now() + POLL_INTERVAL);
             tokio::select! {
@@ -138,9 +141,7 @@ impl Up {
         let now = self.clock.now();
         self.poll_startup(now)?;
         self.poll_timeline(now)?;
-        if self.args.kill_after.is_some_and(|at| now >= Instant::START + at)
-            && self.formed.is_some()
-            && !self.killed
+        if self.args.kill_after.is_some_and(|at| now >= Instant::START + at) && self.is_formed && !self.killed
         {
             self.kill_random_peer(now)?;
         }
@@ -164,14 +165,12 @@ impl Up {
 
     /// Handles the expiry of `--for`. Fails if the cluster has not formed or `--kill-after` has not fired.
     fn handle_time_limit(&self, limit: Duration) -> Result<(), Failure> {
-        match (self.formed, self.args.kill_after, self.killed) {
-            (None, ..) => {
-                Err(Failure::running(format!("the cluster did not form within {limit:?}; increase --for")))
-            }
-            (Some(_), Some(_), false) => {
-                Err(Failure::running(format!("no peer was killed within {limit:?}; increase --for")))
-            }
-            (Some(_), ..) => Ok(()),
+        if !self.is_formed {
+            Err(Failure::running(format!("the cluster did not form within {limit:?}; increase --for")))
+        } else if self.args.kill_after.is_some() && !self.killed {
+            Err(Failure::running(format!("no peer was killed within {limit:?}; increase --for")))
+        } else {
+            Ok(())
         }
     }
 
@@ -195,21 +194,14 @@ impl Up {
             self.screen.add_event(line);
             return Ok(());
         }
-        match writeln!(io::stdout(), "{line}") {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
-            Ok(()) | Err(_) => Ok(()),
-        }
+        print(&line).map(drop)
     }
 
     fn kill_random_peer(&mut self, now: Instant) -> Result<(), Failure> {
         self.killed = true;
-        let alive: Vec<usize> = self
-            .cluster
-            .indexes_of(Role::Peer)
-            .into_iter()
-            .filter(|&index| self.board.is_member(index))
-            .collect();
-        match alive.choose(&mut rand::rng()).copied() {
+        let members: Vec<usize> =
+            (0..self.cluster.nodes.len()).filter(|&index| self.board.is_member(index)).collect();
+        match members.choose(&mut rand::rng()).copied() {
             Some(victim) => self.kill(now, victim),
             None => self.print_line("--kill-after: no peer is a member, so none was killed".to_owned()),
         }
@@ -226,7 +218,7 @@ impl Up {
         self.print_line(line)
     }
 
-    /// Starts a timeline if `victim` is a peer. Call this just before injecting `fault`.
+    /// Starts a timeline if `victim` is a peer. The caller must then inject `fault`.
     fn begin_timeline(&mut self, now: Instant, victim: usize, fault: Fault) {
         let survivors = (0..self.cluster.nodes.len())
             .filter(|&index| index != victim && self.board.is_up(index))
@@ -247,13 +239,10 @@ impl Up {
     }
 
     fn poll_timeline(&mut self, now: Instant) -> Result<(), Failure> {
-        let is_finished = |(since, timeline): &(Instant, Timeline)| {
+        let is_finished = |(since, timeline): &mut (Instant, Timeline)| {
             timeline.is_complete() || now >= *since + self.args.times.lease() + DEATH_TIME_MAX
         };
-        if !self.death.as_ref().is_some_and(is_finished) {
-            return Ok(());
-        }
-        let Some((_, mut timeline)) = self.death.take() else { return Ok(()) };
+        let Some((_, mut timeline)) = self.death.take_if(is_finished) else { return Ok(()) };
         let mut lines = timeline.lines(if self.screen.is_terminal() { Detail::Short } else { Detail::Full });
         if self.screen.is_terminal() {
             lines.push("type why for the full timeline".to_owned());
@@ -265,15 +254,17 @@ impl Up {
 
     /// Returns the full timeline of the named peer's death, or of the last death.
     fn explain(&mut self, name: Option<&str>) -> Result<String, String> {
-        let address = match name.map(|name| self.cluster.find(name).ok_or(name)).transpose() {
-            Ok(index) => index.map(|index| self.cluster.nodes[index].record.address.to_string()),
-            Err(name) => return Err(format!("unknown node {name:?}; use a name such as s1 or p3")),
-        };
+        let index = name.map(|name| self.find_node(name)).transpose()?;
+        let address = index.map(|index| self.cluster.nodes[index].record.address.to_string());
         let is_match =
             |entry: &&mut Timeline| address.as_deref().is_none_or(|address| entry.dead() == address);
         let entry = self.timelines.iter_mut().rfind(is_match);
         let lines = entry.map(|entry| entry.lines(Detail::Full).join("\n"));
         lines.ok_or_else(|| "no timeline yet; kill or stop a peer first, or use `coterie explain`".to_owned())
+    }
+
+    fn find_node(&self, name: &str) -> Result<usize, String> {
+        self.cluster.find(name).ok_or_else(|| format!("unknown node {name:?}; use a name such as s1 or p3"))
     }
 
     /// Executes a line from the prompt or the web page, and prints and returns the result. Returns `None` to quit.
@@ -292,11 +283,8 @@ impl Up {
     /// Executes one action and returns its output or its error. Returns `None` to quit.
     fn execute_action(&mut self, action: Action) -> Result<Option<Result<String, String>>, Failure> {
         let now = self.clock.now();
-        let find_node = |up: &Up, name: &str| {
-            up.cluster.find(name).ok_or_else(|| format!("unknown node {name:?}; use a name such as s1 or p3"))
-        };
         let running = |up: &mut Up, name: &str| {
-            let index = find_node(up, name)?;
+            let index = up.find_node(name)?;
             if up.cluster.is_alive(index) { Ok(index) } else { Err(format!("{name} is not running")) }
         };
         let result: Result<String, String> = match action {
@@ -311,7 +299,7 @@ impl Up {
             Action::Stop(name) => running(self, &name).map(|index| self.pause(now, index)),
             Action::Resume(name) => running(self, &name).map(|index| self.resume(index)),
             Action::Leave(name) => running(self, &name).map(|index| self.leave(index)),
-            Action::Restart(name) => find_node(self, &name).and_then(|index| self.restart(index)),
+            Action::Restart(name) => self.find_node(&name).and_then(|index| self.restart(index)),
             Action::Why(name) => self.explain(name.as_deref()),
             Action::Send(text) => self.send(&text),
         };
@@ -326,7 +314,7 @@ impl Up {
             process.pause();
         }
         self.disrupted.insert(index);
-        self.board.set_paused(index, true);
+        self.board.mark_paused(index);
         format!("{} paused (SIGSTOP)", self.cluster.nodes[index].name)
     }
 
@@ -338,7 +326,7 @@ impl Up {
         // If the pause was too short for the death to be confirmed, discard its timeline.
         let address = self.cluster.nodes[index].record.address.to_string();
         self.death.take_if(|(_, timeline)| timeline.dead() == address && !timeline.is_confirmed());
-        self.board.set_paused(index, false);
+        self.board.mark_resumed(index);
         format!("{} resumed", self.cluster.nodes[index].name)
     }
 

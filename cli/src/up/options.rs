@@ -54,7 +54,7 @@ impl UpArgs {
         (self.seeds.unwrap_or(SEEDS), self.peers.unwrap_or(PEERS))
     }
 
-    /// Rejects contradictory options. It runs before any file is created.
+    /// Rejects contradictory options, before `coterie up` creates any file.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let count = self.counts().0 + self.counts().1;
         if let Some(base) = self.base_port.filter(|base| base.checked_add(count - 1).is_none()) {
@@ -75,16 +75,14 @@ impl UpArgs {
 
     /// Rejects options that contradict the cluster in `directory`. A resumed cluster keeps its nodes and ports.
     pub(super) fn check_against(&self, directory: &Directory) -> Result<(), Failure> {
-        let of = |role| directory.nodes().iter().filter(|node| node.role() == role).count();
-        let first = directory.nodes().first().map(|node| usize::from(node.address.port()));
-        let requested = [
-            ("--seeds", self.seeds, of(Role::Seed)),
-            ("--peers", self.peers, of(Role::Peer)),
-            ("--base-port", self.base_port, first.unwrap_or_default()),
-        ];
-        for (option, requested, existing) in requested.into_iter().filter(|_| first.is_some()) {
-            if requested.is_some_and(|requested| usize::from(requested) != existing) {
-                let requested = requested.unwrap_or_default();
+        let Some(first) = directory.nodes().first() else { return Ok(()) };
+        let count = |role| directory.nodes().iter().filter(|node| node.role() == role).count();
+        for (option, requested, existing) in [
+            ("--seeds", self.seeds, count(Role::Seed)),
+            ("--peers", self.peers, count(Role::Peer)),
+            ("--base-port", self.base_port, usize::from(first.address.port())),
+        ] {
+            if let Some(requested) = requested.filter(|requested| usize::from(*requested) != existing) {
                 let path = directory.path().display();
                 return Err(Failure::usage(format!(
                     "{option} {requested}: the cluster in {path} has {existing} instead; omit the option, or add --fresh to \
@@ -92,8 +90,7 @@ impl UpArgs {
                 )));
             }
         }
-        let has_peers = first.is_none() || of(Role::Peer) > 0;
-        if self.kill_after.is_some() && !has_peers { Err(no_peer_to_kill()) } else { Ok(()) }
+        if self.kill_after.is_some() && count(Role::Peer) == 0 { Err(no_peer_to_kill()) } else { Ok(()) }
     }
 }
 

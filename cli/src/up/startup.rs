@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coterie_common::net::Failure;
 use coterie_common::{Instant, Role, majority};
+use coterie_local_cluster::directory::stderr_path;
 
 use super::Up;
 
@@ -13,22 +14,23 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 impl Up {
     /// Prints the startup progress if it has changed. Fails on a timeout, or if a required node has exited.
     pub(super) fn poll_startup(&mut self, now: Instant) -> Result<(), Failure> {
-        if self.formed.is_some() {
+        if self.is_formed {
             return Ok(());
         }
         let is_expected = |index: &usize| !self.disrupted.contains(index);
         let seeds = self.cluster.indexes_of(Role::Seed);
         let peers: Vec<usize> = self.cluster.indexes_of(Role::Peer).into_iter().filter(is_expected).collect();
         let running: Vec<usize> = seeds.iter().copied().filter(|seed| self.cluster.is_alive(*seed)).collect();
-        let with_leader = self.board.count_with_leader(&running);
-        let joined = self.board.count_joined(&peers);
+        let with_leader = running.iter().filter(|&&seed| !self.board.get(seed).leader.is_empty()).count();
+        let joined = peers.iter().filter(|&&peer| self.board.is_member(peer)).count();
+        let quorum = majority(seeds.len());
         let line = format!(
             "forming: {with_leader} of {} seeds know a leader, {joined} of {} peers are members",
             seeds.len(),
             peers.len()
         );
-        if with_leader >= majority(seeds.len()) && joined == peers.len() {
-            self.formed = Some(now);
+        if with_leader >= quorum && joined == peers.len() {
+            self.is_formed = true;
             let leader = self.board.leader().unwrap_or_default();
             let took = now.since(Instant::START).as_secs_f64();
             self.print_line(format!("formed in {took:.2} s: {} members, leader {leader}", peers.len()))?;
@@ -40,7 +42,6 @@ impl Up {
                 .print_line(format!("to use the page's controls, open http://{address}/#token={token}"));
         }
         // Bootstrap needs every seed, but after that a majority is enough. A resumed cluster has usually bootstrapped.
-        let quorum = majority(seeds.len());
         let is_bootstrapped = with_leader >= quorum || self.resumed && running.len() >= quorum;
         let needed = if is_bootstrapped { peers } else { [seeds, peers].concat() };
         let mut needed = needed.into_iter().filter(|index| !self.disrupted.contains(index));
@@ -66,8 +67,7 @@ impl Up {
     /// Builds the error for a node that exited during startup, from the last line of its stderr.
     fn early_exit_error(&self, index: usize) -> Failure {
         let record = &self.cluster.nodes[index].record;
-        let stderr = std::fs::read_to_string(coterie_local_cluster::directory::stderr_path(record))
-            .unwrap_or_default();
+        let stderr = std::fs::read_to_string(stderr_path(record)).unwrap_or_default();
         let last = stderr.lines().last().unwrap_or("no output on stderr");
         Failure::running(format!("{} {} exited: {last}", record.role, record.address))
     }

@@ -66,9 +66,9 @@ impl StatusBoard {
             let gone = [event.get("dead"), event.get("peer")];
             // Skip a node that is up, because it may have rejoined before a slow node logged its removal.
             let gone = self.nodes.iter_mut().find(|node| gone.contains(&node.address.as_str()));
-            gone.filter(|node| node.state != NodeState::Up)
-                .into_iter()
-                .for_each(|node| node.is_removed = true);
+            if let Some(node) = gone.filter(|node| node.state != NodeState::Up) {
+                node.is_removed = true;
+            }
         }
         let node = &mut self.nodes[index];
         // Events from before the pause may be read after it. They must not clear the paused state.
@@ -107,12 +107,15 @@ impl StatusBoard {
         self.nodes[index].degree = 0;
     }
 
-    pub(super) fn set_paused(&mut self, index: usize, paused: bool) {
-        let state = &mut self.nodes[index].state;
-        match (*state, paused) {
-            (NodeState::Up | NodeState::Starting, true) => *state = NodeState::Paused,
-            (NodeState::Paused, false) => *state = NodeState::Up,
-            _ => {}
+    pub(super) fn mark_paused(&mut self, index: usize) {
+        if matches!(self.nodes[index].state, NodeState::Up | NodeState::Starting) {
+            self.nodes[index].state = NodeState::Paused;
+        }
+    }
+
+    pub(super) fn mark_resumed(&mut self, index: usize) {
+        if self.nodes[index].state == NodeState::Paused {
+            self.nodes[index].state = NodeState::Up;
         }
     }
 
@@ -125,16 +128,6 @@ impl StatusBoard {
 
     pub(super) fn get(&self, index: usize) -> &Status {
         &self.nodes[index]
-    }
-
-    /// Counts the seeds in `seeds` that know a leader.
-    pub(super) fn count_with_leader(&self, seeds: &[usize]) -> usize {
-        seeds.iter().filter(|&&index| !self.nodes[index].leader.is_empty()).count()
-    }
-
-    /// Counts the peers in `peers` that are members.
-    pub(super) fn count_joined(&self, peers: &[usize]) -> usize {
-        peers.iter().filter(|&&index| self.is_member(index)).count()
     }
 
     pub(super) fn is_member(&self, index: usize) -> bool {

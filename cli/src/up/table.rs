@@ -31,9 +31,9 @@ pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard) -> Dashboard {
             "seed" => (leader, "-".to_owned(), "-".to_owned()),
             _ => ("-", status.degree.to_string(), status.messages.to_string()),
         };
-        let state = if alive { status.state.as_str() } else { exit_label(status.state) };
-        let out = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
-        let state = format!("{state}{out}");
+        let state = if alive || status.state == NodeState::Killed { status.state } else { NodeState::Exited };
+        let removed = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
+        let state = format!("{}{removed}", state.as_str());
         rows.push(format!(
             "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {messages:>8}",
             node.name,
@@ -55,11 +55,4 @@ fn summary_line(cluster: &mut Cluster, board: &StatusBoard, has_quorum: bool) ->
     let leader_text =
         leader.map_or("no leader".to_owned(), |leader| format!("leader {}", cluster.nodes[leader].name));
     format!("{agreed} of {} nodes at epoch {newest}; {leader_text}", running.len())
-}
-
-fn exit_label(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Killed => "killed",
-        _ => "exited",
-    }
 }

@@ -22,6 +22,7 @@ pub(super) struct Timeline {
     killed_at_micros: u64,
     dead: String,
     leader: Option<String>,
+    /// For each step: the microseconds since the fault, the node's address and the description.
     rows: Vec<(u64, String, String)>,
     not_confirmed: BTreeSet<String>,
     /// The names of the events about this death that were seen so far.
@@ -30,7 +31,7 @@ pub(super) struct Timeline {
 
 const DAY_MICROS: u64 = 86_400_000_000;
 
-/// The steps that a formatted timeline shows.
+/// Selects the steps that a formatted timeline shows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
     /// The first step of each kind, and every seed's vote for the death, to show that no seed decides alone.
@@ -48,7 +49,6 @@ impl Timeline {
         survivors: Vec<String>,
         leader: Option<String>,
     ) -> Self {
-        let killed_at_micros = killed.as_micros() % DAY_MICROS;
         let done = match fault {
             Fault::Kill => "kill -9",
             Fault::Stop => "SIGSTOP",
@@ -56,7 +56,7 @@ impl Timeline {
         let rows = vec![(0, dead.to_string(), format!("{done} (pid {pid})"))];
         Timeline {
             fault,
-            killed_at_micros,
+            killed_at_micros: killed.as_micros() % DAY_MICROS,
             dead: dead.to_string(),
             leader,
             rows,
@@ -76,9 +76,10 @@ impl Timeline {
     }
 
     fn record_step(&mut self, event: &LogEvent) {
-        let about_victim = self.is_about_victim(event);
         let is_purge = event.event == "VIEW" && event.number("died").is_some_and(|died| died > 0);
-        let Some(step) = self.describe(event).filter(|_| about_victim || is_purge) else { return };
+        let Some(step) = self.describe(event).filter(|_| is_purge || self.is_about_victim(event)) else {
+            return;
+        };
         let Some(micros) = event.micros_of_day() else { return };
         let after = (micros + DAY_MICROS - self.killed_at_micros) % DAY_MICROS;
         if after > DAY_MICROS / 2 {
@@ -137,17 +138,18 @@ impl Timeline {
 
     /// Whether every survivor has confirmed the death and removed the member from its view.
     pub(super) fn is_complete(&self) -> bool {
-        let confirmed = self.rows.iter().filter(|(_, _, step)| step.contains("confirmed")).count();
-        let purged = self.rows.iter().filter(|(_, _, step)| step.starts_with("view updated")).count();
-        let seeds = self
-            .rows
-            .iter()
-            .map(|(_, node, step)| (node, step))
-            .filter(|(_, step)| step.contains("confirmed"));
-        let peers = seeds.filter(|(node, _)| {
-            self.rows.iter().any(|(_, n, s)| n == *node && s.starts_with("view updated"))
-        });
-        self.not_confirmed.is_empty() && confirmed > 0 && (purged == 0 || peers.count() == purged)
+        let view_updates = || self.rows.iter().filter(|(.., step)| step.starts_with("view updated"));
+        let updated = view_updates().count();
+        let with_both =
+            self.confirmations().filter(|(_, node, _)| view_updates().any(|(_, other, _)| other == node));
+        self.not_confirmed.is_empty()
+            && self.confirmations().count() > 0
+            && (updated == 0 || with_both.count() == updated)
+    }
+
+    /// Returns the rows in which a node confirms the death.
+    fn confirmations(&self) -> impl Iterator<Item = &(u64, String, String)> {
+        self.rows.iter().filter(|(.., step)| step.contains("confirmed"))
     }
 
     /// Formats the timeline as a table that ends with a summary line.
@@ -166,12 +168,7 @@ impl Timeline {
         for (after, node, step) in self.rows.iter().filter(|(.., step)| is_wanted(step)) {
             lines.push(format!("{:>8.3}  {node:<21}  {step}", *after as f64 / 1000.0));
         }
-        let confirmed = self
-            .rows
-            .iter()
-            .filter(|(_, _, step)| step.contains("confirmed"))
-            .map(|(after, ..)| *after)
-            .max();
+        let confirmed = self.confirmations().map(|(after, ..)| *after).max();
         lines.push(match (confirmed, self.not_confirmed.is_empty()) {
             (Some(last), true) => {
                 let fault = if self.fault == Fault::Kill { "the kill" } else { "the pause" };

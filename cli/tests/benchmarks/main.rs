@@ -51,7 +51,7 @@ fn six_hundred_sessions_receive_every_join() {
     assert_eq!(number(&results, "joins", "count"), 3.0);
 }
 
-/// Both programs must be on the `PATH`.
+/// `serf` and `etcd` must be on the `PATH`.
 #[test]
 fn serf_and_etcd_are_measured_in_the_same_run() {
     for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {

@@ -10,6 +10,7 @@ use super::output::stderr;
 use crate::common::{command, run};
 use crate::run_benchmark::{json_results, number, text_results};
 
+/// The floor is the time that a detection would take on this machine if Coterie's code took none.
 #[test]
 fn detect_reports_multiples_of_the_floor() {
     let results =
@@ -84,7 +85,7 @@ fn form_reports_each_phase() {
 }
 
 #[test]
-fn paused_crowd_becomes_calm() {
+fn crowd_benchmark_settles_after_a_pause() {
     let text = text_results(&["crowd", "--peers", "3", "--idle", "1", "--burst", "1", "--stop"]);
     assert!(text.lines().last().is_some_and(|line| line.starts_with("settled ")), "{text}");
 }

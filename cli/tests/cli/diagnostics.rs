@@ -99,7 +99,7 @@ fn log_file_none_creates_no_file() {
     seed.assert_stops_on_sigterm();
 }
 
-/// A full disk loses log lines, and an operator who does not read stderr must still notice.
+/// A full disk loses log lines, and `coterie status` must report the loss.
 #[test]
 fn log_write_failure_appears_in_status() {
     let seed = LoneSeed::start(Stdio::null(), &["--log-file", "/dev/full"]);

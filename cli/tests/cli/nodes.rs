@@ -15,7 +15,7 @@ fn usage_errors_exit_with_2() {
         (&["seed"][..], "missing address"),
         (&["peer", "70000"], "port 70000 is not between 1 and 65535"),
         (&["peer", "10.0.0.999", "6001"], "\"10.0.0.999\" is not an IP address or a host name"),
-        (&["peer", "6001", "--patience", "5ms"], "must be between 50ms and 60s"),
+        (&["peer", "6001", "--failure-timeout", "5ms"], "must be between 50ms and 60s"),
         (&["peer", "6001", "--overlay", "ring"], "[possible values: pareto, zipf, random]"),
         (&["seed", "6001", "--listen", "127.0.0.1:0"], "port 0 is not between 1 and 65535"),
         (&["seed-add", "127.0.0.1", "--seed", "127.0.0.1:6001"], "\"127.0.0.1\" is not `ip:port`"),
@@ -211,13 +211,13 @@ fn peer_keeps_running_after_console_exit() {
     let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
     let peers = cluster.peers();
     cluster.write_stdin(peers[0], "exit");
-    cluster.write_stdin(peers[0], "nobody reads this");
+    cluster.write_stdin(peers[0], "sent after exit");
     let mark = cluster.mark();
-    cluster.write_stdin(peers[1], "still there?");
+    cluster.write_stdin(peers[1], "from the other peer");
     cluster.wait_for("the message", mark, &peers[..1], |_, e| {
-        e.event == "GOSSIP" && e.get("content") == "still there?"
+        e.event == "GOSSIP" && e.get("content") == "from the other peer"
     });
-    let was_sent = cluster.seen.iter().any(|(_, e)| e.get("content") == "nobody reads this");
+    let was_sent = cluster.seen.iter().any(|(_, e)| e.get("content") == "sent after exit");
     assert!(!was_sent);
     cluster.write_stdin(peers[1], "/neighbours");
     wait_until("the answer on stderr", || cluster.stderr().contains("1 links, "));

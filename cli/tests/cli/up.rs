@@ -16,7 +16,7 @@ fn signal(pid: u64, signal: Signal) {
     kill_process(Pid::from_raw(i32::try_from(pid).unwrap()).unwrap(), signal).unwrap();
 }
 
-/// Starts `up` and returns its output lines. It ends after a minute, so that no test waits for a line for ever.
+/// Starts `up` and returns its output lines. `up` exits after a minute, so that no test waits for a line for ever.
 pub(crate) fn spawn(run_dir: &Path, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
     let mut up = command()
         .args(["up", "--for", "60s", "--dir", run_dir.to_str().unwrap()])
@@ -201,7 +201,7 @@ fn up_resumes_despite_emptied_seed() {
 
 /// The records in a copied directory name the original's files, which `--fresh` must not delete.
 #[test]
-fn fresh_copy_leaves_original_directory_intact() {
+fn up_fresh_in_a_copy_leaves_the_original_intact() {
     let directory = tempfile::tempdir().unwrap();
     let [original, copy] = ["run", "copy"].map(|name| directory.path().join(name));
     run_until(&original, &["--peers", "1"], "formed in ");
@@ -238,8 +238,8 @@ fn explain_accepts_node_names() {
     let list = run_dir.join("config.csv");
     let explain = |name| run(&["explain", name, "--config", list.to_str().unwrap()]);
     let dead = records(&run_dir)[3]["address"].as_str().unwrap().to_owned();
-    let told = explain("p1");
-    assert!(stdout(&told).contains(&dead), "{}{}", stdout(&told), stderr(&told));
+    let explained = explain("p1");
+    assert!(stdout(&explained).contains(&dead), "{}{}", stdout(&explained), stderr(&explained));
     let unknown = explain("p9");
     assert_eq!(unknown.status.code(), Some(2));
     assert!(stderr(&unknown).contains("\"p9\" is not an address"), "{}", stderr(&unknown));
@@ -256,7 +256,7 @@ fn send_control(run_dir: &Path, line: &str) -> String {
 
 /// A restarted seed keeps its HTTP port, so that an open web page keeps working.
 #[test]
-fn up_skips_killed_peer_and_keeps_http_port() {
+fn up_forms_without_killed_peer_and_keeps_http_port() {
     let directory = tempfile::tempdir().unwrap();
     let run_dir = directory.path().join("run");
     let (up, mut lines) = start(&run_dir, &[]);

@@ -1,4 +1,4 @@
-//! In a secure cluster only a key or a token grants a right. Every connection in these tests comes from the loopback.
+//! In a secure cluster access needs a key or a token, even for these tests' connections from loopback.
 
 use std::path::Path;
 
@@ -47,7 +47,7 @@ fn loopback_and_join_token_do_not_allow_changes() {
 }
 
 #[test]
-fn changes_from_restricts_the_key_holder() {
+fn changes_from_option_rejects_even_the_key_holder() {
     let mut cluster = TestCluster::form_secure(1, 1);
     cluster.stop(0);
     cluster.cluster.layout.seed_args = ["--changes-from", "nowhere"].map(str::to_owned).to_vec();
@@ -84,7 +84,7 @@ fn revoke_command_waits_for_leases() {
 }
 
 #[test]
-fn http_writes_need_the_token_and_forwarded_reads_too() {
+fn http_writes_and_proxied_reads_need_the_token() {
     let mut cluster = TestCluster::form_secure_with(1, 1, &["--http", "0"]);
     let seed = http_address(&cluster, 0);
     let peer = http_address(&cluster, 1);

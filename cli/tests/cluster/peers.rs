@@ -22,7 +22,7 @@ fn killed_peer_is_confirmed_at_one_epoch() {
     assert!(epochs.iter().all(|epoch| epoch == &epochs[0]), "all nodes log the same epoch: {epochs:?}");
 }
 
-/// Seeds print at most one line per entry, and all lines of one entry agree.
+/// Each seed logs each registration once, and all seeds log it with the same epoch.
 #[test]
 fn seeds_log_the_same_history() {
     let mut cluster = TestCluster::form(3, 5, &["--messages", "0"]);
@@ -52,17 +52,17 @@ fn broadcast_reaches_every_peer_once() {
     let mut cluster = TestCluster::form(3, 6, &["--messages", "3", "--message-interval", "100ms"]);
     let peers = cluster.peers();
     let mark = cluster.mark();
-    cluster.write_stdin(peers[0], "the same words");
-    cluster.write_stdin(peers[0], "the same words");
+    cluster.write_stdin(peers[0], "repeated message");
+    cluster.write_stdin(peers[0], "repeated message");
     cluster.wait("18 + 2 messages at each peer", 0, |events| {
         peers.iter().all(|peer| {
             events.iter().filter(|(i, e)| i == peer && e.event.starts_with("GOSSIP")).count() >= 20
         })
     });
     // Send a final message. Once it has reached every peer, so has any duplicate of an earlier one.
-    cluster.write_stdin(peers[1], "the last");
+    cluster.write_stdin(peers[1], "final message");
     cluster.wait_for("the last message", mark, &peers, |_, e| {
-        e.event.starts_with("GOSSIP") && e.get("content") == "the last"
+        e.event.starts_with("GOSSIP") && e.get("content") == "final message"
     });
     for &peer in &peers {
         let received: Vec<(&str, &str)> = cluster
@@ -72,7 +72,7 @@ fn broadcast_reaches_every_peer_once() {
             .map(|e| (e.get("content"), e.get("origin")))
             .collect();
         assert_eq!(received.len(), 21, "{received:?}");
-        assert_eq!(received.iter().filter(|(content, _)| *content == "the same words").count(), 2);
+        assert_eq!(received.iter().filter(|(content, _)| *content == "repeated message").count(), 2);
     }
 }
 

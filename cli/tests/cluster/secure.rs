@@ -302,7 +302,7 @@ fn secure_join_requires_valid_token() {
 }
 
 #[test]
-fn admit_open_allows_join_without_token() {
+fn open_admission_allows_join_without_token() {
     let mut cluster = TestCluster::form_secure(1, 0);
     std::fs::remove_file(cluster.path().join("join.token")).unwrap();
     cluster.cluster.layout.seed_args = ["--admit", "open"].map(str::to_owned).into();

@@ -108,7 +108,7 @@ fn bootstrap_advice(cluster: &TestCluster) -> String {
 /// An absent seed may hold data, so the others wait until the operator passes `--bootstrap-without`. The option applies
 /// only to the directories that it names.
 #[test]
-fn bootstrap_without_seed_admits_it_later() {
+fn seed_left_out_of_bootstrap_joins_later() {
     let mut cluster = TestCluster::prepare(3, 2, &[], &["--messages", "0"]);
     let early = cluster.seeds()[..2].to_vec();
     let late = cluster.seeds()[2];

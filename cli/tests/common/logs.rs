@@ -1,4 +1,4 @@
-//! Waits for log events of a cluster, independently of how its nodes run.
+//! Waits for log events of a cluster, whether its nodes run as local processes or on lab hosts.
 
 use std::collections::BTreeSet;
 

@@ -25,7 +25,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Node options for tests that load a node, or assert that no node is suspected. With the default timeouts such a test
 /// would assert that an unoptimized node on a busy machine answers within a second.
-pub const LONG_TIMEOUTS: [&str; 2] = ["--patience", "4s"];
+pub const LONG_TIMEOUTS: [&str; 2] = ["--failure-timeout", "4s"];
 
 /// Returns the path of the program under test: `coterie`, or `lab` in that crate's tests. `lab` has every subcommand of
 /// `coterie`.

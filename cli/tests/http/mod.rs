@@ -37,7 +37,7 @@ fn every_node_serves_members_and_readiness() {
         }
         for (path, status, detail) in [
             ("/v1/members/127.0.0.1:1", 404, "127.0.0.1:1 is not a member"),
-            ("/v1/members/nobody", 400, "\\\"nobody\\\" is not an address"),
+            ("/v1/members/invalid", 400, "\\\"invalid\\\" is not an address"),
             ("/v1/view?wait=long", 400, "wait=long"),
             ("/nothing", 404, "unknown path /nothing"),
             ("/v1/leave", 405, "method GET is not allowed; use POST"),
@@ -108,7 +108,7 @@ fn every_node_serves_death_evidence() {
         let former = json(at, &member_path);
         assert!(former["incarnation"].is_null() && former["ended"][0]["how"] == "died", "{former}");
         assert_eq!(get(at, "/v1/deaths/999999").0, 404);
-        assert_eq!(get(at, "/v1/deaths/nobody").0, 400);
+        assert_eq!(get(at, "/v1/deaths/invalid").0, 400);
     }
     cluster.kill(2);
     let gone = cluster.address(2).to_string();
@@ -186,7 +186,7 @@ fn on_death_hook_retries_and_catches_up() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
     // The command fails on its first run.
-    let command = format!("cat >> {}; mkdir {} && exit 1; true", file("told"), file("failed"));
+    let command = format!("cat >> {}; mkdir {} && exit 1; true", file("input"), file("failed"));
     let done = file("done");
     let options = ["--on-death", &command, "--on-death-file", &done];
     let mut cluster = TestCluster::prepare(3, 3, &options, &["--messages", "0"]);
@@ -198,7 +198,7 @@ fn on_death_hook_retries_and_catches_up() {
     let peers = cluster.peers();
     cluster.wait_for("all peers to join", 0, &peers, |_, e| e.event == "JOINED");
     let delivered = || -> Vec<Value> {
-        let text = std::fs::read_to_string(file("told")).unwrap_or_default();
+        let text = std::fs::read_to_string(file("input")).unwrap_or_default();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     wait_until("the checkpoint file", || std::fs::exists(&done).unwrap());

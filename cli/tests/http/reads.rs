@@ -91,7 +91,7 @@ fn standard_keys_equal_their_released_aliases() {
 }
 
 #[test]
-fn ready_names_quorum_loss() {
+fn ready_route_reports_quorum_loss() {
     let mut cluster = cluster(3, 1);
     let nodes = [0, cluster.peers()[0]].map(|node| http_address(&cluster, node));
     wait_until("both nodes to be ready", || nodes.iter().all(|at| get(*at, "/ready").0 == 200));

@@ -235,8 +235,8 @@ fn killed_json_peer_is_removed_and_rejoins() {
     wait_for_members(&mut cluster, 5);
     // The JSON peer can broadcast again.
     let link = again.dial(cluster.socket(peers[0]));
-    again.send_on(link, &again.gossip("back again"));
-    wait_for_gossip(&mut cluster, mark, "back again", &peers);
+    again.send_on(link, &again.gossip("after the rejoin"));
+    wait_for_gossip(&mut cluster, mark, "after the rejoin", &peers);
     // On each session, the death arrives before any list that contains the new incarnation.
     for seed in cluster.seeds() {
         let seed = cluster.socket(seed);

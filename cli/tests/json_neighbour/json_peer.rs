@@ -281,7 +281,7 @@ impl JsonPeer {
         self.state.add_connection(stream, Kind::Dialled(peer), Some(peer.to_string()))
     }
 
-    /// Returns a `GOSSIP_DIVISORS` message from this peer, without the optional fields that native peers add.
+    /// Returns a `GOSSIP` message from this peer, without the optional fields that native peers add.
     pub(crate) fn gossip(&self, content: &str) -> Value {
         json!({
             "type": "GOSSIP", "content": content, "hash": sha256_hex(content),

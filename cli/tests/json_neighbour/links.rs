@@ -39,19 +39,18 @@ fn duplicate_connections_form_one_link() {
         wait_for_gossip(&mut cluster, mark, content, &[peer]);
     }
     // The native peer writes each message once, on the newer connection.
-    cluster.write_stdin(peer, "from ours");
-    program
-        .wait_for("gossip from the native peer", |h| h.is("GOSSIP") && h.message["content"] == "from ours");
-    cluster.write_stdin(peer, "and again");
+    cluster.write_stdin(peer, "native 1");
+    program.wait_for("gossip from the native peer", |h| h.is("GOSSIP") && h.message["content"] == "native 1");
+    cluster.write_stdin(peer, "native 2");
     program.wait_for("more gossip from the native peer", |h| {
-        h.is("GOSSIP") && h.message["content"] == "and again"
+        h.is("GOSSIP") && h.message["content"] == "native 2"
     });
     let crossings = |content: &str| -> Vec<u64> {
         let all =
             program.received().into_iter().filter(|h| h.is("GOSSIP") && h.message["content"] == content);
         all.map(|h| h.connection).collect()
     };
-    assert_eq!((crossings("from ours"), crossings("and again")), (vec![newer], vec![newer]));
+    assert_eq!((crossings("native 1"), crossings("native 2")), (vec![newer], vec![newer]));
     for content in ["on the older", "on the newer", "on both"] {
         assert_eq!(crossings(content), Vec::<u64>::new(), "{content:?} came back");
         let lines = gossip_lines(&cluster, peer, content);
@@ -68,14 +67,15 @@ fn duplicate_connections_form_one_link() {
         "the native peer closes neither connection"
     );
 
-    assert_link_ends_with_last_connection(&mut cluster, &program, (older, newer));
+    assert_link_ends_with_last_connection(&mut cluster, &program, older, newer);
 }
 
 /// Checks that a link survives while any of its connections is open, and goes down when the last one closes.
 fn assert_link_ends_with_last_connection(
     cluster: &mut TestCluster,
     program: &JsonPeer,
-    (older, newer): (u64, u64),
+    older: u64,
+    newer: u64,
 ) {
     let peer = cluster.peers()[0];
     let mark = cluster.mark();
@@ -84,7 +84,7 @@ fn assert_link_ends_with_last_connection(
     program.send_on(third, &program.gossip("on a third"));
     wait_for_gossip(cluster, mark, "on a third", &[peer]);
     program.close(third);
-    cluster.write_stdin(peer, "to the one that is left");
+    cluster.write_stdin(peer, "after the close");
     // A message in flight on the third connection may be lost, so retry until one arrives on the older connection.
     let mut tries = 0;
     wait_until("gossip on the remaining connection", || {
@@ -124,11 +124,11 @@ fn passive_json_peer_receives_gossip() {
     );
 
     let origin = peers[3];
-    cluster.write_stdin(origin, "heard through the overlay");
-    program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "heard through the overlay");
+    cluster.write_stdin(origin, "forwarded message");
+    program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "forwarded message");
     let received =
         program.received().into_iter().find(|h| h.is("GOSSIP")).expect("the wait above succeeded").message;
-    assert_eq!(text(&received, "hash"), sha256_hex("heard through the overlay"));
+    assert_eq!(text(&received, "hash"), sha256_hex("forwarded message"));
     assert_eq!(address_in(&received, "origin_"), cluster.address(origin).to_string());
     assert!(native_names(&cluster).contains(&address_in(&received, "sender_")), "{received}");
     assert_eq!(text(&received, "id").len(), 64, "{received}");
@@ -153,25 +153,25 @@ fn gossip_crosses_wire_formats_once() {
     let odd = "with \"quotes\" and ümlauts \u{1f600}";
     let mut bare = first.gossip("bare");
     bare.as_object_mut().expect("an object").remove("hash");
-    for message in [first.gossip("said once"), first.gossip(odd), bare] {
+    for message in [first.gossip("duplicate content"), first.gossip(odd), bare] {
         first.send_on(links[0], &message);
     }
     // Without an `id`, equal content is the same message, whichever peer sends it.
-    first.send_on(links[0], &first.gossip("said once"));
-    first.send_on(links[1], &first.gossip("said once"));
-    for content in ["said once", odd, "bare"] {
+    first.send_on(links[0], &first.gossip("duplicate content"));
+    first.send_on(links[1], &first.gossip("duplicate content"));
+    for content in ["duplicate content", odd, "bare"] {
         wait_for_gossip(&mut cluster, mark, content, &peers);
         second.wait_for("gossip at the second JSON peer", |h| {
             h.is("GOSSIP") && h.message["content"] == content
         });
     }
-    second.send_on(other_links[1], &first.gossip("said once"));
-    first.send_on(links[0], &first.gossip("the last word"));
-    first.send_on(links[1], &first.gossip("the last word"));
-    second.send_on(other_links[1], &second.gossip("the very last word"));
-    wait_for_gossip(&mut cluster, mark, "the last word", &peers);
-    wait_for_gossip(&mut cluster, mark, "the very last word", &peers);
-    for content in ["said once", odd, "bare", "the last word"] {
+    second.send_on(other_links[1], &first.gossip("duplicate content"));
+    first.send_on(links[0], &first.gossip("final from first peer"));
+    first.send_on(links[1], &first.gossip("final from first peer"));
+    second.send_on(other_links[1], &second.gossip("final from second peer"));
+    wait_for_gossip(&mut cluster, mark, "final from first peer", &peers);
+    wait_for_gossip(&mut cluster, mark, "final from second peer", &peers);
+    for content in ["duplicate content", odd, "bare", "final from first peer"] {
         for peer in &peers {
             let lines = gossip_lines(&cluster, *peer, content);
             assert_eq!(lines.len(), 1, "{content:?} at {peer}: {lines:?}");
@@ -228,8 +228,8 @@ fn forwarding_without_id_creates_no_duplicate() {
     cluster
         .wait_for("the JSON peer's links", 0, &peers, |_, e| e.event == "LINK_UP" && e.get("peer") == name);
     let mark = cluster.mark();
-    cluster.write_stdin(peers[0], "said by ours");
-    program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "said by ours");
+    cluster.write_stdin(peers[0], "native message");
+    program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "native message");
     // Wait for the forwarding, so that the forwarded message precedes the next one on each link.
     let is_forwarded = || {
         program
@@ -237,15 +237,15 @@ fn forwarding_without_id_creates_no_duplicate() {
             .seen_hashes
             .lock()
             .expect("the mutex is not poisoned")
-            .contains(&sha256_hex("said by ours"))
+            .contains(&sha256_hex("native message"))
     };
     wait_until("the JSON peer to forward the message", is_forwarded);
     for link in &links {
         program.send_on(*link, &program.gossip("afterwards"));
     }
-    wait_for_gossip(&mut cluster, mark, "said by ours", &peers[1..]);
+    wait_for_gossip(&mut cluster, mark, "native message", &peers[1..]);
     wait_for_gossip(&mut cluster, mark, "afterwards", &peers);
-    let lines = |peer: usize| gossip_lines(&cluster, peer, "said by ours");
+    let lines = |peer: usize| gossip_lines(&cluster, peer, "native message");
     assert_eq!((lines(peers[0]), lines(peers[1]).len()), (vec![], 1), "{:?}", lines(peers[1]));
 }
 

@@ -89,7 +89,7 @@ fn requests_need_no_handshake() {
 }
 
 #[test]
-fn connect_only_probes_are_harmless() {
+fn connect_only_probes_cause_no_warning() {
     let mut cluster = native_cluster(1, 2);
     let program = JsonPeer::joined(&cluster);
     for peer in cluster.peers() {
@@ -110,9 +110,9 @@ fn connect_only_probes_are_harmless() {
         );
         assert_eq!(pong["type"], "PONG");
     }
-    cluster.write_stdin(1, "all is well");
-    program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "all is well");
-    wait_for_gossip(&mut cluster, mark, "all is well", &[2]);
+    cluster.write_stdin(1, "after the probes");
+    program.wait_for("gossip", |h| h.is("GOSSIP") && h.message["content"] == "after the probes");
+    wait_for_gossip(&mut cluster, mark, "after the probes", &[2]);
     let unwanted = ["SUSPICION", "LINK_DOWN", "DEAD_REPORT", "DEAD_CONFIRMED", "SEED_LOST"];
     let found: Vec<&LogEvent> = cluster.seen[mark..]
         .iter()

@@ -29,8 +29,8 @@ pub(crate) fn cluster_with_timeout(seeds: usize, peers: usize, timeout: &str) ->
     let mut cluster = TestCluster::prepare(
         seeds,
         peers,
-        &["--patience", timeout],
-        &["--messages", "0", "--patience", timeout],
+        &["--failure-timeout", timeout],
+        &["--messages", "0", "--failure-timeout", timeout],
     );
     cluster.start_all();
     cluster
@@ -69,7 +69,7 @@ pub(crate) fn wait_for_gossip(cluster: &mut TestCluster, mark: usize, content: &
     });
 }
 
-/// Returns the `GOSSIP_DIVISORS` events with `content` in the log of `peer`.
+/// Returns the `GOSSIP` events with `content` in the log of `peer`.
 pub(crate) fn gossip_lines(cluster: &TestCluster, peer: usize, content: &str) -> Vec<LogEvent> {
     let events = cluster.whole_log(peer);
     events.into_iter().filter(|e| e.event == "GOSSIP" && e.get("content") == content).collect()

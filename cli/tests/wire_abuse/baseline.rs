@@ -1,4 +1,4 @@
-//! A cluster's baseline state, to which it must return after an attack.
+//! A cluster's baseline state, to which it must return after abusive traffic.
 
 use super::shared::{assert_detects_death, assert_memory_bounded, assert_no_panics, resident_kib_per_node};
 use crate::common::{ClusterLogs, TestCluster};
@@ -13,7 +13,7 @@ impl Baseline {
         Baseline { memory: resident_kib_per_node(cluster) }
     }
 
-    /// Checks that all nodes are alive, none has grown, gossip still arrives, and a death is detected.
+    /// Checks that all nodes are alive, their memory is bounded, gossip still arrives, and a death is detected.
     pub(crate) fn assert_restored(self, cluster: &mut TestCluster) {
         assert_no_panics(cluster);
         assert_memory_bounded(cluster, &self.memory);

@@ -46,7 +46,7 @@ fn client_that_never_reads_is_disconnected() {
         })
         .into();
     wait_until("the seed to count the closed connection", || counter(seed, "connections_cut_off") > before);
-    let _newcomer = assert_serves(&mut cluster, "others do read");
+    let _newcomer = assert_serves(&mut cluster, "with a stalled reader");
     let ends: Vec<bool> = floods.into_iter().map(|flood| flood.join().is_ok()).collect();
     assert_eq!(ends, [true, true], "both the seed and the peer must close the connection");
     assert_no_panics(&mut cluster);
@@ -77,7 +77,7 @@ fn ping_flood_does_not_block_others() {
             })
         })
         .into();
-    let _newcomer = assert_serves(&mut cluster, "in the flood");
+    let _newcomer = assert_serves(&mut cluster, "during the ping flood");
     assert_detects_death(&mut cluster);
     stopped.store(true, Ordering::SeqCst);
     for flood in floods {
@@ -112,7 +112,7 @@ fn partial_frames_use_bounded_memory() {
             open.push(stream);
         }
     }
-    let _newcomer = assert_serves(&mut cluster, "with little memory");
+    let _newcomer = assert_serves(&mut cluster, "with partial frames");
     for (node, before) in targets.iter().zip(before) {
         // A buffer that grows by doubling may be twice as large as its content.
         let limit = before + 2 * CONNECTIONS * BYTES / 1024 + GROWTH_MAX;

@@ -40,7 +40,7 @@ fn incomplete_frames_time_out_without_blocking() {
             open.push((format!("{description} at node {node}"), stream));
         }
     }
-    let _newcomer = assert_serves(&mut cluster, "while frames do not end");
+    let _newcomer = assert_serves(&mut cluster, "with incomplete frames");
     assert_detects_death(&mut cluster);
     for (description, stream) in &open {
         wait_for_close(description, stream);
@@ -96,7 +96,7 @@ fn idle_connections_do_not_block_clients() {
         streams
     };
     let open: Vec<Vec<TcpStream>> = targets.iter().zip(&before).map(held_open).collect();
-    let _newcomer = assert_serves(&mut cluster, "room for everybody");
+    let _newcomer = assert_serves(&mut cluster, "with idle connections");
     assert_detects_death(&mut cluster);
     assert_memory_bounded(&cluster, &memory[..5]);
     // The node eventually closes silent connections.
@@ -159,7 +159,7 @@ fn connection_limit_evicts_only_overflow() {
         };
         assert!(over_limit > 0, "node {node} must count connections over the limit");
     }
-    let _newcomer = assert_serves(&mut cluster, "room again");
+    let _newcomer = assert_serves(&mut cluster, "after the eviction");
     let killed = cluster.address(*cluster.peers().last().expect("there are peers")).to_string();
     assert_detects_death(&mut cluster);
     let others = |event: &LogEvent| event.event == "DEAD_CONFIRMED" && event.get("dead") != killed;
@@ -186,7 +186,7 @@ fn empty_connection_logs_nothing() {
         wait_until("the descriptors to be released", || descriptor_count(&cluster, node) <= before + 5);
     }
     assert_eq!((cluster.stderr(), counter(cluster.socket(0), "connections_broken_off")), before);
-    let newcomer = assert_serves(&mut cluster, "nothing was said");
+    let newcomer = assert_serves(&mut cluster, "after empty connections");
     let name = newcomer.me.to_string();
     let others = |e: &&LogEvent| {
         !e.line.contains(&name) && !["GOSSIP", "GOSSIP_SENT", "VIEW"].contains(&e.event.as_str())

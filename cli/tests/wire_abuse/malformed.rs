@@ -15,7 +15,7 @@ use super::sockets::{connect, frame, json_frame, ping, read_message, wait_for_cl
 pub(crate) fn malformed_inputs() -> Vec<(&'static str, Vec<u8>)> {
     let deep = format!("{{\"type\":\"PING\",\"from_ip\":\"::\",\"from_port\":1,\"x\":{}", "[".repeat(10_000));
     let deep_closed =
-        format!("{{\"type\":\"NOBODY_KNOWS\",\"x\":{}{}}}", "[".repeat(10_000), "]".repeat(10_000));
+        format!("{{\"type\":\"UNKNOWN_TYPE\",\"x\":{}{}}}", "[".repeat(10_000), "]".repeat(10_000));
     let deep_objects =
         format!("{{\"type\":\"GOSSIP\",\"x\":{}1{}}}", "{\"x\":".repeat(10_000), "}".repeat(10_000));
     let typed = |message: Value| json_frame(&message);
@@ -37,8 +37,8 @@ pub(crate) fn malformed_inputs() -> Vec<(&'static str, Vec<u8>)> {
         ("a list", frame(b"[1,2,3]")),
         ("a brace that is not closed", frame(b"{\"type\":\"PING\"")),
         ("no type", frame(b"{\"from_ip\":\"127.0.0.1\",\"from_port\":1}")),
-        ("trailing data", frame(b"{\"type\":\"NOBODY_KNOWS\"}{}")),
-        ("broken UTF-8", frame(b"{\"type\":\"NOBODY_\xff\xfe\"}")),
+        ("trailing data", frame(b"{\"type\":\"UNKNOWN_TYPE\"}{}")),
+        ("broken UTF-8", frame(b"{\"type\":\"UNKNOWN_\xff\xfe\"}")),
         ("a lone surrogate", frame(b"{\"type\":\"PING\",\"from_ip\":\"\\ud800\",\"from_port\":1}")),
         ("a type that is not a string", typed(json!({"type": 7}))),
         ("a port that is text", typed(json!({"type": "PING", "from_ip": "127.0.0.1", "from_port": "6001"}))),
@@ -107,7 +107,7 @@ fn malformed_input_closes_only_its_connection() {
         2 * count
     );
     assert_eq!(peer_counter(&mut cluster, peer, "connections_broken_off") - peer_before, 2 * count);
-    let _newcomer = assert_serves(&mut cluster, "nothing happened");
+    let _newcomer = assert_serves(&mut cluster, "after malformed input");
     baseline.assert_restored(&mut cluster);
 }
 

@@ -13,9 +13,9 @@ use super::shared::{
 use super::sockets::{connect, json_frame, ping, read_message, round_trip, wait_for_close};
 use crate::common::{ClusterLogs, TestCluster, wait_until};
 
-/// Otherwise a client could use the seeds to scan ports that it cannot reach itself.
+/// If a rejection included the probe result, a client could use the seeds to scan ports that it cannot reach itself.
 #[test]
-fn rejection_does_not_reveal_probe_finding() {
+fn rejection_does_not_reveal_probe_result() {
     let cluster = native_cluster(1, 0);
     let mute = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
     let gone = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
@@ -207,13 +207,13 @@ fn impostor_hello_does_not_take_link() {
     impostor.write_all(&json_frame(&ping())).expect("the node reads the data");
     // A reply or a close both show that the peer has read the `HELLO`.
     let _ = read_message(&impostor);
-    cluster.write_stdin(first, "for the real one");
+    cluster.write_stdin(first, "to the real neighbour");
     cluster.wait_for("gossip at the real neighbour", mark, &[second], |_, e| {
-        e.event == "GOSSIP" && e.get("content") == "for the real one"
+        e.event == "GOSSIP" && e.get("content") == "to the real neighbour"
     });
-    cluster.write_stdin(second, "from the real one");
+    cluster.write_stdin(second, "from the real neighbour");
     cluster.wait_for("gossip from the real neighbour", mark, &[first], |_, e| {
-        e.event == "GOSSIP" && e.get("content") == "from the real one"
+        e.event == "GOSSIP" && e.get("content") == "from the real neighbour"
     });
 }
 
@@ -227,7 +227,7 @@ fn hello_from_non_member_is_closed() {
     let own = cluster.socket(peer);
     let unknown = json!({"type": "HELLO", "ip": "127.255.255.254", "port": 9});
     let gossip =
-        json!({"type": "GOSSIP", "content": "from nobody", "origin_ip": "127.255.255.254", "origin_port": 9});
+        json!({"type": "GOSSIP", "content": "non-member", "origin_ip": "127.255.255.254", "origin_port": 9});
     non_member
         .write_all(&[json_frame(&unknown), json_frame(&gossip)].concat())
         .expect("the node reads the data");
@@ -237,7 +237,7 @@ fn hello_from_non_member_is_closed() {
         .expect("the node reads the data");
     wait_for_close("a HELLO in the peer's own name", &mirror);
     wait_for_close("a HELLO from a non-member", &non_member);
-    let newcomer = assert_serves(&mut cluster, "only members are heard");
+    let newcomer = assert_serves(&mut cluster, "from a member");
     let members = [cluster.address(2).to_string(), newcomer.me.to_string()];
     let links: Vec<&str> = cluster.seen[mark..]
         .iter()
@@ -245,7 +245,7 @@ fn hello_from_non_member_is_closed() {
         .map(|(_, e)| e.get("peer"))
         .collect();
     assert!(links.iter().all(|link| members.iter().any(|member| member == link)), "{links:?}");
-    let delivered = cluster.seen[mark..].iter().filter(|(_, e)| e.get("content") == "from nobody").count();
+    let delivered = cluster.seen[mark..].iter().filter(|(_, e)| e.get("content") == "non-member").count();
     assert_eq!(delivered, 0, "gossip from a non-member must be dropped");
     assert_no_panics(&mut cluster);
 }
