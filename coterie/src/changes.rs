@@ -10,10 +10,11 @@ use futures_core::Stream;
 
 use crate::feed::{FeedItem, FeedReader};
 
-/// Total members in the views queued for one reader, about 60 MB. Beyond this the oldest changes are dropped.
+/// The limit on the total number of members in the views queued for one reader, about 60 MB. Beyond it, the oldest
+/// changes are dropped.
 const QUEUED_MEMBERS_MAX: usize = 1 << 20;
 
-/// Changes queued for one reader, however small their views are.
+/// The limit on the number of changes queued for one reader, however small their views are.
 const QUEUED_CHANGES_MAX: usize = 4_096;
 
 /// One membership change, with the view that resulted from it.
@@ -68,7 +69,7 @@ pub enum ViewEvent {
 #[derive(Debug)]
 pub struct Changes {
     feed: FeedReader<ViewChange>,
-    /// The `Missed` that follows an `EpochsReset`. Programs that do not know the newer event resynchronize on it.
+    /// The `Missed` that follows an `EpochsReset`. Programs that ignore `EpochsReset` resynchronize on `Missed`.
     missed: Option<ViewChange>,
 }
 
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_reader_gets_missed_once() {
+    fn slow_reader_gets_one_missed_event() {
         let feed = Feed::new();
         let mut changes = Changes::new(feed.subscribe());
         (1..=3).for_each(|epoch| feed.publish(&change(epoch)));

@@ -20,9 +20,11 @@ pub(crate) enum Pending {
 pub(crate) struct DeathCursor {
     /// Every death up to and including this epoch has been queued.
     through: Epoch,
-    /// The deaths of the following epoch that have been queued. One epoch can have several.
+    /// The deaths in the epoch after `through` that have been queued. One epoch can have several.
     queued: BTreeSet<MemberId>,
-    /// The members that were in the view before the last gap, and whose departure is in the seeds' record.
+    /// The members of the previous view that the last `catch_up` found in the seeds' record of departures. The record
+    /// shows whether they died or left. `handle_change` therefore does not count them as dead merely because they are
+    /// missing from a full view (`Certainty::Forgotten`).
     recorded: BTreeSet<MemberId>,
     /// The view of the last change.
     view: Arc<View>,
@@ -45,7 +47,8 @@ impl DeathCursor {
         self.pending.pop_front()
     }
 
-    /// Returns whether `change` stands for skipped changes and must go to [`catch_up`](Self::catch_up).
+    /// Returns whether `change` reports skipped changes or an epoch reset, and so must go to
+    /// [`catch_up`](Self::catch_up).
     pub(crate) fn needs_record(&self, change: &ViewChange) -> bool {
         change.event == ViewEvent::EpochsReset
             || (change.event == ViewEvent::Missed && change.view.epoch > self.through)
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_departures_cause_gap() {
+    fn truncated_departure_record_causes_gap() {
         let last = 20 + TOMBSTONES_KEPT as u64;
         let record = record((21..last).map(|epoch| (epoch, epoch, Ending::Left)).chain([(last, 7, DIED)]));
         for (start, gap) in [(10, Some(Pending::Gap { after: Epoch(10) })), (21, None)] {
@@ -165,7 +168,7 @@ mod tests {
 
     /// The full view that comes with an admission does not show how the missing members departed.
     #[test]
-    fn record_resolves_removals_of_unknown_cause() {
+    fn missing_member_is_dead_unless_recorded_as_left() {
         let member = |number: u16| {
             let id = MemberId { address: format!("10.0.0.1:{number}").parse().unwrap(), ..id(number.into()) };
             Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) })

@@ -76,7 +76,7 @@ impl Stream for Deaths {
     }
 }
 
-/// Turns changes of the view into deaths, and asks the seeds where changes are missing.
+/// The state behind [`Deaths`]. It turns view changes into deaths, and fetches missed deaths from the seeds.
 struct Reader {
     member: LocalMember,
     changes: Changes,

@@ -10,10 +10,10 @@ pub(crate) trait FeedItem: Clone {
     /// The capacity of one reader's queue, in the unit of [`size`](Self::size).
     const QUEUED_SIZE_MAX: usize;
 
-    /// Returns this item's share of the capacity. Data shared with the adjacent item `beside` is not counted again.
+    /// Returns this item's share of the capacity. Data shared with the `adjacent` item is not counted again.
     fn size(&self, adjacent: Option<&Self>) -> usize;
 
-    /// Records in this item that the preceding item `lost` was dropped.
+    /// Records in this item that the preceding item, `dropped`, was evicted from a full queue.
     fn absorb_dropped(&mut self, dropped: &Self);
 }
 

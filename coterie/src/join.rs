@@ -150,19 +150,17 @@ impl Join {
         }
         let ResolvedNode { address, listener, seeds, config, event_log, auth, .. } =
             self.node.resolve().await?;
-        Ok((
-            listener,
-            Options {
-                address,
-                seeds,
-                config,
-                http: None,
-                journal: event_log,
-                console: false,
-                core: self.core,
-                auth,
-            },
-        ))
+        let options = Options {
+            address,
+            seeds,
+            config,
+            http: None,
+            journal: event_log,
+            console: false,
+            core: self.core,
+            auth,
+        };
+        Ok((listener, options))
     }
 }
 

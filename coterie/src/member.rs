@@ -225,7 +225,7 @@ impl LocalMember {
         .await
     }
 
-    /// Runs `ask` against each seed in turn, on the member's runtime, and returns the first answer.
+    /// Runs `query` against each seed in turn, on the member's runtime, and returns the first answer.
     pub(crate) async fn query_seeds<T: Send + 'static, F>(
         &self,
         query: impl Fn(Observer) -> F + Send + Sync + 'static,
@@ -369,7 +369,7 @@ impl LocalMember {
     }
 }
 
-/// Asks `seed` whether `about` is a member, with a linearizable read.
+/// Asks `seed` whether `subject` is a member, with a linearizable read.
 async fn is_member(seed: &mut Observer, subject: MemberId) -> Result<bool, Failure> {
     let is_answer = |message| match message {
         SessionMessage::Confirmed { member, is_member, .. } if member == subject => Some(is_member),

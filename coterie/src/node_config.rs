@@ -80,21 +80,20 @@ impl NodeConfig {
 
     /// Returns the seeds and the path of their file. Precedence: `seeds`, `seed_list`, then `COTERIE_CONFIG`.
     fn load_seeds(&self) -> Result<(Vec<SeedEntry>, String), Error> {
-        let usage = |problem: String| Error::Usage(problem);
         if !self.seeds.is_empty() {
             let listed =
-                SeedList::parse("seeds", &self.seeds.join("\n")).map_err(|e| usage(e.to_string()))?;
+                SeedList::parse("seeds", &self.seeds.join("\n")).map_err(|e| Error::Usage(e.to_string()))?;
             return Ok((listed.seeds, String::new()));
         }
         let named = self.seed_list.clone().or_else(|| std::env::var_os("COTERIE_CONFIG").map(PathBuf::from));
         let Some(file) = named else {
             let problem = "no seeds are configured; call `seeds` or `seed_list`, or set COTERIE_CONFIG";
-            return Err(usage(problem.to_owned()));
+            return Err(Error::Usage(problem.to_owned()));
         };
         let name = file.display().to_string();
         let text = std::fs::read_to_string(&file)
-            .map_err(|e| usage(format!("cannot read the seed list {name}: {e}")))?;
-        let listed = SeedList::parse(file, &text).map_err(|e| usage(e.to_string()))?;
+            .map_err(|e| Error::Usage(format!("cannot read the seed list {name}: {e}")))?;
+        let listed = SeedList::parse(file, &text).map_err(|e| Error::Usage(e.to_string()))?;
         Ok((listed.seeds, name))
     }
 }

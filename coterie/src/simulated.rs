@@ -182,8 +182,7 @@ impl SimulatedCluster {
     ///
     /// Panics if both names are the same.
     pub fn cut(&mut self, one: &str, other: &str) {
-        let pair = self.pair(one, other);
-        self.cuts.insert(pair);
+        self.cuts.insert(self.pair(one, other));
         self.update_held_links();
     }
 
@@ -193,8 +192,7 @@ impl SimulatedCluster {
     ///
     /// Panics if both names are the same.
     pub fn heal(&mut self, one: &str, other: &str) {
-        let pair = self.pair(one, other);
-        self.cuts.remove(&pair);
+        self.cuts.remove(&self.pair(one, other));
         self.update_held_links();
     }
 
@@ -208,15 +206,13 @@ impl SimulatedCluster {
     ///
     /// Tasks that the program has spawned keep running.
     pub fn pause(&mut self, name: &str) {
-        let index = self.index(name);
-        self.hosts[index].pause.is_paused.set(true);
+        self.hosts[self.index(name)].pause.is_paused.set(true);
         self.update_held_links();
     }
 
     /// Resumes a paused host and delivers the traffic that was held back.
     pub fn resume(&mut self, name: &str) {
-        let index = self.index(name);
-        let pause = &self.hosts[index].pause;
+        let pause = &self.hosts[self.index(name)].pause;
         pause.is_paused.set(false);
         if let Some(waker) = pause.waker.take() {
             waker.wake();

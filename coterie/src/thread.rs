@@ -20,7 +20,7 @@ use crate::feed::Feed;
 use crate::member::{Feeds, LocalMember};
 use crate::messages::Delivery;
 
-/// Sends the started node, or the start-up error, to the caller.
+/// The channel that sends the started node, or the start-up error, to the caller.
 pub(crate) type Started<T> = oneshot::Sender<Result<T, Error>>;
 
 /// Runs `run` on a new thread with its own runtime, and returns the result that `run` sends.
@@ -124,7 +124,7 @@ struct EventForwarder {
     lost: u64,
     /// The peer's count of epoch resets when readers last received a full view.
     epoch_resets: u64,
-    /// Whether the next change omits members that joined and departed in between.
+    /// Whether the next batch of changes omits members that both joined and departed since the previous batch.
     has_skipped: bool,
 }
 
@@ -167,15 +167,12 @@ impl EventForwarder {
         let view = Arc::new(view);
         // Publish the view first, so that a reader that subscribes and then reads the view misses nothing.
         self.view.send_replace(Arc::clone(&view));
+        let change = |epoch, event| ViewChange { epoch, event, view: Arc::clone(&view) };
         if std::mem::take(&mut self.has_skipped) {
-            self.feeds.changes.publish(&ViewChange {
-                epoch: view.epoch,
-                event: ViewEvent::Missed,
-                view: Arc::clone(&view),
-            });
+            self.feeds.changes.publish(&change(view.epoch, ViewEvent::Missed));
         }
         for Change { epoch, event } in applied {
-            self.feeds.changes.publish(&ViewChange { epoch, event: event.into(), view: Arc::clone(&view) });
+            self.feeds.changes.publish(&change(epoch, event.into()));
         }
     }
 

@@ -76,7 +76,7 @@ struct Example {
 }
 
 impl Example {
-    /// Waits for an output line that contains `words`, and returns the rest of that line.
+    /// Waits for an output line that contains `text`, and returns the rest of that line.
     fn wait_for_output(&self, text: &str) -> String {
         let deadline = Deadline::new();
         loop {

@@ -14,6 +14,16 @@ pub(crate) async fn with_deadline<T>(description: &str, work: impl Future<Output
     timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("{description}: not within {DEADLINE:?}"))
 }
 
+/// Polls `condition` until it holds. Panics after `DEADLINE`.
+async fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    let polled = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    with_deadline(description, polled).await;
+}
+
 /// Returns the first change that satisfies the predicate.
 pub(crate) async fn wait_for_change(
     changes: &mut Changes,
@@ -31,7 +41,8 @@ pub(crate) async fn wait_for_change(
     with_deadline(description, found).await
 }
 
-pub(crate) async fn three(cluster: &TestCluster) -> [LocalMember; 3] {
+/// Joins three members, and waits until each has a view of at least three.
+async fn join_three(cluster: &TestCluster) -> [LocalMember; 3] {
     let members = [
         with_deadline("the first join", cluster.join().tag("role", "cache").into_future()).await.unwrap(),
         with_deadline("the second join", cluster.join().into_future()).await.unwrap(),
@@ -53,7 +64,7 @@ pub(crate) fn id(member: &LocalMember) -> MemberId {
 #[tokio::test(flavor = "multi_thread")]
 async fn leave_is_departure_and_drop_is_death() {
     let cluster = TestCluster::start(3).await.unwrap();
-    let [one, two, three] = three(&cluster).await;
+    let [one, two, three] = join_three(&cluster).await;
     assert_eq!(one.view().get(id(&one)).unwrap().tags["role"], "cache");
     let mut changes = one.changes();
     let ids = [id(&two), id(&three)];
@@ -85,7 +96,7 @@ async fn leave_is_departure_and_drop_is_death() {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_death_gets_evidence_and_skips_leaves() {
     let cluster = TestCluster::start(3).await.unwrap();
-    let [one, two, three] = three(&cluster).await;
+    let [one, two, three] = join_three(&cluster).await;
     let dead = id(&three);
     let mut fenced = Vec::new();
     let fencing = one.on_death(|member, evidence| {
@@ -132,7 +143,7 @@ async fn on_death_waits_for_seeds_to_return() {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_carry_origin_and_sequence() {
     let cluster = TestCluster::start(1).await.unwrap();
-    let [one, two, three] = three(&cluster).await;
+    let [one, two, three] = join_three(&cluster).await;
     let mut streams = [two.messages(), three.messages()];
     for word in ["hello", "again"] {
         with_deadline("the broadcast", one.broadcast(word)).await.unwrap();
@@ -156,7 +167,7 @@ async fn messages_carry_origin_and_sequence() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tag_update_has_one_epoch_everywhere() {
     let cluster = TestCluster::start(3).await.unwrap();
-    let [one, two, three] = three(&cluster).await;
+    let [one, two, three] = join_three(&cluster).await;
     let mut changes = three.changes();
     let me = id(&one);
     let epoch = with_deadline("other tags", one.set_tags([("role", "store"), ("zone", "b")])).await.unwrap();
@@ -180,7 +191,7 @@ async fn reported_live_member_stays() {
     let file = log.path().join("member.log");
     let reporter = cluster.join().log_file(file.to_str().unwrap());
     let one = with_deadline("a member with a log", reporter.into_future()).await.unwrap();
-    let [two, ..] = three(&cluster).await;
+    let [two, ..] = join_three(&cluster).await;
     let mut changes = one.changes();
     if one.view().get(id(&two)).is_none() {
         wait_for_change(&mut changes, "the other member", |change| change.view.get(id(&two)).is_some()).await;
@@ -205,21 +216,11 @@ async fn reported_live_member_stays() {
 async fn lease_expires_without_quorum() {
     let mut cluster = TestCluster::start_with_leases(3, Duration::from_secs(1)).await.unwrap();
     let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
-    let until = async |active: bool| {
-        while member.is_active() != active {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    with_deadline("a lease", until(true)).await;
+    wait_until("a lease", || member.is_active()).await;
     let first = member.active_until();
-    with_deadline("a renewed lease", async {
-        while member.active_until() <= first {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    wait_until("a renewed lease", || member.active_until() > first).await;
     cluster.seeds.truncate(1);
-    with_deadline("the lease to expire", until(false)).await;
+    wait_until("the lease to expire", || !member.is_active()).await;
     assert_eq!(member.id(), first.map(|(id, _)| id), "the member keeps its ID");
     let without = TestCluster::start(1).await.unwrap();
     let member = with_deadline("joining", without.join().into_future()).await.unwrap();
@@ -244,19 +245,14 @@ async fn drop_closes_files() {
     let member = with_deadline("a member", member.into_future()).await.unwrap();
     assert!(is_open());
     drop((member, seed));
-    let closing = async {
-        while is_open() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    with_deadline("all files to be closed", closing).await;
+    wait_until("all files to be closed", || !is_open()).await;
 }
 
 /// The member runs on its own thread. This test blocks its only thread for longer than the failure timeout.
 #[tokio::test]
 async fn blocked_application_thread_keeps_membership() {
     let cluster = TestCluster::start(1).await.unwrap();
-    let [one, two, three] = three(&cluster).await;
+    let [one, two, three] = join_three(&cluster).await;
     let before = id(&one);
     let mut changes = two.changes();
     let (_silent, nothing) = std::sync::mpsc::channel::<()>();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::{LogPosition, SeedId};
+use coterie_common::message::SeedId;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use openraft::async_runtime::WatchReceiver;
@@ -20,9 +20,9 @@ use super::machine::{Machine, StateRequest};
 use super::network::{RaftNetwork, Server, Transport, request_read_index};
 use super::options::Options;
 use super::runtime::scope;
-use super::store::Store;
+use super::store::{Store, position};
 use super::transfer::Leadership;
-use super::{LogId, Notice, Raft, Types, leader_watchdog, ticks};
+use super::{Notice, Raft, Types, leader_watchdog, ticks};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
 
@@ -175,7 +175,7 @@ impl Consensus {
         membership.learner_ids().map(SeedId).filter(|learner| !is_seed(*learner)).collect()
     }
 
-    /// Stops replicating to these learners.
+    /// Removes `learners` from Raft's membership, which stops replication to them.
     pub async fn remove_learners(&self, learners: BTreeSet<SeedId>) -> Result<(), String> {
         let change = ChangeMembers::RemoveNodes(learners.iter().map(|learner| learner.0).collect());
         self.raft.change_membership(change, false).await.map(drop).map_err(|error| error.to_string())
@@ -222,11 +222,10 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let matched = (*metrics.replication.as_ref()?.get(&seed.0)?)?;
         let committed = metrics.last_applied.map(|applied| applied.min(matched));
-        let position = |id: LogId| LogPosition { term: id.leader_id.term, index: id.index };
         Some(Acknowledged {
             term: metrics.current_term,
-            last: position(matched),
-            committed: committed.map(position).unwrap_or_default(),
+            last: position(Some(matched)),
+            committed: position(committed),
         })
     }
 

@@ -48,7 +48,7 @@ pub(super) async fn run(
     }
 }
 
-/// Logs the `problem` and transfers leadership. It accepts a target with any lag, because this seed makes no progress.
+/// Logs the `problem` and transfers leadership. The target may lag by any amount, because this seed makes no progress.
 async fn step_down(leadership: &Leadership, problem: &str) {
     tracing::warn!("{problem}; transferring leadership");
     leadership.transfer(u64::MAX).await;
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn hung_disk_transfers_once_a_minute() {
+    fn hung_disk_transfers_leadership_once_a_minute() {
         assert_eq!(transfers(|_| Some(7)), [3, 63]);
     }
 

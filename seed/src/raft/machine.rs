@@ -62,14 +62,19 @@ impl Machine {
         Ok(Machine { owner, store, applied, membership })
     }
 
+    /// Sends a request to the task that owns the registry, and waits for the reply.
+    async fn request<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> StateRequest) -> io::Result<T> {
+        let (reply, answer) = oneshot::channel();
+        self.owner.send(request(reply)).await.map_err(stopped_error)?;
+        answer.await.map_err(stopped_error)
+    }
+
     async fn apply_batch(
         &mut self,
         commits: &mut Vec<Commit>,
         responders: &mut Vec<Option<ApplyResponder<Types>>>,
     ) -> io::Result<()> {
-        let (done, applied) = oneshot::channel();
-        self.owner.send(StateRequest::Apply(std::mem::take(commits), done)).await.map_err(stopped_error)?;
-        applied.await.map_err(stopped_error)?;
+        self.request(|done| StateRequest::Apply(std::mem::take(commits), done)).await?;
         responders.drain(..).flatten().for_each(|responder| responder.send(()));
         Ok(())
     }
@@ -126,11 +131,9 @@ impl RaftStateMachine<Types> for Machine {
         Some(self.get_snapshot_builder().await)
     }
 
-    /// openraft applies nothing while this runs, so the copy matches the metadata.
+    /// Copies the registry for a snapshot. openraft applies nothing meanwhile, so the copy matches the metadata.
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let (reply, copy) = oneshot::channel();
-        let sent = self.owner.send(StateRequest::Copy(reply)).await;
-        let registry = if sent.is_ok() { copy.await.ok() } else { None };
+        let registry = self.request(StateRequest::Copy).await.ok();
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         Builder { registry, meta, store: self.store.clone() }
     }
@@ -148,9 +151,7 @@ impl RaftStateMachine<Types> for Machine {
         self.store.record_snapshot(&registry);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        let (done, replaced) = oneshot::channel();
-        self.owner.send(StateRequest::Replace(Box::new(registry), done)).await.map_err(stopped_error)?;
-        replaced.await.map_err(stopped_error)
+        self.request(|done| StateRequest::Replace(Box::new(registry), done)).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {

@@ -82,13 +82,11 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(raft: Raft) -> Self {
-        let latest_leader = watch::Sender::new(None);
-        let leader_contact = watch::Sender::new(());
         Server {
             raft,
             partial_snapshots: Arc::default(),
-            latest_leader,
-            leader_contact,
+            latest_leader: watch::Sender::new(None),
+            leader_contact: watch::Sender::new(()),
             crashed_term: Arc::default(),
         }
     }
@@ -224,8 +222,8 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
         Client { me: self.me, to, append_timeout: APPEND_TIMEOUT, transport }
     }
 
-    /// A heartbeat times out when the next one is due. A follower that is busy writing answers late, and must keep
-    /// receiving heartbeats meanwhile.
+    /// Creates a client whose heartbeats time out when the next one is due. A follower that is busy writing answers
+    /// late, and must keep receiving heartbeats meanwhile.
     async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Client {
         Client { append_timeout: Duration::ZERO, ..self.new_client(target, node).await }
     }

@@ -73,7 +73,7 @@ struct Shared {
 struct Memory {
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// A commit position that the writer has not received yet. It goes with the next write, to save a wake-up.
+    /// A commit position that the writer thread has not received yet. The next write carries it, to save a wake-up.
     committed_unsent: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
@@ -83,6 +83,7 @@ struct Memory {
     written: Option<LogId>,
     /// The last entry of the snapshot on disk. A snapshot from the leader may briefly be ahead of the log.
     snapshot: Option<LogId>,
+    /// The cluster ID and the seed records according to the whole log.
     history: Option<History>,
     /// The index of the last membership entry, applied or not, or 0 if there is none.
     voters_at: u64,
@@ -226,6 +227,11 @@ impl Store {
         Ok(meta.get(key).map_err(disk_error)?.map(|value| value.value().to_vec()))
     }
 
+    /// Reads and decodes the metadata row `key`, if it exists.
+    fn read_meta<T: DeserializeOwned>(&self, key: &str) -> io::Result<Option<T>> {
+        self.meta(key)?.map(|bytes| read(&bytes)).transpose()
+    }
+
     async fn write_and_wait(&self, request: impl FnOnce(Done) -> Write) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.send(request(done))?;
@@ -299,13 +305,8 @@ impl Store {
     fn tail(&self, start: u64, end: u64) -> (u64, Vec<LogEntry>) {
         let memory = lock(&self.shared.memory);
         let tail_start = memory.tail.keys().next().copied().unwrap_or(memory.written_to());
-        let from = start.max(tail_start);
-        let entries = if from < end {
-            memory.tail.range(from..end).map(|(_, e)| e.clone()).collect()
-        } else {
-            Vec::new()
-        };
-        (tail_start, entries)
+        let from = start.max(tail_start).min(end);
+        (tail_start, memory.tail.range(from..end).map(|(_, entry)| entry.clone()).collect())
     }
 }
 
@@ -332,7 +333,8 @@ fn size(entry: &LogEntry) -> usize {
     }
 }
 
-fn position(id: Option<LogId>) -> LogPosition {
+/// Converts a log ID to its term and index, or to the default position for `None`.
+pub(super) fn position(id: Option<LogId>) -> LogPosition {
     id.map_or_else(LogPosition::default, |id| LogPosition { term: id.leader_id.term, index: id.index })
 }
 
@@ -345,18 +347,16 @@ fn update_history(history: &mut Option<History>, entry: &LogEntry) {
 fn load(database: &Database) -> io::Result<Memory> {
     let transaction = database.begin_read().map_err(disk_error)?;
     let meta = transaction.open_table(META).map_err(disk_error)?;
-    let get = |key: &str| -> io::Result<Option<Vec<u8>>> {
-        Ok(meta.get(key).map_err(disk_error)?.map(|value| value.value().to_vec()))
-    };
-    let vote = get("vote")?.map(|bytes| read(&bytes)).transpose()?;
-    let committed = get("committed")?.map(|bytes| read(&bytes)).transpose()?;
-    let purged: Option<LogId> = get("purged")?.map(|bytes| read(&bytes)).transpose()?;
+    let get = |key: &'static str| meta.get(key).map_err(disk_error);
+    let vote = get("vote")?.map(|row| read(row.value())).transpose()?;
+    let committed = get("committed")?.map(|row| read(row.value())).transpose()?;
+    let purged: Option<LogId> = get("purged")?.map(|row| read(row.value())).transpose()?;
     let log = transaction.open_table(LOG).map_err(disk_error)?;
     let last = match log.last().map_err(disk_error)? {
         Some((_, value)) => Some(read::<LogEntry>(value.value())?.log_id),
         None => purged,
     };
-    let snapshot_meta = get("snapshot_meta")?.map(|bytes| read::<SnapshotMeta>(&bytes)).transpose()?;
+    let snapshot_meta = get("snapshot_meta")?.map(|row| read::<SnapshotMeta>(row.value())).transpose()?;
     let snapshot = snapshot_meta.and_then(|snapshot_meta| snapshot_meta.last_log_id);
     Ok(Memory { vote, committed, purged, last, written: last, snapshot, ..Memory::default() })
 }

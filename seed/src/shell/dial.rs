@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use coterie_common::Address;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Authenticator, Identity, Stream, dial};
 use coterie_common::seed_list::SeedEntry;
+use coterie_common::{Address, Backoff};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -26,6 +26,11 @@ const CLOSES_WITHIN: Duration = Duration::from_millis(20);
 /// the kernel retransmits 0.2, 0.6, 1.4, 3 and 6.2 s after the network fails, and then only at 12.6 s. Without this
 /// limit, a partition of just over 6 s would silence this seed for 6 s more.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Returns a new backoff for redialling another seed.
+pub(super) fn redial_backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(50), Duration::from_secs(1))
+}
 
 /// Dials another seed after `pause`, or as soon as `at_once` is notified.
 pub(super) async fn dial(
@@ -55,8 +60,8 @@ pub(super) async fn refuses_connections(seed: &SeedEntry) -> bool {
     true
 }
 
-/// Tries several times, because a killed process closes its sockets one by one and may accept another connection before
-/// it closes its port.
+/// Whether `address` refuses connections. Tries several times, because a killed process closes its sockets one by one
+/// and may accept another connection before it closes its port.
 async fn is_refused(address: Address) -> bool {
     for pause in PORT_RETRY_PAUSES_MS.map(Duration::from_millis) {
         tokio::time::sleep(pause).await;

@@ -98,8 +98,8 @@ pub fn start_on(
     listener: Bound,
     options: Options,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
-    let (node, handle) = Node::new(store, listener, options)?;
-    Ok((handle, tokio::spawn(node.run())))
+    let node = Node::new(store, listener, options)?;
+    Ok((Handle::new(node.task_events.0.clone()), tokio::spawn(node.run())))
 }
 
 /// Reads three numbers from random bytes.
@@ -131,15 +131,14 @@ struct Node {
 }
 
 impl Node {
-    fn new(store: Store, listener: Bound, options: Options) -> Result<(Self, Handle), Failure> {
+    fn new(store: Store, listener: Bound, options: Options) -> Result<Self, Failure> {
         let mut names: Vec<&SeedEntry> = options.list.iter().collect();
         names.sort_by_key(ToString::to_string);
         let ids: BTreeMap<SeedId, SeedEntry> =
             names.into_iter().enumerate().map(|(rank, seed)| (SeedId(rank as u64), seed.clone())).collect();
         let rank = ids.iter().find(|(_, seed)| **seed == options.own).map(|(id, _)| *id);
         let rank = rank.ok_or_else(|| Failure::usage(format!("{} is not in the seed list", options.own)))?;
-        let random = entropy();
-        let [directory_id, requests_from, process] = three_numbers(&random);
+        let [directory_id, requests_from, process] = three_numbers(&entropy());
         // The directory ID 0 is reserved for "no directory".
         let directory_id = directory_id | 1;
         let data_error = |error| data_directory_failure(&options.data, &error);
@@ -167,8 +166,7 @@ impl Node {
             task_events.0.clone(),
             TaskEvent::Accepted,
         ));
-        let handle = Handle::new(task_events.0.clone());
-        let node = Node {
+        Ok(Node {
             handshakes: Handshakes::new(ids),
             directories,
             identity,
@@ -185,8 +183,7 @@ impl Node {
             health: Health::new(clock, options.patience),
             warnings: WarningLimiter::default(),
             options,
-        };
-        Ok((node, handle))
+        })
     }
 
     async fn run(mut self) -> Result<(), Failure> {
@@ -250,9 +247,8 @@ impl Node {
             self.log.submit_proposals();
             self.poll_directories();
             self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
-            match self.shutdown {
-                Shutdown::Stopped(reason) => return Ok(reason),
-                Shutdown::Running | Shutdown::Stopping(_) => {}
+            if let Shutdown::Stopped(reason) = self.shutdown {
+                return Ok(reason);
             }
         }
     }
@@ -272,10 +268,8 @@ impl Node {
             }
         }
         for _ in 0..BATCH_MAX {
-            match self.task_events.1.try_recv() {
-                Ok(task_event) => self.handle_task_event(task_event)?,
-                Err(_) => break,
-            }
+            let Ok(task_event) = self.task_events.1.try_recv() else { break };
+            self.handle_task_event(task_event)?;
         }
         while let Ok(notice) = self.log.notices.1.try_recv() {
             self.handle_notice(notice)?;

@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_name_on_loopback_causes_warning() {
+    fn loopback_name_warns_if_other_seeds_are_remote() {
         let debian: IpAddr = [127, 0, 1, 1].into();
         let warns = |own, others: &[&str]| is_unreachable_loopback(own, debian, others.iter().copied());
         assert!(warns("seed1", &["seed2", "seed3"]));

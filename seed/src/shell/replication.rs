@@ -15,16 +15,13 @@ use coterie_common::message::{LogHello, LogMessage};
 use coterie_common::net::connection::{self, Handover};
 use coterie_common::net::{Authenticator, ConnectionEvent, Outbox, Overflow, Stream};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Backoff, Message, Wire};
+use coterie_common::{Address, Message, Wire};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::dial::dial;
+use super::dial::{dial, redial_backoff};
 use crate::raft::{Consensus, Store};
-
-/// The minimum and maximum backoff before a Raft connection is redialled.
-const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// The number of requests that may queue while there is no connection. openraft has only a few in flight per seed, and
 /// retries them.
@@ -37,7 +34,7 @@ pub(super) struct RaftEndpoint {
     pub(super) me: Address,
     /// The hello that identifies both ends.
     pub(super) hello: LogHello,
-    /// The store, which shows whether this seed has a history.
+    /// The store, which shows whether this seed's log already belongs to a cluster (has a history).
     pub(super) store: Store,
     /// The authenticator for the connection.
     pub(super) auth: Authenticator,
@@ -98,7 +95,7 @@ async fn run_client(
     mut requests: mpsc::Receiver<Call>,
     warnings: watch::Sender<Option<String>>,
 ) {
-    let mut backoff = Backoff::new(REDIAL.0, REDIAL.1);
+    let mut backoff = redial_backoff();
     let mut pause = Duration::ZERO;
     loop {
         let ended = match dial(&own.auth, seed.clone(), pause, &Notify::new()).await {

@@ -101,7 +101,7 @@ async fn find_ready_seed<'a>(auth: &Authenticator, seeds: &[&'a str], time: Dura
     timeout(time, first_ready).await.ok()
 }
 
-/// Returns the `CLUSTER_CHANGED` event, if this run performed a recovery.
+/// Returns the `CLUSTER_CHANGED` event, if this process performed `--force-new-cluster`.
 pub(super) fn cluster_changed_event(store: &Store, options: &Options) -> Option<EventLine> {
     options.force_new_cluster.as_ref()?;
     let history = store.history()?;

@@ -7,7 +7,7 @@ use coterie_common::message::DirectoryState;
 use tokio::sync::oneshot;
 
 use super::writer::Write;
-use super::{Identity, META, Store, WriteReceipt, disk_error, lock, position, read};
+use super::{Identity, META, Store, WriteReceipt, disk_error, lock, position};
 use crate::core::directories::KnownDirectories;
 
 impl Store {
@@ -19,7 +19,7 @@ impl Store {
     /// Returns the directory's identity, and stores `fresh` if it has none. While the log is empty, the seed ID always
     /// comes from `fresh`, because the seed list may have been corrected since the last start.
     pub fn identity(&self, fresh: Identity) -> io::Result<Identity> {
-        let known: Option<Identity> = self.meta("identity")?.map(|bytes| read(&bytes)).transpose()?;
+        let known: Option<Identity> = self.read_meta("identity")?;
         let is_empty = {
             let memory = lock(&self.shared.memory);
             memory.last.is_none() && memory.snapshot.is_none()
@@ -37,7 +37,7 @@ impl Store {
 
     /// Returns how many times a seed has started on this directory.
     pub fn runs(&self) -> io::Result<u64> {
-        Ok(self.meta("run")?.map(|bytes| read(&bytes)).transpose()?.unwrap_or(0))
+        Ok(self.read_meta("run")?.unwrap_or(0))
     }
 
     /// Increments the start count and returns it. The count is on disk before any other seed learns it.
@@ -47,7 +47,8 @@ impl Store {
         Ok(before + 1)
     }
 
-    /// Returns the state that is on disk, which the other seeds remember.
+    /// Returns the term and the log positions that are on disk, labelled with the start count `run` and the `process`
+    /// ID. The other seeds remember this state, to detect an older copy of this directory.
     pub fn directory_state(&self, run: u64, process: u64) -> DirectoryState {
         let memory = lock(&self.shared.memory);
         let term = memory.vote.map_or(0, |vote| vote.leader_id.term);
@@ -69,7 +70,7 @@ impl Store {
         self.write_meta("copy", &to_bytes(&reason))
     }
 
-    /// Removes the mark, at an operator's request.
+    /// Removes the mark that `mark_as_copy` set, at an operator's request.
     pub fn clear_copy_mark(&self) -> io::Result<()> {
         let write = self.shared.database.begin_write().map_err(disk_error)?;
         write.open_table(META).map_err(disk_error)?.remove("copy").map_err(disk_error)?;
@@ -78,12 +79,12 @@ impl Store {
 
     /// Returns why this directory was marked as a copy, if it was.
     pub fn copy_mark(&self) -> io::Result<Option<String>> {
-        self.meta("copy")?.map(|bytes| read(&bytes)).transpose()
+        self.read_meta("copy")
     }
 
     /// Loads the remembered state of the other seeds' directories.
     pub fn known_directories(&self) -> io::Result<KnownDirectories> {
-        self.meta("known_directories")?.map_or_else(|| Ok(KnownDirectories::default()), |bytes| read(&bytes))
+        Ok(self.read_meta("known_directories")?.unwrap_or_default())
     }
 
     /// Queues a write of the other seeds' directory states. Raft does not wait for it, because the data only guards

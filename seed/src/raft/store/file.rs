@@ -16,7 +16,7 @@ use super::disk_error;
 /// How many bytes [`rewrite`] copies at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// The store's file fails verification. It is the inner error of an [`io::Error`].
+/// The error for a store file that fails verification. An [`io::Error`] wraps it.
 #[derive(Debug)]
 struct Damaged(String);
 
@@ -105,7 +105,8 @@ fn open_error(error: DatabaseError) -> io::Error {
     }
 }
 
-/// Creates the file under another name first, because a file that a full disk left half written could never be opened.
+/// Creates an empty database at `path`. Writes it under another name first, because a file that a full disk left half
+/// written could never be opened.
 fn create(directory: &Path, path: &Path) -> io::Result<()> {
     let new = directory.join("log.redb.new");
     match Database::create(&new) {

@@ -50,6 +50,7 @@ pub(super) enum Write {
     },
 }
 
+/// The channel on which the writer thread sends the result of a request.
 pub(super) type Done = oneshot::Sender<io::Result<()>>;
 
 /// The state of the writer thread. When dropped, it persists the last commit position.

@@ -25,7 +25,7 @@ const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the s
 const NEEDS_CREDENTIAL: &str =
     "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
-/// The decision on a message that is not a forbidden change.
+/// The result of checking a session's message against the rules for reads.
 pub(super) enum Verdict {
     /// Pass the message to the core.
     Allow,
@@ -35,7 +35,7 @@ pub(super) enum Verdict {
     Close(CloseReason),
 }
 
-/// The sources of the access rules.
+/// The access checks for sessions, with the options and the registry that they read.
 pub(super) struct Access<'a> {
     pub(super) options: &'a Options,
     pub(super) registry: &'a Registry,

@@ -31,10 +31,7 @@ pub(super) enum ConnectionKind {
 impl ConnectionKind {
     /// Whether this is a connection with another seed.
     pub(super) fn is_mesh(self) -> bool {
-        match self {
-            ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_) => true,
-            ConnectionKind::New | ConnectionKind::Session(_) => false,
-        }
+        matches!(self, ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_))
     }
 
     /// Whether this is a connection with `seed`, in either direction.
@@ -62,7 +59,7 @@ impl SeedProcess {
 pub(super) struct OpenConnection {
     pub(super) outbox: Outbox,
     pub(super) kind: ConnectionKind,
-    /// The key that the other end has proven.
+    /// The public key with which the other end authenticated, in a secure cluster.
     pub(super) key: Option<PublicKey>,
     /// The credentials that the other end has presented.
     pub(super) pass: Credentials,
@@ -178,19 +175,20 @@ impl Connections {
         Some(self.seed_processes.get(&id)?.process)
     }
 
-    /// Returns the connection ID and process ID of each connection whose remote process has the same directory ID as
-    /// `of`, but is another process.
-    pub(super) fn other_processes_on_directory(&self, of: SeedProcess) -> Vec<(u64, u64)> {
-        let is_other = |seed_process: &SeedProcess| {
-            seed_process.directory_id == of.directory_id && seed_process.process != of.process
-        };
-        let others = self.seed_processes.iter().filter(|(_, seed_process)| is_other(seed_process));
-        others.map(|(id, seed_process)| (*id, seed_process.process)).collect()
+    /// Returns the connection IDs of each process other than `of` that has the same directory ID, keyed by process ID.
+    pub(super) fn other_processes_on_directory(&self, of: SeedProcess) -> BTreeMap<u64, Vec<u64>> {
+        let mut others: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        for (id, remote) in &self.seed_processes {
+            if remote.directory_id == of.directory_id && remote.process != of.process {
+                others.entry(remote.process).or_default().push(*id);
+            }
+        }
+        others
     }
 
-    /// Whether an outbound connection to `seed` is open.
-    pub(super) fn has_dialled(&self, seed: SeedId) -> bool {
-        self.open.values().any(|connection| connection.kind == ConnectionKind::MeshOut(seed))
+    /// Whether a connection of this `kind` is open.
+    pub(super) fn has_kind(&self, kind: ConnectionKind) -> bool {
+        self.open.values().any(|connection| connection.kind == kind)
     }
 
     /// Whether a connection with `seed` is open in either direction.
@@ -208,7 +206,7 @@ impl Connections {
         self.seed_processes.values().any(|seed_process| seed_process.process == process)
     }
 
-    /// Returns the newest inbound mesh connection from this process of `seed`.
+    /// Returns the ID of the newest inbound mesh connection that `seed_process` opened as `seed`.
     pub(super) fn dialled_by(&self, seed: SeedId, seed_process: SeedProcess) -> Option<u64> {
         let matches_seed = |id: &u64| self.get(*id).is_some_and(|it| it.kind == ConnectionKind::MeshIn(seed));
         self.seed_processes

@@ -86,7 +86,7 @@ pub(super) fn log_stopped(data: &Path, error: &impl std::fmt::Display) -> Failur
     Failure::running(format!("data directory {}: the log has stopped: {error}", data.display()))
 }
 
-/// How to replace a seed's data. It must never suggest emptying a majority of the directories.
+/// Returns advice on replacing a seed's data. It must never suggest emptying a majority of the directories.
 fn replacement_advice(options: &Options) -> String {
     format!(
         "If `coterie status` shows a leader without this seed, move the directory away, run coterie \
@@ -118,7 +118,8 @@ pub(super) fn copied_directory_failure(options: &Options, store: &Store, report:
     ))
 }
 
-/// Clears the mark that was set in the directory's run number `run`.
+/// Performs `--clear-copy-mark`: removes the record that another seed reported this directory as a copy, if `run` is
+/// the directory's start count.
 ///
 /// The number ties the option to one report. Left in a unit file, the option does not clear a later mark.
 #[cfg(feature = "cli")]

@@ -19,7 +19,7 @@ use crate::core::Seed;
 use crate::core::directories::KnownDirectories;
 use crate::raft::{Consensus, Store};
 
-/// The node's knowledge of data directories, including its own.
+/// The state of this seed's data directory, and the last known states of the other seeds' directories.
 pub(super) struct Directories {
     store: Store,
     task_events: mpsc::Sender<TaskEvent>,
@@ -27,9 +27,11 @@ pub(super) struct Directories {
     run: u64,
     /// The random ID of this process.
     process: u64,
+    /// The last known states of the other seeds' directories.
     known: KnownDirectories,
     /// The time at which `known` was last persisted.
     saved_at: Instant,
+    /// Whether `known` has changed since it was last persisted.
     is_dirty: bool,
     /// The time and content of the last state sent to the other seeds.
     last_sent: Option<(Instant, DirectoryState)>,
@@ -46,13 +48,13 @@ enum Ping {
 
 /// The next step in the check of an earlier process that has the same directory ID as a new one.
 pub(super) enum OlderRun {
-    /// It answered recently, so the new process runs on a copy.
+    /// The earlier process answered recently, so the new process runs on a copy.
     Running,
-    /// It did not answer in time, so its connections must be closed.
+    /// The earlier process did not answer in time, so its connections must be closed.
     TimedOut,
-    /// It must be pinged now.
+    /// The earlier process must be pinged now.
     NeedsPing,
-    /// Its answer is still pending.
+    /// The answer to the ping is still pending.
     Pending,
 }
 
@@ -83,7 +85,8 @@ impl Directories {
         self.store.directory_state(self.run, self.process)
     }
 
-    /// Notifies the core of the end of the log, and returns this directory's state if it is due to be sent.
+    /// Returns this directory's state if the other seeds are due to get it: soon after a change, and periodically
+    /// otherwise. Also gives `core` the position of the last Raft entry on disk, which the seed's status shows.
     pub(super) fn poll_own(&mut self, now: Instant, core: &mut Seed) -> Option<DirectoryState> {
         let (sent_at, last_sent) = self.last_sent.unzip();
         let has_elapsed = |pause| sent_at.is_none_or(|at| now.since(at) >= pause);
@@ -160,11 +163,7 @@ impl Directories {
         connections: &Connections,
     ) -> BTreeMap<u64, Vec<u64>> {
         self.pinged.retain(|process, _| connections.has_process(*process));
-        let mut older: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
-        for (id, process) in connections.other_processes_on_directory(SeedProcess::from_hello(hello)) {
-            older.entry(process).or_default().push(id);
-        }
-        older
+        connections.other_processes_on_directory(SeedProcess::from_hello(hello))
     }
 
     /// Advances the check of whether an earlier process is still running.

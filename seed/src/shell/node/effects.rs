@@ -95,7 +95,6 @@ impl Node {
 
     fn probe(&self, order: ProbeOrder) {
         let prober = self.prober.clone();
-        let task_events = self.task_events.0.clone();
         let probing = self.options.probe_mode;
         let fallback = move |_| TaskEvent::Probed(order, Finding::CannotProbe, HostEvidence::Unknown);
         let work = async move {
@@ -105,6 +104,6 @@ impl Node {
             };
             TaskEvent::Probed(order, finding, host)
         };
-        report(task_events, work, fallback);
+        report(self.task_events.0.clone(), work, fallback);
     }
 }

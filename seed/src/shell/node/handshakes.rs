@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use coterie_common::message::{History, SeedHello, SeedId, SeedRecord};
 use coterie_common::seed_list::{SeedEntry, split_host_port};
@@ -11,11 +10,9 @@ use tokio::sync::Notify;
 
 use crate::core::bootstrap::Waiver;
 use crate::shell::config::Options;
+use crate::shell::dial::redial_backoff;
 
-/// The minimum and maximum backoff before another seed is redialled.
-const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-
-/// The node's knowledge of the other seeds.
+/// The address, latest hello and redial state of each other seed.
 #[derive(Debug)]
 pub(super) struct Handshakes {
     /// The current seeds, including this one. They come from the log if it has any, otherwise from the seed list.
@@ -36,7 +33,7 @@ pub(super) struct Handshakes {
 #[derive(Debug)]
 pub(super) struct Redial {
     pub(super) backoff: Backoff,
-    /// Cuts short the current pause, or the next one.
+    /// Ends the current pause before a redial, or the next pause if none is running.
     pub(super) at_once: Arc<Notify>,
 }
 
@@ -75,8 +72,7 @@ impl Handshakes {
 
     /// Enables redialling of `seed`, starting from the shortest backoff.
     pub(super) fn enable_redial(&mut self, seed: SeedId) {
-        let backoff = Backoff::new(REDIAL.0, REDIAL.1);
-        self.redials.insert(seed, Redial { backoff, at_once: Arc::default() });
+        self.redials.insert(seed, Redial { backoff: redial_backoff(), at_once: Arc::default() });
     }
 
     /// Skips the backoff for a seed that has just dialled this one and is therefore reachable.
@@ -91,7 +87,8 @@ impl Handshakes {
         *self = Handshakes { sent_history: self.sent_history.take(), ..Handshakes::new(listed) };
     }
 
-    /// Builds the waiver from `--bootstrap-without` and `--directories`.
+    /// Builds the operator's permission to bootstrap without some seeds, from `--bootstrap-without` and
+    /// `--directories`.
     pub(super) fn waiver(&self, options: &Options) -> Waiver {
         let is_named = |entry: &SeedEntry| options.bootstrap_without.contains(entry);
         let named = self.listed.iter().filter(|(_, entry)| is_named(entry));

@@ -144,9 +144,7 @@ impl DiskWatch {
             Some((number, since)) if number == begun => Some((number, since)),
             Some(_) | None => Some((begun, now)),
         };
-        if let Some(took) =
-            self.in_progress.map(|(_, since)| now.since(since)).filter(|took| *took >= SLOW_WRITE)
-        {
+        if let Some(took) = self.write_age(now).filter(|took| *took >= SLOW_WRITE) {
             self.slow = Some((now, took));
         }
         self.slow = self.slow.filter(|(at, _)| now.since(*at) < SLOW_WARNING_TIME);
@@ -158,7 +156,11 @@ impl DiskWatch {
 
     /// Returns the age of the write in progress, if it is at least `HUNG_WRITE`.
     fn hung_for(&self, now: Instant) -> Option<Duration> {
-        self.in_progress.map(|(_, since)| now.since(since)).filter(|time| *time >= HUNG_WRITE)
+        self.write_age(now).filter(|time| *time >= HUNG_WRITE)
+    }
+
+    fn write_age(&self, now: Instant) -> Option<Duration> {
+        self.in_progress.map(|(_, since)| now.since(since))
     }
 }
 
@@ -185,7 +187,7 @@ struct CommitWatch {
 }
 
 impl CommitWatch {
-    /// Takes the present state of the log. Returns why it cannot commit, once that has lasted for `limit`.
+    /// Records the log's `progress`. Returns why the log cannot commit, once it has been stalled for `limit`.
     fn observe(&mut self, now: Instant, progress: Progress, limit: Duration) -> Option<String> {
         let Progress { applied, last, is_transferring } = progress;
         let unchanged = self.waiting.filter(|(_, index)| *index == applied);
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn uncommitted_entry_stalls_until_it_is_applied() {
+    fn stall_is_reported_until_entry_is_applied() {
         let mut watch = CommitWatch::default();
         let stalls = [0, 2, 3].map(|second| watch.observe(at_second(second), entries(7, 8 + second), LIMIT));
         assert_eq!(stalls, [None, None, Some("entry 8 is in the log but is not being committed".to_owned())]);
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn pending_transfer_stalls_until_it_ends() {
+    fn stall_is_reported_until_leadership_transfer_ends() {
         let transferring = Progress { is_transferring: true, ..entries(7, 7) };
         let mut watch = CommitWatch::default();
         let stalls = [0, 2, 3].map(|second| watch.observe(at_second(second), transferring, LIMIT).is_some());

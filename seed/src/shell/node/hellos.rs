@@ -1,4 +1,5 @@
-//! The mesh handshake. Both ends of a mesh connection send a hello, and send it again when their history changes.
+//! The handshake on the mesh, the connections between seeds. Both ends send a hello, and send it again when their
+//! history changes. A seed's history is the cluster ID and the seed records that its Raft log contains.
 //!
 //! A hello that passes the checks admits its sender to the mesh, and may admit it to Raft.
 
@@ -20,7 +21,7 @@ use crate::shell::replication::RaftEndpoint;
 
 impl Node {
     /// Builds this seed's hello.
-    pub(super) fn hello(&self) -> SeedHello {
+    fn hello(&self) -> SeedHello {
         let list = self.handshakes.listed.values().map(|seed| (seed.to_string(), seed.key));
         SeedHello {
             version: VERSION,
@@ -32,6 +33,12 @@ impl Node {
             directory: self.directories.own(),
             key_changes: self.options.key.as_ref().map(|key| key.changes.clone()).unwrap_or_default(),
         }
+    }
+
+    /// Sends this seed's hello on connection `id`.
+    pub(super) fn send_hello(&mut self, id: u64) {
+        let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
+        self.send(id, &hello);
     }
 
     /// Sends a new hello to the other seeds if the log's history has changed.
@@ -66,8 +73,7 @@ impl Node {
         let Some(hello) = self.accept_hello(id, hello) else { return Ok(()) };
         self.connections.set_kind(id, ConnectionKind::MeshIn(hello.id));
         self.handshakes.dial_at_once(hello.id);
-        let own = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
-        self.send(id, &own);
+        self.send_hello(id);
         self.record_unsolicited_hello(hello)?;
         self.dial_leaving_voters();
         Ok(())
@@ -138,8 +144,8 @@ impl Node {
     }
 
     /// Handles a dialled seed that answers with an unexpected ID. A new seed derives IDs from its seed list, and they
-    /// are wrong if the cluster has changed since. It uses the hello but closes the connection, which is filed under
-    /// the wrong ID.
+    /// are wrong if the cluster has changed since. Such a seed uses the hello, and any other seed logs a warning.
+    /// Both close the connection, because it is recorded under the wrong ID.
     fn handle_unexpected_hello(&mut self, id: u64, seed: SeedId, hello: SeedHello) -> Result<(), Failure> {
         if self.log.store.history().is_none() && hello.history.is_some() {
             self.record_unsolicited_hello(hello)?;
@@ -163,10 +169,9 @@ impl Node {
     /// Records a hello that did not come from dialling the sender's ID. A seed list may mix two clusters that use the
     /// same ID. In that case the seed that answered the dial keeps the ID.
     fn record_unsolicited_hello(&mut self, hello: SeedHello) -> Result<(), Failure> {
-        let is_dialled = |kind| kind == ConnectionKind::MeshOut(hello.id);
         let held = self.handshakes.hellos.get(&hello.id).and_then(SeedHello::cluster);
         let clusters_differ = held.zip(hello.cluster()).is_some_and(|(held, other)| held != other);
-        if clusters_differ && !self.connections.ids_where(is_dialled).is_empty() {
+        if clusters_differ && self.connections.has_kind(ConnectionKind::MeshOut(hello.id)) {
             return Ok(());
         }
         self.record_hello(hello)
@@ -251,9 +256,8 @@ impl Node {
         let Identity { id, directory_id } = self.identity;
         let process = self.directories.own().process;
         let hello = LogHello { from: id, directory_id, process, has_history: false, to };
-        let me = self.options.address;
         let auth = self.options.auth.clone();
-        RaftEndpoint { me, hello, store: self.log.store.clone(), auth }
+        RaftEndpoint { me: self.options.address, hello, store: self.log.store.clone(), auth }
     }
 
     /// Serves an inbound Raft connection for as long as the same process's mesh connection stays open. Closes it if

@@ -53,11 +53,10 @@ impl Node {
         match task_event {
             TaskEvent::Accepted(stream) => self.handle_accepted(stream),
             // Two dials overlapped, for example because this seed adopted another ID meanwhile.
-            TaskEvent::Dialled(seed, _) if self.connections.has_dialled(seed) => {}
+            TaskEvent::Dialled(seed, _) if self.connections.has_kind(ConnectionKind::MeshOut(seed)) => {}
             TaskEvent::Dialled(seed, Ok(stream)) => {
                 let id = self.connections.add_dialled(stream, seed);
-                let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
-                self.send(id, &hello);
+                self.send_hello(id);
             }
             TaskEvent::Dialled(seed, Err(cause)) => {
                 self.set_connection_warning(seed, Some(cause));
@@ -144,7 +143,9 @@ impl Node {
                         self.set_connection_warning(seed, Some(error));
                     }
                 }
-                self.handle_ended(id);
+                if let Some(connection) = self.connections.remove(id) {
+                    self.handle_closed(id, connection.kind);
+                }
                 Ok(())
             }
         }
@@ -239,19 +240,13 @@ impl Node {
         self.send(id, &Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
     }
 
-    fn handle_ended(&mut self, id: u64) {
-        if let Some(connection) = self.connections.remove(id) {
-            self.handle_closed(id, connection.kind);
-        }
-    }
-
     /// Notifies the core that a connection has closed, and redials if it was an outbound mesh connection.
     pub(super) fn handle_closed(&mut self, id: u64, kind: ConnectionKind) {
         match kind {
             ConnectionKind::New => {}
             ConnectionKind::Session(_) => self.step(Input::SessionClosed(SessionId(id))),
             ConnectionKind::MeshIn(seed) => {
-                if self.connections.ids_where(|kind| kind == ConnectionKind::MeshIn(seed)).is_empty() {
+                if !self.connections.has_kind(kind) {
                     self.step(Input::SeedSilent(seed));
                     self.check_leader_port(seed);
                 }

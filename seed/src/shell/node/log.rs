@@ -28,6 +28,7 @@ pub(super) struct NodeLog {
     is_starting: bool,
     /// The entries that the core has proposed in this round of the event loop. They are submitted as one batch.
     proposals: Vec<Entry>,
+    /// Raft's requests to apply entries to the registry, or to copy or replace it.
     pub(super) states: Queue<StateRequest>,
     pub(super) notices: Queue<Notice>,
     task_events: mpsc::Sender<TaskEvent>,
@@ -117,7 +118,6 @@ impl NodeLog {
     /// Obtains the index for a linearizable read from `leader`, and reports `ReadReady`.
     pub(super) fn read_index(&self, read: u64, leader: Option<SeedId>) {
         let consensus = self.consensus();
-        let task_events = self.task_events.clone();
         let work = async move {
             let index = match consensus {
                 Some(consensus) => consensus.read_index(leader).await,
@@ -125,7 +125,7 @@ impl NodeLog {
             };
             TaskEvent::ReadReady(read, index)
         };
-        report(task_events, work, move |_| TaskEvent::ReadReady(read, None));
+        report(self.task_events.clone(), work, move |_| TaskEvent::ReadReady(read, None));
     }
 
     /// Changes the voters, and reports `VotersUnchanged` if that fails.

@@ -93,8 +93,7 @@ impl Node {
 
     fn dial(&self, seed: SeedId, pause: Duration) {
         let Some(entry) = self.handshakes.entry(seed).cloned() else { return };
-        let task_events = self.task_events.0.clone();
-        // This entry is the ID that this seed is about to adopt.
+        // An entry with this seed's own address has the ID that this seed is about to adopt.
         if entry.to_string() == self.options.own.to_string() {
             return;
         }
@@ -102,14 +101,19 @@ impl Node {
             self.handshakes.redials.get(&seed).map(|redial| redial.at_once.clone()).unwrap_or_default();
         let auth = self.options.auth.clone();
         let work = async move { TaskEvent::Dialled(seed, dial::dial(&auth, entry, pause, &at_once).await) };
-        report(task_events, work, move |cause| TaskEvent::Dialled(seed, Err(cause)));
+        report(self.task_events.0.clone(), work, move |cause| TaskEvent::Dialled(seed, Err(cause)));
+    }
+
+    /// Dials `seed` now, and enables redialling after a failure.
+    fn start_dialling(&mut self, seed: SeedId) {
+        self.handshakes.enable_redial(seed);
+        self.dial(seed, Duration::ZERO);
     }
 
     pub(super) fn redial(&mut self, seed: SeedId) {
-        let pause = self.handshakes.redials.get_mut(&seed).map(|redial| redial.backoff.next_delay());
-        if let Some(pause) = pause
-            && !self.shutdown.has_begun()
-        {
+        let Some(redial) = self.handshakes.redials.get_mut(&seed) else { return };
+        let pause = redial.backoff.next_delay();
+        if !self.shutdown.has_begun() {
             self.dial(seed, pause);
         }
     }
@@ -140,8 +144,7 @@ impl Node {
     /// Dials every other current seed.
     pub(super) fn dial_others(&mut self) {
         for seed in self.handshakes.others(self.identity.id) {
-            self.handshakes.enable_redial(seed);
-            self.dial(seed, Duration::ZERO);
+            self.start_dialling(seed);
         }
     }
 
@@ -169,8 +172,7 @@ impl Node {
 
     fn discover_at(&mut self, seed: SeedId, address: &str) {
         self.handshakes.discovered.extend(entries([(seed, address)].into_iter()));
-        self.handshakes.enable_redial(seed);
-        self.dial(seed, Duration::ZERO);
+        self.start_dialling(seed);
     }
 
     /// Dials new seeds and disconnects from those that are `gone`.
@@ -207,8 +209,7 @@ impl Node {
             if let Some(former) = former.or(hello_address).filter(|former| *former != address) {
                 self.disconnect_address(seed, &former, &CloseReason::ShuttingDown);
             }
-            self.handshakes.enable_redial(seed);
-            self.dial(seed, Duration::ZERO);
+            self.start_dialling(seed);
         }
         self.dial_leaving_voters();
         self.send_history_if_changed();
@@ -216,8 +217,7 @@ impl Node {
 
     /// Notifies a removed seed of its removal and disconnects from it.
     fn disconnect_removed(&mut self, seed: SeedId, address: &str) {
-        let close_reason = removal_reason(self.core.registry(), seed, address);
-        self.disconnect_address(seed, address, &close_reason);
+        self.disconnect_address(seed, address, &removal_reason(self.core.registry(), seed, address));
         self.step(Input::SeedSilent(seed));
     }
 

@@ -16,7 +16,7 @@ pub(super) enum Shutdown {
 /// The reason for a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// A signal or an API call requested it.
+    /// A signal or an API call requested the shutdown.
     Requested,
     /// The seed was permanently removed from its cluster.
     Removed,
