@@ -29,11 +29,8 @@ const CONFIG: bincode::config::Configuration<
 ///
 /// Panics if the value cannot be serialized, which is a bug in its type.
 pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
-    let result = bincode::serde::encode_to_vec(value, bincode::config::standard());
-    match result {
-        Ok(bytes) => bytes,
-        Err(error) => panic!("cannot serialize a value: {error}"),
-    }
+    bincode::serde::encode_to_vec(value, bincode::config::standard())
+        .unwrap_or_else(|error| panic!("cannot serialize a value: {error}"))
 }
 
 /// Appends the binary form of a message to `out`.

@@ -38,7 +38,7 @@ impl Quantity for Allowance {
     }
 }
 
-/// The used part of an `Allowance`.
+/// The probe work that a node has reserved, which counts against its [`Allowance`].
 #[derive(Clone, Debug, Default)]
 pub struct Budget {
     /// The number of probes in flight that reserved more than their first connection.

@@ -229,8 +229,8 @@ mod system {
 
     /// Initializes the generator behind [`entropy`] on this thread with `rng_seed`.
     #[cfg(coterie_simulated)]
-    pub fn seed_entropy(number: u64) {
-        ENTROPY.set(rand::SeedableRng::seed_from_u64(number));
+    pub fn seed_entropy(rng_seed: u64) {
+        ENTROPY.set(rand::SeedableRng::seed_from_u64(rng_seed));
     }
 }
 
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn since_saturates_at_zero() {
+    fn elapsed_time_saturates_at_zero() {
         let later = Instant::START + Duration::from_secs(1);
         assert_eq!(Instant::START.since(later), Duration::ZERO);
         assert_eq!(later - Instant::START, Duration::from_secs(1));

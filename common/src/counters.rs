@@ -2,7 +2,7 @@
 
 /// Defines the enum `Counter` from one `Variant "name" "description";` line per counter.
 ///
-/// The name is released: it appears in metrics and in a seed's status.
+/// A counter's name must not change, because it appears in metrics and in a seed's status.
 #[macro_export]
 macro_rules! counters {
     ($($variant:ident $name:literal $description:literal;)*) => {

@@ -86,8 +86,8 @@ impl fmt::Display for KeyChange {
 impl FromStr for KeyChange {
     type Err = ();
 
-    fn from_str(signed_bytes: &str) -> Result<Self, ()> {
-        unhex(signed_bytes).and_then(|bytes| from_bytes(&bytes).ok()).ok_or(())
+    fn from_str(text: &str) -> Result<Self, ()> {
+        unhex(text).and_then(|bytes| from_bytes(&bytes).ok()).ok_or(())
     }
 }
 

@@ -26,13 +26,14 @@ thread_local! {
 #[derive(Debug)]
 #[must_use = "dropping this value restores the knobs"]
 pub struct KnobOverride {
-    before: (Option<u64>, &'static [(&'static str, f64)]),
+    rng_seed: Option<u64>,
+    forced: &'static [(&'static str, f64)],
 }
 
 impl Drop for KnobOverride {
     fn drop(&mut self) {
-        RNG_SEED.set(self.before.0);
-        FORCED.set(self.before.1);
+        RNG_SEED.set(self.rng_seed);
+        FORCED.set(self.forced);
     }
 }
 
@@ -40,7 +41,7 @@ impl Drop for KnobOverride {
 ///
 /// Each knob named in `forced` is its default times the given factor.
 pub fn override_knobs(rng_seed: Option<u64>, forced: &'static [(&'static str, f64)]) -> KnobOverride {
-    KnobOverride { before: (RNG_SEED.replace(rng_seed), FORCED.replace(forced)) }
+    KnobOverride { rng_seed: RNG_SEED.replace(rng_seed), forced: FORCED.replace(forced) }
 }
 
 /// Returns the largest value that a knob with this `default` can have on this thread. Tests use it for deadlines.

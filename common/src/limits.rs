@@ -159,10 +159,10 @@ pub const TOMBSTONE_TAGS_BYTES_MAX: usize = 128 << 10;
 /// The number of epochs whose creation time the registry keeps.
 pub const EPOCHS_KEPT: usize = 10_000;
 
-/// The maximum bytes of the changes that a seed keeps, including tags. All of them must fit in one frame.
+/// The maximum bytes of the view changes that a seed keeps, including tags. All of them must fit in one frame.
 pub const CHANGES_BYTES_MAX: usize = 1 << 20;
 
-/// The number of changes that a seed keeps, to update a lagging session without the whole view.
+/// The number of view changes that a seed keeps, to update a lagging session without the whole view.
 pub const CHANGES_KEPT: Knob<usize> = Knob::new("CHANGES_KEPT", 10_000);
 
 /// The number of rumor IDs that a peer remembers.
@@ -182,7 +182,7 @@ pub const EARLY_RUMORS_MAX: usize = 256;
 /// The number of departed members whose run IDs a peer keeps to verify their rumors.
 pub const FORMER_MEMBERS_KEPT: usize = 1_024;
 
-/// The number of origins whose sequence numbers a peer keeps.
+/// The number of broadcasting members whose sequence numbers a peer keeps.
 pub const ORIGINS_MAX: Knob<usize> = Knob::new("ORIGINS_MAX", 20_000);
 
 /// The maximum number of rumor IDs in one exchange of recent gossip. At 32 bytes each, they fit in a frame.
@@ -230,7 +230,7 @@ pub const JSON_PROBE_EVERY: Knob<Duration> = Knob::new("JSON_PROBE_EVERY", Durat
 /// The minimum interval between a seed's soft-state updates (sessions and links) to the leader.
 pub const SOFT_STATE_EVERY: Knob<Duration> = Knob::new("SOFT_STATE_EVERY", Duration::from_millis(200));
 
-/// The minimum interval between a seed's announcements of its changed directory state.
+/// The minimum interval between a seed's announcements that the state of its data directory has changed.
 pub const DIRECTORY_INTERVAL_MIN: Knob<Duration> =
     Knob::new("DIRECTORY_TOLD_EVERY", Duration::from_millis(100));
 
@@ -250,10 +250,11 @@ pub const BEHIND_TIME_MAX: Knob<Duration> = Knob::new("BEHIND_TIME_MAX", Duratio
 /// How long a seed waits for the older of two processes with the same data directory to answer and prove it is alive.
 pub const OLDER_RUN_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// How long such an answer stays valid. It exceeds the longest delay before a seed dials again.
+/// How long an answer from the older of two processes with the same data directory proves that it is alive. The value
+/// exceeds the longest delay before a seed dials again.
 pub const OLDER_RUN_ANSWER_TTL: Duration = Duration::from_secs(3);
 
-/// The hints per second that a seed accepts from one reporter.
+/// The hints (early notices of a suspicion) per second that a seed accepts from one peer.
 pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
 
 /// The reports, leaves and linearizable reads per second that a seed accepts on one session. It lets a peer report

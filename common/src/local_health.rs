@@ -30,14 +30,14 @@ const DECAY_INTERVAL: Knob<Duration> = Knob::new("common/local_health/LASTS", Du
 /// The window is an estimate. It is shorter than the interval, so the score does not decay while penalties continue.
 const PENALTY_WINDOW_DIVISOR: u32 = 4;
 
-/// The half-life of the measured lateness.
+/// The time in which the recorded wake-up delay decays by half.
 const LATENESS_HALF_LIFE: Knob<Duration> =
     Knob::new("common/local_health/LATENESS_HALVED", Duration::from_secs(1));
 
 /// The ping loss rate at which each further retry is penalized. One bad neighbour out of four stays below it.
 const LOSS_THRESHOLD: f64 = 0.25;
 
-/// A node's health score, with its recent lateness and ping loss.
+/// A node's health score, with its recent wake-up delay and ping loss.
 #[derive(Clone, Debug, Default)]
 pub struct LocalHealth {
     /// The penalty points, and when they last increased. `None` if there has never been a penalty.
@@ -72,8 +72,8 @@ impl LocalHealth {
         late >= STALL_THRESHOLD.get()
     }
 
-    /// Records that `silent` of `links` links are waiting for an answer. Returns whether the node has just been cut
-    /// off.
+    /// Records that `silent` of `links` links are waiting for an answer. Returns whether most links have just
+    /// fallen silent, which suggests that this node is cut off.
     ///
     /// If most of several links are silent, the node blames itself for the `grace` period. After that, the silence
     /// counts again, because the neighbours may have died together.
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn worst_lateness_decays() {
+    fn worst_wakeup_delay_decays() {
         let mut health = LocalHealth::default();
         health.record_wakeup(after(40), NOON);
         health.record_wakeup(after(60), after(50));

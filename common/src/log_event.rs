@@ -86,7 +86,7 @@ impl EventLine {
     /// its length.
     pub fn content(self, content: &[u8]) -> Self {
         match std::str::from_utf8(content) {
-            Ok(text) => self.with("content", text[..floor_char_boundary(text, CONTENT_SHOWN_MAX)].to_owned()),
+            Ok(text) => self.with("content", &text[..text.floor_char_boundary(CONTENT_SHOWN_MAX)]),
             Err(_) => self
                 .with("content", hex(&content[..content.len().min(CONTENT_SHOWN_MAX)]))
                 .with("bytes", content.len()),
@@ -101,24 +101,16 @@ impl EventLine {
     /// Formats the event name and fields, without the time, role and node.
     pub fn body(&self) -> String {
         let mut out = String::with_capacity(128);
-        self.write_body(&mut out);
-        out
-    }
-
-    fn write_body(&self, out: &mut String) {
         out.push_str(self.event);
         for (key, value) in &self.fields {
             let _ = write!(out, " {key}={value}");
         }
+        out
     }
 
     /// Formats the whole line as text, including the line feed.
     pub fn to_text(&self, time: Timestamp, role: Role, node: &str) -> String {
-        let mut out = String::with_capacity(192);
-        let _ = write!(out, "{time} {} {node} ", role.upper());
-        self.write_body(&mut out);
-        out.push('\n');
-        out
+        format!("{time} {} {node} {}\n", role.upper(), self.body())
     }
 
     /// Formats the whole line as a JSON object, including the line feed.
@@ -136,9 +128,7 @@ impl EventLine {
             };
             object.insert((*key).into(), value);
         }
-        let mut out = serde_json::Value::Object(object).to_string();
-        out.push('\n');
-        out
+        format!("{}\n", serde_json::Value::Object(object))
     }
 }
 
@@ -166,11 +156,6 @@ fn quoted(text: &str) -> String {
 
 fn needs_quotes(text: &str) -> bool {
     text.is_empty() || text.chars().any(|c| c == ' ' || c == '"' || c == '\\' || c.is_control())
-}
-
-/// Returns the last character boundary at or before `at`.
-fn floor_char_boundary(text: &str, at: usize) -> usize {
-    (0..=at.min(text.len())).rev().find(|&i| text.is_char_boundary(i)).unwrap_or(0)
 }
 
 /// Encodes `bytes` in lower-case hexadecimal.

@@ -27,12 +27,13 @@ pub struct ProbeOrder {
     pub effort: Effort,
 }
 
-/// The number of connections that a probe may open.
+/// Whether a probe may open one TCP connection to its target, or retry with several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
     /// One connection. It can prove that the target is dead or alive, but its silence may be packet loss.
     FirstOnly,
-    /// As many connections as the schedule allows.
+    /// Up to [`PROBE_CONNECTIONS`] connections, started at the times in [`ProbeOrder::connect_schedule`]. Only such a
+    /// *full* probe can count silence as evidence of a death.
     Whole,
 }
 
@@ -49,8 +50,8 @@ impl fmt::Display for Effort {
 ///
 /// The first retries come early, because packet loss is the most common cause of silence. At 20% loss, one connection
 /// in three does not open at once. All eight then fail in 3 of 10,000 probes. Five would all fail in 6 of 1,000, which
-/// removed live members in simulations. After a break the timeout is a quarter as long, so the connections are evenly
-/// and closely spaced.
+/// removed live members in simulations. After a connection to the target broke, the timeout is a quarter as long, so
+/// the connections are evenly and closely spaced.
 const SCHEDULE_AFTER_SILENCE: [f64; 8] = [0.0, 0.03, 0.07, 0.12, 0.19, 0.28, 0.40, 0.53];
 const SCHEDULE_AFTER_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72, 0.84];
 
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn stalled_prober_discards_timeout() {
+    fn late_silence_is_inconclusive() {
         let probe = PendingProbe::new(Instant::START, &order(800, MS, Effort::Whole));
         let in_time = Instant::START + 800 * MS + PROBE_LATE_MAX.get();
         let late = in_time + Duration::from_nanos(1);

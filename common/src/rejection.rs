@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The reason for a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RejectReason {
-    /// The request is invalid, whoever sends it.
+    /// The request itself is invalid, regardless of its sender.
     BadRequest,
     /// A live member with another run ID has the address.
     AddressInUse,

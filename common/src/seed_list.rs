@@ -4,7 +4,7 @@
 //! entries on each line (text), or JSON with `num_seeds` and `Seed_addresses`. The line formats allow blank lines, `#`
 //! comments and CRLF. A file must use one format, because a mixture is usually a mistake.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -89,20 +89,12 @@ impl SeedList {
             }
             Some(_) | None => parse_lines(text),
         };
-        let located =
-            located.map_err(|(line, problem)| SeedListError { file: file.clone(), line, problem })?;
-        let list = without_duplicates(&file, located);
+        let error = |line, problem| SeedListError { file: file.clone(), line, problem };
+        let list = without_duplicates(&file, located.map_err(|(line, problem)| error(line, problem))?);
         match list.seeds.len() {
-            0 => Err(SeedListError {
-                file,
-                line: None,
-                problem: "lists no seeds; add one `ip,port` line per seed".to_owned(),
-            }),
+            0 => Err(error(None, "lists no seeds; add one `ip,port` line per seed".to_owned())),
             1..=SEEDS_MAX => Ok(list),
-            many => {
-                let problem = format!("lists {many} seeds; the limit is {SEEDS_MAX}");
-                Err(SeedListError { file, line: None, problem })
-            }
+            many => Err(error(None, format!("lists {many} seeds; the limit is {SEEDS_MAX}"))),
         }
     }
 
@@ -114,19 +106,20 @@ impl SeedList {
 
 /// A seed and its line number, if the format has one.
 type LocatedSeed = (Option<usize>, SeedEntry);
+
+/// An error's line number, if it is known, and its message.
 type Problem = (Option<usize>, String);
 
 fn without_duplicates(file: &std::path::Path, located: Vec<LocatedSeed>) -> SeedList {
     let mut list = SeedList { seeds: Vec::new(), warnings: Vec::new() };
-    let mut first_seen = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for (line, seed) in located {
-        let name = seed.to_string();
-        if first_seen.insert(name.clone(), ()).is_none() {
+        if seen.insert(seed.to_string()) {
             list.seeds.push(seed);
         } else {
             let location = line.map(|l| format!(":{l}")).unwrap_or_default();
             list.warnings.push(format!(
-                "{}{location}: seed {name} is listed twice; ignoring the duplicate",
+                "{}{location}: seed {seed} is listed twice; ignoring the duplicate",
                 file.display()
             ));
         }
@@ -175,8 +168,7 @@ fn parse_columns(line: &str) -> Result<SeedEntry, String> {
         [first, ..] if split_host_port(first).is_ok() => {
             Err(format!("{line:?} has a comma after `ip:port`; {LINE_FORMATS}"))
         }
-        [host, port] => entry(host, port, None),
-        [host, port, ""] => entry(host, port, None),
+        [host, port] | [host, port, ""] => entry(host, port, None),
         [host, port, key] => entry(host, port, Some(key.parse()?)),
         _ => Err(format!("{line:?} is not `ip,port` or `ip,port,key`")),
     }
@@ -447,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_format_names_accepted_formats() {
+    fn format_error_lists_accepted_formats() {
         for line in ["127.0.0.1:5011,127.0.0.1:5012", "a:1, b:2, c:3", "[::1]:1,[::1]:2"] {
             let expected = format!("config.csv:1: {line:?} has a comma after `ip:port`; {LINE_FORMATS}");
             assert_eq!(error(line), expected);

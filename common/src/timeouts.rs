@@ -101,17 +101,18 @@ impl Timeouts {
         self.scale(Duration::from_millis(200))
     }
 
-    /// Returns the full probe timeout under normal conditions.
+    /// Returns the probe timeout under normal conditions, without the cap for a healthy prober.
     pub fn probe_timeout(self) -> Duration {
         self.probe_timeout_under(ProbeConditions::NORMAL)
     }
 
-    /// Returns the full probe timeout under `conditions`.
+    /// Returns the probe timeout under `conditions`, without the cap for a healthy prober.
     pub fn probe_timeout_under(self, conditions: ProbeConditions) -> Duration {
         self.stretched(DEFAULT, conditions)
     }
 
-    /// Returns the full connect timeout of a probe without packet loss or leniency.
+    /// Returns the uncapped connect timeout of a probe without packet loss or leniency. `after_break` is whether a
+    /// connection to the target broke.
     pub fn connect_timeout(self, after_break: bool) -> Duration {
         self.connect_timeout_under(ProbeConditions { after_break, ..ProbeConditions::NORMAL })
     }
@@ -137,6 +138,7 @@ impl Timeouts {
         self.scale(self.when_healthy) / LINK_SILENCE_DIVISOR
     }
 
+    /// Returns `base`, extended for loss and leniency, limited to `PROBE_TIMEOUT_MAX` and then scaled.
     fn stretched(self, base: Duration, conditions: ProbeConditions) -> Duration {
         let leniency = if conditions.lenient { LENIENT_FACTOR } else { 1.0 };
         self.scale(base.mul_f64((1.0 + conditions.loss) * leniency).min(PROBE_TIMEOUT_MAX))

@@ -38,13 +38,13 @@ pub struct TokenId {
 impl Token {
     /// Creates a token signed with `key`.
     pub fn signed(key: &SecretKey, number: u64, until: Timestamp, uses: u32) -> Self {
-        let signature = key.sign(&text(number, until, uses));
+        let signature = key.sign(&signed_bytes(number, until, uses));
         Token { number, until, uses, seed: key.public(), signature }
     }
 
     /// Returns whether the key in `seed` signed the token.
     pub fn has_valid_signature(&self) -> bool {
-        self.seed.has_signed(&text(self.number, self.until, self.uses), &self.signature)
+        self.seed.has_signed(&signed_bytes(self.number, self.until, self.uses), &self.signature)
     }
 
     /// Returns the token's ID, which is safe to log.
@@ -55,7 +55,7 @@ impl Token {
     }
 }
 
-fn text(number: u64, until: Timestamp, uses: u32) -> Vec<u8> {
+fn signed_bytes(number: u64, until: Timestamp, uses: u32) -> Vec<u8> {
     to_bytes(&("coterie: a token to join", number, until, uses))
 }
 

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn old_death_spares_new_incarnation() {
+    fn death_of_old_incarnation_keeps_new_member() {
         let mut view = View::new(Epoch(9), [member(1, 9)]);
         let old = Change { epoch: Epoch(10), event: Event::Died(member(1, 4).id, Certainty::Silent) };
         view.apply(Epoch(10), vec![old]);

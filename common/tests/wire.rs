@@ -168,7 +168,7 @@ proptest! {
     }
 
     #[test]
-    fn no_payload_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_random_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode(&bytes);
         let _ = decode(&[&[VERSION][..], &bytes].concat());
         let _ = decode(&[&b"{\"type\":\"GOSSIP\","[..], &bytes].concat());

@@ -26,7 +26,7 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
             session(SessionMessage::ListRequest { requester })
         }
         Json::DeadReport { dead_ip, dead_port, timestamp } => session(SessionMessage::Report(DeathReport {
-            dead: current_member(address("dead_ip", &dead_ip, dead_port)?),
+            dead: member_id(address("dead_ip", &dead_ip, dead_port)?, None),
             suspected: None,
             timestamp: Timestamp::from_micros((timestamp.max(0.0) * 1e6) as u64),
             cause: Cause::Asked,
@@ -51,7 +51,7 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
         }),
         Json::SuspectRequest { suspect_ip, suspect_port, requester_ip, requester_port, incarnation } => {
             link(LinkMessage::SuspectRequest {
-                suspect: named_member(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
+                suspect: member_id(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
                 cause: Cause::Asked,
                 requester: address("requester_ip", &requester_ip, requester_port)?,
                 cluster: None,
@@ -65,7 +65,7 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
             responder_port,
             incarnation,
         } => link(LinkMessage::SuspectResponse {
-            suspect: named_member(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
+            suspect: member_id(address("suspect_ip", &suspect_ip, suspect_port)?, incarnation),
             alive,
             responder: address("responder_ip", &responder_ip, responder_port)?,
         }),
@@ -112,11 +112,8 @@ fn invalid_value(field: &'static str, value: String, expected: &'static str) -> 
     JsonError::Value { field, value, expected }
 }
 
-fn current_member(address: Address) -> MemberId {
-    MemberId { address, incarnation: Incarnation::NONE }
-}
-
-fn named_member(address: Address, incarnation: Option<u64>) -> MemberId {
+/// Returns the ID of a member. Without an `incarnation`, the ID means the current member at `address`.
+fn member_id(address: Address, incarnation: Option<u64>) -> MemberId {
     MemberId { address, incarnation: Incarnation(incarnation.unwrap_or(0)) }
 }
 

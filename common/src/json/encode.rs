@@ -1,11 +1,10 @@
 //! Converts messages to JSON payloads.
 
 use super::{Json, JsonPeer};
-use crate::log_event::hex;
 use crate::message::{LinkMessage, Registration, Roster, RumorId, SessionMessage};
 use crate::{Address, Event, Incarnation, Member, MemberId, Message, RejectReason};
 
-/// Encodes `message` from the sender `me` as JSON payloads. Returns none if the message has no JSON form.
+/// Encodes `message` from the sender `me` as JSON payloads. The list is empty if the message has no JSON form.
 pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
     let messages: Vec<Json> = match message {
         Message::Ping { nonce } => {
@@ -37,7 +36,7 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
         }
         LinkMessage::Gossip(rumor) => Some(Json::Gossip {
             content: String::from_utf8(rumor.content.to_vec()).ok()?,
-            hash: Some(hex(&RumorId::of_content(&rumor.content).0)),
+            hash: Some(RumorId::of_content(&rumor.content).to_string()),
             origin_ip: rumor.origin.ip().to_string(),
             origin_port: rumor.origin.port(),
             sender_ip: Some(me.ip().to_string()),

@@ -17,7 +17,7 @@ use super::SeedId;
 /// A message on a Raft connection between two seeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogMessage {
-    /// The handshake. It is the first frame in both directions, and is repeated when the sender's log gains a history.
+    /// The handshake. It is the first frame in both directions, and is repeated when `has_history` changes.
     Hello(LogHello),
     /// An openraft request.
     Request {
@@ -40,12 +40,12 @@ pub enum LogMessage {
 pub struct LogHello {
     /// The sending seed.
     pub from: SeedId,
-    /// The sender's directory ID.
+    /// The random ID of the sender's data directory.
     pub directory_id: u64,
-    /// The sender's process ID, as in its mesh handshake.
+    /// The random ID of the sender's process, as in [`DirectoryState::process`](super::DirectoryState::process).
     pub process: u64,
     /// Whether the sender's log belongs to a cluster.
     pub has_history: bool,
-    /// The process ID of the intended receiver.
+    /// The random ID of the intended receiver's process.
     pub to: u64,
 }

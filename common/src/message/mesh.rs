@@ -74,7 +74,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The handshake of a mesh connection.
+/// The handshake of a mesh connection, which carries all traffic between two seeds except Raft's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedHello {
     /// The sender's protocol version.
@@ -239,7 +239,7 @@ pub enum MeshMessage {
     RegisterProposal(RegisterProposal),
     /// The leader's request for a vote on a death.
     DeathProposal(DeathProposal),
-    /// A seed's vote on either proposal.
+    /// A seed's vote on an admission or a death.
     Vote(VoteReply),
     /// A seed's sessions and its members' links, sent to the leader.
     Soft(SoftState),

@@ -49,7 +49,7 @@ impl OwnRequest {
         }
     }
 
-    /// Returns whether the request no longer applies to `current`, because it was applied or superseded.
+    /// Returns whether the request no longer applies to the member `current`, because it was applied or superseded.
     pub fn is_stale(&self, current: &Member) -> bool {
         match &self.action {
             OwnAction::Leave(_) => false,

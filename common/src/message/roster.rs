@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Address, Epoch, Incarnation, Member, RunId, View, binary};
 
-/// The members at an epoch, with their overlay degrees as far as the seed knows them.
+/// The members at an epoch, each with its degree (its number of neighbours) as far as the seed knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     /// The epoch of the view.

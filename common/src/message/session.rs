@@ -77,7 +77,7 @@ pub enum SessionMessage {
         /// The recent departures.
         ended: Vec<Ended>,
     },
-    /// Peer: announces a suspicion, so that the seed probes while the jury does.
+    /// Peer: announces a suspicion, so that the seed probes the suspect while other peers (the jury) do.
     Hint {
         /// The suspected member.
         suspect: MemberId,
@@ -264,7 +264,7 @@ pub struct Links {
     pub to: Vec<Address>,
 }
 
-/// A jury's result, as reported to a seed.
+/// A peer's report to a seed that a member is dead, with the votes of the peers that probed it (the jury).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DeathReport {
     /// The reported member.

@@ -8,7 +8,7 @@ use crate::{MemberId, Timestamp};
 /// An update of a seed's sessions, its members' links and its probe capacity. It is not written to the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SoftState {
-    /// Whether this update replaces all earlier ones from the sender.
+    /// Whether this update is the sender's complete state, which replaces all of its earlier updates.
     pub whole: bool,
     /// The members that now have a session with the sender.
     pub held: Vec<MemberId>,

@@ -9,18 +9,18 @@
 use std::collections::BTreeMap;
 use std::io;
 #[cfg(feature = "tls")]
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::dial::{dial, dial_host};
-#[cfg(feature = "tls")]
-use super::plain::reject_plaintext;
 use super::stream::Stream;
 use super::tcp::TcpStream;
 #[cfg(feature = "tls")]
 use super::tls::{ProvenKey, Tls};
+#[cfg(feature = "tls")]
+use super::{lock, plain::reject_plaintext};
 #[cfg(feature = "tls")]
 use crate::clock::entropy;
 use crate::message::Credentials;
@@ -76,23 +76,15 @@ struct KeyRing {
 
 #[cfg(feature = "tls")]
 impl KeyRing {
-    fn own(&self) -> MutexGuard<'_, Tls> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn seeds(&self) -> MutexGuard<'_, BTreeMap<String, PublicKey>> {
-        self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Updates a seed's key if the handshake proved a rotation from the known key.
     fn follow_rotation(&self, ProvenKey { key, changes }: &ProvenKey) {
         if changes.is_empty() {
             return;
         }
-        for known in self.seeds().values_mut() {
+        for known in lock(&self.seeds).values_mut() {
             if known != key && KeyChange::latest(*known, changes) == *key {
                 let former = std::mem::replace(known, *key);
-                self.rotated.lock().unwrap_or_else(PoisonError::into_inner).insert(former, *key);
+                lock(&self.rotated).insert(former, *key);
             }
         }
     }
@@ -102,7 +94,7 @@ impl KeyRing {
         &self,
         seeds: impl IntoIterator<Item = (String, PublicKey)>,
     ) -> impl Iterator<Item = (String, PublicKey)> {
-        let rotated = self.rotated.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let rotated = lock(&self.rotated).clone();
         seeds.into_iter().map(move |(name, key)| (name, rotated.get(&key).copied().unwrap_or(key)))
     }
 }
@@ -134,21 +126,21 @@ impl Authenticator {
     /// Uses `key` as this node's key for new connections.
     pub fn set_key(&self, key: &SeedKey) {
         if let (Some(keys), Ok(own)) = (&self.0, Tls::new(key)) {
-            *keys.own() = own;
+            *lock(&keys.own) = own;
         }
     }
 
     /// Adds `seeds`, and overwrites the keys of those that are already known.
     pub fn update_seeds(&self, seeds: impl IntoIterator<Item = (String, PublicKey)>) {
         if let Some(keys) = &self.0 {
-            keys.seeds().extend(keys.latest(seeds));
+            lock(&keys.seeds).extend(keys.latest(seeds));
         }
     }
 
     /// Adds the `seeds` that another seed listed. Known keys stay, because that seed's log may be out of date.
     pub fn add_unknown_seeds(&self, seeds: impl IntoIterator<Item = (String, PublicKey)>) {
         if let Some(keys) = &self.0 {
-            let mut known = keys.seeds();
+            let mut known = lock(&keys.seeds);
             for (name, key) in keys.latest(seeds) {
                 known.entry(name).or_insert(key);
             }
@@ -160,21 +152,23 @@ impl Authenticator {
     /// An empty set is ignored: it comes from the log of an insecure cluster that the seed list is about to secure.
     pub fn replace_seeds(&self, seeds: impl IntoIterator<Item = (String, PublicKey)>) {
         let seeds: BTreeMap<String, PublicKey> = seeds.into_iter().collect();
-        if let (Some(keys), false) = (&self.0, seeds.is_empty()) {
-            *keys.seeds() = keys.latest(seeds).collect();
+        if let Some(keys) = &self.0
+            && !seeds.is_empty()
+        {
+            *lock(&keys.seeds) = keys.latest(seeds).collect();
         }
     }
 
     /// Sets the credentials that this node presents when it queries a seed.
     pub fn set_credentials(&self, credentials: Credentials) {
         if let Some(keys) = &self.0 {
-            *keys.credentials.lock().unwrap_or_else(PoisonError::into_inner) = Some(credentials);
+            *lock(&keys.credentials) = Some(credentials);
         }
     }
 
     /// Returns the credentials that this node presents to seeds.
     pub(super) fn credentials(&self) -> Option<Credentials> {
-        self.0.as_ref()?.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0.as_ref()?.credentials).clone()
     }
 
     /// Returns whether the cluster is secure.
@@ -185,11 +179,11 @@ impl Authenticator {
     /// Secures an outbound connection, and verifies that the remote end is `expected`.
     pub async fn secure_outbound(&self, stream: TcpStream, expected: Identity<'_>) -> io::Result<Stream> {
         let Some(keys) = &self.0 else { return Ok(stream.into()) };
-        let own = keys.own().clone();
+        let own = lock(&keys.own).clone();
         let (stream, proven) = own.connect(stream, expected.wire()).await?;
         keys.follow_rotation(&proven);
         let key = proven.key;
-        let listed = |name: &str| keys.seeds().get(name).copied();
+        let listed = |name: &str| lock(&keys.seeds).get(name).copied();
         let is_expected = match expected {
             Identity::Any(_) => true,
             Identity::Member(address, run_id, _) => key.run_id(address) == run_id,
@@ -209,7 +203,7 @@ impl Authenticator {
     /// Secures an inbound connection. The remote end claims its identity later, in a message.
     pub(super) async fn secure_inbound(&self, stream: TcpStream) -> io::Result<Stream> {
         let Some(keys) = &self.0 else { return Ok(stream.into()) };
-        let own = keys.own().clone();
+        let own = lock(&keys.own).clone();
         let (stream, proven) = own.accept(reject_plaintext(stream).await?).await?;
         keys.follow_rotation(&proven);
         Ok(Stream::secured(stream, proven.key))
@@ -231,9 +225,9 @@ impl Authenticator {
             Message::Session(SessionMessage::Open { member, run_id, .. }) => {
                 key.run_id(member.address) == *run_id
             }
-            Message::Mesh(MeshMessage::Hello(hello)) => keys.seeds().get(&hello.address) == Some(&key),
+            Message::Mesh(MeshMessage::Hello(hello)) => lock(&keys.seeds).get(&hello.address) == Some(&key),
             // Any seed's key suffices, because the mesh handshake has already established which seed this is.
-            Message::Mesh(_) | Message::Log(_) => keys.seeds().values().any(|seed| *seed == key),
+            Message::Mesh(_) | Message::Log(_) => lock(&keys.seeds).values().any(|seed| *seed == key),
             Message::Ping { .. }
             | Message::Pong { .. }
             | Message::Close(_)

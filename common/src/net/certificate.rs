@@ -116,7 +116,7 @@ mod tests {
 
     /// Released nodes take the 32 bytes after the first occurrence of the prefix.
     #[test]
-    fn released_scan_finds_key_in_new_certificate() {
+    fn released_nodes_find_key_in_new_certificate() {
         let prefix = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
         let der = certificate(&key()).unwrap();
         let at = der.windows(prefix.len()).position(|window| window == prefix).unwrap() + prefix.len();

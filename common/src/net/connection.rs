@@ -30,7 +30,8 @@ const READ_BYTES: usize = 4 << 10;
 /// How long to discard input after closing, so that the remote end reads the last frame instead of a reset.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// A Raft connection that moves to another runtime with its buffered input. Its first owner sees it end.
+/// A Raft connection that moves to another Tokio runtime with its buffered input. The inbox that it leaves receives
+/// [`ConnectionEvent::Ended`].
 #[derive(Debug)]
 pub struct Handover {
     /// The connection's first message, which identifies the remote seed.
@@ -60,10 +61,10 @@ impl<K> Inbox<K> {
     /// they do not wait behind thousands of sessions.
     pub fn with_seed_queues(
         usual: mpsc::Sender<(K, ConnectionEvent)>,
-        seed_queues: mpsc::Sender<(K, ConnectionEvent)>,
+        seed_events: mpsc::Sender<(K, ConnectionEvent)>,
         handovers: mpsc::Sender<Handover>,
     ) -> Self {
-        Inbox { usual, seed_queues: Some(SeedQueues { events: seed_queues, handovers }) }
+        Inbox { usual, seed_queues: Some(SeedQueues { events: seed_events, handovers }) }
     }
 }
 
@@ -104,11 +105,11 @@ where
         remote.zip(here).is_some_and(|(remote, here)| remote.ip().is_loopback() || remote.ip() == here.ip());
     let closing = Arc::new(Notify::new());
     let (outbox, lanes) = Outbox::new(remote, is_from_this_host, Arc::clone(&closing));
-    let identity = (auth, stream.remote());
+    let remote_key = stream.remote();
     let (read, writer) = stream.into_split();
     let is_new = buffered.is_none();
     let frames = buffered.unwrap_or_default();
-    let reader = Reader { key, read, is_new, frames, identity, inbox };
+    let reader = Reader { key, read, is_new, frames, auth, remote_key, inbox };
     tokio::spawn(reader.run(Arc::clone(&closing), outbox.recall()));
     tokio::spawn(async move {
         write(key, writer, lanes, drained).await;
@@ -124,8 +125,9 @@ struct Reader<K> {
     frames: Frames,
     /// Whether no message has arrived yet.
     is_new: bool,
-    /// The authenticator, and the key that the remote end proved in the TLS handshake.
-    identity: (Authenticator, Option<PublicKey>),
+    auth: Authenticator,
+    /// The key that the remote end proved in the TLS handshake.
+    remote_key: Option<PublicKey>,
     inbox: Inbox<K>,
 }
 
@@ -164,8 +166,7 @@ impl<K: Copy> Reader<K> {
                 let Some(payload) = reassembler.push(payload).map_err(|e| e.to_string())? else { continue };
                 took_one = true;
                 let Decoded { wire, message } = codec::decode(&payload).map_err(|e| e.to_string())?;
-                let message =
-                    message.map(|it| self.identity.0.verify_message(self.identity.1, it)).transpose()?;
+                let message = message.map(|it| self.auth.verify_message(self.remote_key, it)).transpose()?;
                 if std::mem::take(&mut self.is_new)
                     && let Some(seed_queues) = &self.inbox.seed_queues
                     && matches!(message, Some(Message::Mesh(_) | Message::Log(_)))
@@ -176,14 +177,9 @@ impl<K: Copy> Reader<K> {
                         return Ok(Some(hello));
                     }
                 }
-                if let Some(message) = message
-                    && self
-                        .inbox
-                        .usual
-                        .send((self.key, ConnectionEvent::Message { wire, message }))
-                        .await
-                        .is_err()
-                {
+                let Some(message) = message else { continue };
+                let event = ConnectionEvent::Message { wire, message };
+                if self.inbox.usual.send((self.key, event)).await.is_err() {
                     return Ok(None);
                 }
             }
@@ -207,7 +203,7 @@ impl<K: Copy> Reader<K> {
     }
 }
 
-/// Reunites both halves for a handover. Returns `None` if the connection is closing.
+/// Joins a connection's read and write halves for a handover. Returns `None` if the connection is closing.
 async fn reunite(read: ReadHalf, recall: Recall) -> Option<Detached> {
     read.reunite(recall.write_half().await?)
 }

@@ -6,7 +6,7 @@ use crate::limits::TOMBSTONES_KEPT;
 use crate::message::{ClusterId, SessionMessage};
 use crate::{Address, Epoch, Incarnation, MemberId, Past};
 
-/// One seed's record of recent epochs.
+/// One seed's record of recent epochs, with the members that departed at each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Departures {
     /// The seed's cluster.
@@ -16,13 +16,10 @@ pub struct Departures {
 }
 
 impl Departures {
-    /// Reads the record. A lagging seed may omit the latest epochs.
+    /// Reads the record from `seed`. A lagging seed may omit the latest epochs.
     pub async fn read(seed: &mut Observer) -> Result<Self, Failure> {
-        let cluster = seed
-            .status()
-            .await?
-            .cluster
-            .ok_or_else(|| seed.failure("has not bootstrapped or joined a cluster yet"))?;
+        let cluster = seed.status().await?.cluster;
+        let cluster = cluster.ok_or_else(|| seed.failure("has not bootstrapped or joined a cluster yet"))?;
         let mut past = Vec::new();
         let is_complete = |message| match message {
             SessionMessage::Past(part) if part.is_empty() => Some(()),

@@ -10,7 +10,7 @@ use crate::address::file_name_part;
 use crate::clock::wall;
 use crate::{Address, EventLine, Instant, Role};
 
-/// How lines look.
+/// The format of the event log's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum Format {
@@ -20,7 +20,17 @@ pub enum Format {
     Json,
 }
 
-/// Which events are written.
+impl Format {
+    /// Formats `line` with the current time.
+    fn render(self, line: &EventLine, role: Role, node: &str) -> String {
+        match self {
+            Format::Text => line.to_text(wall(), role, node),
+            Format::Json => line.to_json(wall(), role, node),
+        }
+    }
+}
+
+/// The events that the event log includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum Events {
@@ -60,18 +70,13 @@ impl EventLog {
     pub fn open(role: Role, own: Address, options: &EventLogOptions) -> io::Result<Self> {
         let format = options.format;
         let lost_line = move |lines: u64| {
-            let line = EventLine::new("LOST").with("lines", lines);
-            match format {
-                Format::Text => line.to_text(wall(), role, &own.to_string()),
-                Format::Json => line.to_json(wall(), role, &own.to_string()),
-            }
+            format.render(&EventLine::new("LOST").with("lines", lines), role, &own.to_string())
         };
         let start = |name, file, path| LineSink::start(name, file, path, Problems::Logged, lost_line);
         let mut sinks = Vec::new();
         if options.events != Events::None {
             if options.stdout {
-                let stdout = stdout_without_buffer()?;
-                sinks.push(start("stdout".to_owned(), stdout, None)?);
+                sinks.push(start("stdout".to_owned(), stdout_without_buffer()?, None)?);
             }
             for pattern in &options.files {
                 let path = file_name(pattern, role, own);
@@ -91,10 +96,7 @@ impl EventLog {
         if self.sinks.is_empty() || (self.events == Events::Membership && is_gossip) {
             return;
         }
-        let text = match self.format {
-            Format::Text => line.to_text(wall(), self.role, &self.own),
-            Format::Json => line.to_json(wall(), self.role, &self.own),
-        };
+        let text = self.format.render(line, self.role, &self.own);
         self.sinks.iter().for_each(|sink| sink.push(text.as_bytes()));
     }
 
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn drop_flushes_and_ends_thread() {
+    fn dropped_log_flushes_and_ends_thread() {
         let file = std::env::temp_dir().join(format!("coterie_journal_{}", std::process::id()));
         let options = EventLogOptions {
             files: vec![file.display().to_string()],

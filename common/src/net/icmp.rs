@@ -7,11 +7,12 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use surge_ping::{Client, Config, ICMP, IcmpPacket, PingIdentifier, PingSequence, SurgeError};
 
+use super::lock;
 use crate::HostEvidence;
 
 /// Sends ICMP echo requests, if the system permits it.
@@ -31,7 +32,7 @@ struct Socket {
 impl Socket {
     /// Returns the open socket, or opens one. It closes when the last reference is dropped.
     fn open(&self, config: &Config) -> io::Result<Arc<Client>> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         if let Some(client) = open.upgrade() {
             return Ok(client);
         }

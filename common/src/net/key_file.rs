@@ -60,11 +60,7 @@ pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure>
 /// Generates a key in `file`, unless the file exists. Returns the public key in either case.
 pub fn generate_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = SecretKey::from_bytes(entropy());
-    let written = private_file(file).and_then(|mut file| {
-        writeln!(file, "{}", key.to_text())?;
-        file.sync_all()
-    });
-    match written {
+    match create_private(file, &(key.to_text() + "\n")) {
         Ok(()) => Ok(key.public()),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(read_key(file)?.secret.public()),
         Err(error) => Err(Failure::running(format!("{}: {error}", file.display()))),
@@ -84,12 +80,15 @@ pub(super) fn replace_private(file: &Path, text: &str) -> Result<(), Failure> {
     let new = file.with_extension("new");
     // A killed process may have left the temporary file behind.
     let _ = std::fs::remove_file(&new);
-    let written = private_file(&new).and_then(|mut new| {
-        new.write_all(text.as_bytes())?;
-        new.sync_all()
-    });
-    let written = written.and_then(|()| std::fs::rename(&new, file));
+    let written = create_private(&new, text).and_then(|()| std::fs::rename(&new, file));
     written.map_err(|error| Failure::running(format!("{}: {error}", file.display())))
+}
+
+/// Creates a file that contains `text` and that only its owner may read, and syncs it. Fails if the file exists.
+fn create_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = private_file(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
 }
 
 #[cfg(test)]

@@ -50,7 +50,8 @@ fn host_key(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Returns the key of the stream's remote host, or `None` if the connection has already ended.
+/// Returns the IP address or IPv6 prefix under which the stream's remote host is counted, or `None` if the connection
+/// has already ended.
 pub fn host_of(stream: &Stream) -> Option<IpAddr> {
     stream.peer_addr().ok().map(|remote| host_key(remote.ip()))
 }
@@ -93,7 +94,8 @@ pub struct ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    /// Decides about an inbound connection. Later connections must have higher keys.
+    /// Decides whether to accept the inbound connection `key`, and which one to evict. Later connections must have
+    /// higher keys.
     pub fn admit(&mut self, key: u64, host: IpAddr) -> Admission {
         self.admit_with_limit(connections_max(), key, host)
     }
@@ -108,21 +110,17 @@ impl ConnectionLimiter {
             Fullness::Total | Fullness::Exhausted => Some(Limit::Total),
         };
         // Evict the oldest connection that has sent nothing. Neighbours, seeds and probers all send at once.
-        let silent = match fullness {
-            Fullness::Free | Fullness::Exhausted => None,
-            Fullness::PerHost => {
-                let of_this_host = self.silent_by_host.range((host, 0)..).next();
-                of_this_host.filter(|(it, _)| *it == host).map(|(_, key)| *key)
-            }
-            Fullness::Total => self.silent.first().copied(),
-        };
         let evict = match fullness {
             Fullness::Free => {
                 // The node is below its limit again, so the overflow connections become regular ones.
                 self.overflow.clear();
                 None
             }
-            Fullness::PerHost | Fullness::Total => silent.or_else(|| self.add_overflow(key)),
+            Fullness::PerHost => {
+                let oldest = self.silent_by_host.range((host, 0)..=(host, u64::MAX)).next();
+                oldest.map(|(_, silent)| *silent).or_else(|| self.add_overflow(key))
+            }
+            Fullness::Total => self.silent.first().copied().or_else(|| self.add_overflow(key)),
             Fullness::Exhausted => return Admission { exceeded, is_accepted: false, evict: None },
         };
         self.add(key, host);
@@ -243,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_leaves_no_state() {
+    fn removed_connections_leave_no_state() {
         let mut limiter = with(50);
         limiter.admit_with_limit(100, 51, host(1));
         (1..=51).for_each(|key| limiter.remove(key));

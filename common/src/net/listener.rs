@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -11,6 +11,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
 use super::auth::Authenticator;
+use super::lock;
 use super::platform::{descriptor_limit, is_own_shortage};
 use super::stream::Stream;
 use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
@@ -27,20 +28,20 @@ struct Shortage;
 
 impl Shortage {
     fn of(error: &io::Error) -> Self {
-        *SHORTAGE.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
+        *lock(&SHORTAGE) = Some(error.to_string());
         Shortage
     }
 }
 
 impl Drop for Shortage {
     fn drop(&mut self) {
-        *SHORTAGE.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&SHORTAGE) = None;
     }
 }
 
 /// Returns the error that currently prevents accepting connections, if any.
 pub(super) fn shortage() -> Option<String> {
-    SHORTAGE.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    lock(&SHORTAGE).clone()
 }
 
 /// Accepts the next connection. Waits if no descriptor is available, and skips connections that have already ended.

@@ -40,6 +40,8 @@ mod tls;
 #[cfg(feature = "cli")]
 pub mod token_file;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use auth::{Authenticator, Identity};
 pub use event_log::{EventLog, EventLogOptions};
 pub use exit::Failure;
@@ -57,3 +59,8 @@ pub mod journal {
 /// The earlier name of [`EventLogOptions`].
 #[deprecated = "use `EventLogOptions`"]
 pub type JournalOptions = EventLogOptions;
+
+/// Locks `mutex`, even if a thread panicked while it held the lock.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -66,27 +66,21 @@ impl Observer {
     /// Waits for the next session message.
     pub async fn next(&mut self) -> Result<SessionMessage, Failure> {
         loop {
-            let event = self.inbox.recv().await;
+            let event = self.inbox.recv().await.map_or(ConnectionEvent::Ended(None), |((), event)| event);
             self.unanswered = 0;
-            match event {
-                Some(((), ConnectionEvent::Message { message: Message::Session(message), .. })) => {
-                    return Ok(message);
+            let reason = match event {
+                ConnectionEvent::Message { message, .. } => match message {
+                    Message::Session(message) => return Ok(message),
+                    Message::Close(CloseReason::Rejected(reason)) => reason,
+                    Message::Close(reason) => reason.to_string(),
+                    _ => continue,
+                },
+                ConnectionEvent::Drained => continue,
+                ConnectionEvent::Ended(reason) => {
+                    reason.unwrap_or_else(|| "closed the connection".to_owned())
                 }
-                Some((
-                    (),
-                    ConnectionEvent::Message { message: Message::Close(CloseReason::Rejected(why)), .. },
-                )) => {
-                    return Err(self.failure(&why));
-                }
-                Some(((), ConnectionEvent::Message { message: Message::Close(reason), .. })) => {
-                    return Err(self.failure(&reason.to_string()));
-                }
-                Some(((), ConnectionEvent::Message { .. } | ConnectionEvent::Drained)) => {}
-                Some(((), ConnectionEvent::Ended(why))) => {
-                    return Err(self.failure(&why.unwrap_or_else(|| "closed the connection".to_owned())));
-                }
-                None => return Err(self.failure("closed the connection")),
-            }
+            };
+            return Err(self.failure(&reason));
         }
     }
 
@@ -148,10 +142,7 @@ impl Observer {
                 }
             }
         };
-        match timeout(time_limit, found).await {
-            Ok(found) => found,
-            Err(_) => Err(self.no_answer()),
-        }
+        timeout(time_limit, found).await.unwrap_or_else(|_| Err(self.no_answer()))
     }
 
     /// Returns an error that names the seed.

@@ -4,6 +4,7 @@
 
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -266,23 +267,22 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if duration.is_zero() { Err("must be greater than zero".to_owned()) } else { Ok(duration) }
 }
 
-fn parse_failure_timeout(text: &str) -> Result<Timeouts, String> {
+fn parse_duration_within(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
-    if timeouts::RANGE.contains(&duration) {
-        Ok(Timeouts::new(duration))
+    if range.contains(&duration) {
+        Ok(duration)
     } else {
-        Err(format!("must be between {:?} and {:?}", timeouts::RANGE.start(), timeouts::RANGE.end()))
+        Err(format!("must be between {:?} and {:?}", range.start(), range.end()))
     }
+}
+
+fn parse_failure_timeout(text: &str) -> Result<Timeouts, String> {
+    parse_duration_within(text, &timeouts::RANGE).map(Timeouts::new)
 }
 
 /// Parses a lease duration, and checks its range.
 pub fn parse_lease(text: &str) -> Result<Duration, String> {
-    let duration = parse_duration(text)?;
-    if LEASE_RANGE.contains(&duration) {
-        Ok(duration)
-    } else {
-        Err(format!("must be between {:?} and {:?}", LEASE_RANGE.start(), LEASE_RANGE.end()))
-    }
+    parse_duration_within(text, &LEASE_RANGE)
 }
 
 /// Parses a log file pattern, and rejects unknown placeholders.
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcard_address_points_to_listen() {
+    fn wildcard_address_error_suggests_listen_flag() {
         for words in ["0.0.0.0 5011", "0.0.0.0:5011", "[::]:5011", ":: 5011"] {
             assert!(place(words).unwrap_err().contains("--listen"), "{words}");
         }

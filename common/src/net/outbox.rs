@@ -39,6 +39,7 @@ pub enum ConnectionEvent {
     Ended(Option<String>),
 }
 
+/// An item in the queue from an [`Outbox`] to its writer task.
 enum Out {
     Frames(Bytes),
     /// The fragments of a long message, queued together so that no other message's fragments come between them.
@@ -46,6 +47,7 @@ enum Out {
     Fragment(Fragment),
     /// Frames that overtake the backlog.
     Urgent(Bytes),
+    /// A request for [`ConnectionEvent::Drained`].
     Mark,
     Finish(Finish),
 }
@@ -57,7 +59,7 @@ enum Finish {
     GiveBack(oneshot::Sender<WriteHalf>),
 }
 
-/// The size of the backlog.
+/// The bytes and frames that are queued and not yet written.
 #[derive(Debug, Default)]
 struct Unwritten {
     bytes: AtomicUsize,
@@ -145,7 +147,8 @@ impl Outbox {
         self.unwritten.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns whether at least `bytes` are queued, or an equal share of the frame limit.
+    /// Returns whether the queue holds at least `bytes`, or the same fraction of the frame limit as `bytes` is of the
+    /// byte limit.
     pub fn has_backlog(&self, bytes: usize) -> bool {
         let frames = bytes * (OUTBOX_FRAMES_MAX / 1_024) / (OUTBOX_BYTES_MAX / 1_024);
         self.unwritten() >= bytes || self.unwritten.frames.load(Ordering::Relaxed) >= frames
@@ -188,7 +191,7 @@ impl Outbox {
     }
 }
 
-/// The handle that [`Outbox::recall`] returns.
+/// A handle by which the reader task takes the write half from the writer task, for a handover.
 pub(super) struct Recall(mpsc::WeakUnboundedSender<Out>);
 
 impl Recall {

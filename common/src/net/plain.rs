@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 
-use super::tcp::{self, TcpStream};
+use super::tcp::TcpStream;
 use crate::message::{CloseReason, Registration, SessionMessage};
 use crate::{Address, Message, RejectReason, Rejection, Wire, codec};
 
@@ -27,7 +27,7 @@ const TLS_REQUIRED: &str =
 /// Returns the connection if it begins with TLS. Otherwise sends the client an error and fails.
 pub(super) async fn reject_plaintext(mut stream: TcpStream) -> io::Result<TcpStream> {
     let mut first = [0; FRAME_HEAD + 1];
-    let count = tcp::peek(&mut stream, &mut first).await?;
+    let count = stream.peek(&mut first).await?;
     if count == 0 || first[0] == TLS_FIRST_BYTE {
         return Ok(stream);
     }

@@ -47,7 +47,8 @@ pub struct Prober {
 
 /// The outcome of one connection of a probe.
 enum Attempt {
-    Answered(Option<RunId>),
+    /// A process answered with this run ID, which is [`RunId::NONE`] if it sent none.
+    Answered(RunId),
     Refused,
     /// The connection closed without an answer. The process may just have been killed, so the probe retries at once.
     Closed,
@@ -125,7 +126,7 @@ impl Prober {
         while opens_at.next().is_some() {
             if opened.now.load(Ordering::Relaxed) < order.open_at_once() {
                 begun += 1;
-                running.spawn(attempt(order, self.me, self.auth.clone(), Arc::clone(opened)));
+                running.spawn(self.clone().attempt(order, Arc::clone(opened)));
             }
             let next = opens_at.peek().copied();
             let pause = sleep(next.unwrap_or_default().saturating_sub(clock.now().since(Instant::START)));
@@ -139,10 +140,8 @@ impl Prober {
                     else => break,
                 };
                 match ended {
-                    Attempt::Answered(run_id) if run_id.unwrap_or(RunId::NONE) == order.run_id => {
-                        return Finding::Alive;
-                    }
-                    Attempt::Answered(run_id) => return Finding::OtherLife(run_id.unwrap_or(RunId::NONE)),
+                    Attempt::Answered(run_id) if run_id == order.run_id => return Finding::Alive,
+                    Attempt::Answered(run_id) => return Finding::OtherLife(run_id),
                     Attempt::Refused => return Finding::Refused,
                     Attempt::LocalShortage => {
                         let all_short = shortages.fetch_add(1, Ordering::Relaxed) + 1 == begun;
@@ -156,6 +155,37 @@ impl Prober {
             }
         }
         std::future::pending().await
+    }
+
+    /// Runs one connection of a probe, and returns its outcome.
+    async fn attempt(self, order: ProbeOrder, opened: Arc<OpenConnections>) -> Attempt {
+        match self.ping(order, &opened).await {
+            Ok(Some(run_id)) => Attempt::Answered(run_id),
+            Ok(None) => Attempt::Closed,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Attempt::Refused,
+            Err(error) if is_own_shortage(&error) => Attempt::LocalShortage,
+            Err(error) if is_hang_up(&error) => Attempt::Closed,
+            Err(_) => Attempt::Failed,
+        }
+    }
+
+    /// Connects, pings, and returns the run ID in the `Pong`. Returns `None` if the connection ends first.
+    async fn ping(&self, order: ProbeOrder, opened: &OpenConnections) -> io::Result<Option<RunId>> {
+        let stream = connect(order.address.socket()).await?;
+        let _open = opened.track();
+        stream.set_nodelay(true)?;
+        let mut stream = self.auth.secure_outbound(stream, Identity::Any(order.wire)).await?;
+        // In a secure cluster, the TLS key determines the run ID, whatever the `Pong` claims.
+        let proven = stream.remote().map(|key| key.run_id(order.address));
+        if proven.is_some_and(|run_id| run_id != order.run_id) {
+            return Ok(proven);
+        }
+        stream.send_message(&Message::Ping { nonce: NONCE }, order.wire, self.me).await?;
+        let pong = read_message(&mut stream, |message| match message {
+            Message::Pong { run_id, nonce: NONCE | 0, .. } => Some(run_id),
+            _ => None,
+        });
+        Ok(pong.await?.map(|claimed| proven.or(claimed).unwrap_or(RunId::NONE)))
     }
 }
 
@@ -175,6 +205,7 @@ impl OpenConnections {
     }
 }
 
+/// The guard that [`OpenConnections::track`] returns.
 struct Open<'a>(&'a OpenConnections);
 
 impl Drop for Open<'_> {
@@ -190,46 +221,6 @@ async fn sleep_on_time(time: Duration) -> bool {
     clock.now() < Instant::START + time + STALL_THRESHOLD
 }
 
-async fn attempt(
-    order: ProbeOrder,
-    me: Address,
-    auth: Authenticator,
-    opened: Arc<OpenConnections>,
-) -> Attempt {
-    match ping(order, me, &auth, &opened).await {
-        Ok(Some(run_id)) => Attempt::Answered(run_id),
-        Ok(None) => Attempt::Closed,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Attempt::Refused,
-        Err(error) if is_own_shortage(&error) => Attempt::LocalShortage,
-        Err(error) if is_hang_up(&error) => Attempt::Closed,
-        Err(_) => Attempt::Failed,
-    }
-}
-
-/// Connects, pings, and returns the run ID in the `Pong`. Returns `None` if the connection ends first.
-async fn ping(
-    order: ProbeOrder,
-    me: Address,
-    auth: &Authenticator,
-    opened: &OpenConnections,
-) -> io::Result<Option<Option<RunId>>> {
-    let stream = connect(order.address.socket()).await?;
-    let _open = opened.track();
-    stream.set_nodelay(true)?;
-    let mut stream = auth.secure_outbound(stream, Identity::Any(order.wire)).await?;
-    // In a secure cluster, the TLS key determines the run ID, whatever the `Pong` claims.
-    let proven = stream.remote().map(|key| key.run_id(order.address));
-    if proven.is_some_and(|run_id| run_id != order.run_id) {
-        return Ok(Some(proven));
-    }
-    stream.send_message(&Message::Ping { nonce: NONCE }, order.wire, me).await?;
-    let pong = read_message(&mut stream, |message| match message {
-        Message::Pong { run_id, nonce: NONCE | 0, .. } => Some(run_id),
-        _ => None,
-    });
-    Ok(pong.await?.map(|claimed| proven.or(claimed)))
-}
-
 /// Reads until `wanted` extracts a value from a message. Returns `None` if the connection ends or decoding fails.
 pub async fn read_message<T>(
     stream: &mut Stream,
@@ -238,14 +229,9 @@ pub async fn read_message<T>(
     let mut frames = Frames::default();
     loop {
         while let Ok(Some(payload)) = frames.next_frame() {
-            match codec::decode(&payload) {
-                Ok(Decoded { message: Some(message), .. }) => {
-                    if let Some(found) = wanted(message) {
-                        return Ok(Some(found));
-                    }
-                }
-                Ok(Decoded { message: None, .. }) => {}
-                Err(_) => return Ok(None),
+            let Ok(Decoded { message, .. }) = codec::decode(&payload) else { return Ok(None) };
+            if let Some(found) = message.and_then(&wanted) {
+                return Ok(Some(found));
             }
         }
         frames.buffer().reserve(256);

@@ -84,7 +84,7 @@ impl LineFile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Problems {
     Logged,
-    /// For the diagnostics sink itself.
+    /// The sink logs nothing, because it is the one that writes the diagnostics.
     #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     Silent,
 }
@@ -193,8 +193,9 @@ impl LineSink {
         let mut target = LineFile { file, is_torn: false };
         let mut reopened = REOPENED.load(Ordering::Relaxed);
         while let Some((buffer, lost)) = self.next() {
-            let requested = REOPENED.load(Ordering::Relaxed);
-            if let (Some(path), true) = (&self.path, std::mem::replace(&mut reopened, requested) != requested)
+            let previous = std::mem::replace(&mut reopened, REOPENED.load(Ordering::Relaxed));
+            if reopened != previous
+                && let Some(path) = &self.path
             {
                 match open_append(path) {
                     Ok(new_file) => target.file = new_file,
@@ -370,19 +371,19 @@ mod tests {
         let (mut reader, sink) = pipe();
         // The simulated time runs 1,000 times faster than real time.
         let mut now = Instant::START;
-        let mut wait_until = |subject: bool| {
+        let mut wait_until = |is_expected: fn(&Option<String>) -> bool| {
             (0..10_000).any(|_| {
                 std::thread::park_timeout(Duration::from_millis(1));
                 now = now + HANGS_AFTER;
-                sink.blockage(now).1.is_some() == subject
+                is_expected(&sink.blockage(now).1)
             })
         };
         sink.push(&vec![b'x'; 256 << 10]);
         assert_eq!(sink.blockage(Instant::START).1, None, "a new write does not count as hung");
-        assert!(wait_until(true), "the write must hang on a full pipe");
+        assert!(wait_until(Option::is_some), "the write must hang on a full pipe");
         let reading =
             std::thread::spawn(move || io::Read::read_to_end(&mut reader, &mut Vec::new()).unwrap());
-        assert!(wait_until(false), "reading must clear the warning");
+        assert!(wait_until(Option::is_none), "reading must clear the warning");
         sink.close();
         drop(sink);
         assert_eq!(reading.join().unwrap(), 256 << 10);

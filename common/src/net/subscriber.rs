@@ -22,7 +22,7 @@ pub(super) fn init() -> Result<(), Failure> {
     };
     let filter = filter(&directives)?;
     diagnostics::open()?;
-    // Module paths help only a reader who filters by them.
+    // Show module paths only if `RUST_LOG` is set, because they are useful only for writing a filter.
     let layer = tracing_subscriber::fmt::layer().with_target(!directives.is_empty()).with_writer(|| Stderr);
     let _ = tracing_subscriber::registry().with(layer).with(filter).try_init();
     Ok(())
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn released_crate_name_selects_integrations() {
+    fn old_crate_name_in_filter_selects_integrations() {
         assert!(
             filter("coterie_outlets=debug")
                 .unwrap()

@@ -33,7 +33,7 @@ pub const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to retry binding an address that the previous process, or its child, still holds.
 const IN_USE_MAX: Duration = Duration::from_secs(1);
 
-/// The interval between those retries.
+/// The interval between attempts to bind an address that is in use.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listens at `address`, and retries for up to a second while the address is in use.
@@ -49,12 +49,6 @@ pub async fn bind_with_retry(address: SocketAddr) -> io::Result<Bound> {
             bound => return bound,
         }
     }
-}
-
-/// Reads the first available bytes without consuming them.
-#[cfg(feature = "tls")]
-pub(super) async fn peek(stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize> {
-    stream.peek(into).await
 }
 
 /// Returns the address at which this host reaches its own `listener`. A wildcard address becomes the loopback address.

@@ -14,7 +14,7 @@ use crate::clock::{Clock, IS_SYSTEM_TIME};
 /// have no spare descriptors and share their wake-ups anyway.
 static IS_TAKEN: AtomicBool = AtomicBool::new(false);
 
-/// The distance below which a Tokio timer needs only one wake-up.
+/// The time to a deadline below which a Tokio timer needs only one wake-up.
 const FAR: Duration = Duration::from_millis(64);
 
 /// The timer of one node.

@@ -201,11 +201,6 @@ impl AnyKey {
             Err(CertificateError::BadSignature.into())
         }
     }
-
-    /// Rejects a TLS 1.2 signature.
-    fn reject_tls12() -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("only TLS 1.3 is supported".to_owned()))
-    }
 }
 
 /// Implements the methods that the client and server verifier traits of rustls have in common.
@@ -217,7 +212,7 @@ macro_rules! verifier_methods {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            AnyKey::reject_tls12()
+            Err(Error::General("only TLS 1.3 is supported".to_owned()))
         }
 
         fn verify_tls13_signature(
