@@ -16,7 +16,7 @@ use coterie_common::message::{ClusterId, History, SeedHello, SeedId, SeedRecord}
 use super::entry::{Body, Entry};
 use super::registry::{Registry, SeedSet};
 
-/// The next step for a seed without a history.
+/// The next step for a seed whose log is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// A cluster records this seed's ID with this directory ID. Start Raft as a part of that cluster.
@@ -59,8 +59,8 @@ impl Bootstrap {
 
 /// The operator's permission to bootstrap without some listed seeds.
 ///
-/// It applies only to the named directories. Otherwise, if it were left in a unit file, it would create a second
-/// cluster the next time the disks were lost.
+/// The permission applies only to the named data directories. Otherwise a flag left in a systemd unit file would create
+/// a second cluster the next time the disks were lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waiver {
     /// The seeds not to wait for.
@@ -69,12 +69,14 @@ pub struct Waiver {
     pub directories: BTreeSet<u64>,
 }
 
-/// Decides the next step for seed `me`, from the latest hellos of the `others` and the operator's `waiver`. `seeds` are
-/// the IDs in the seed list.
+/// Decides whether a seed with an empty log bootstraps a cluster, enters an existing one, waits or exits.
 ///
-/// The shell calls it after every hello and every failed dial, until Raft starts. The cases are checked in order of
-/// certainty. A record of this exact directory is conclusive, so it comes first. The absence of a cluster is never
-/// certain, so it comes last.
+/// `me`, `address` and `directory_id` identify that seed. `seeds` holds the IDs in its seed list, and `others` holds
+/// the latest hello from each other seed. `waiver` names the seeds that the operator allows it to bootstrap without.
+///
+/// The shell calls this function after every hello and every failed dial, until Raft starts. The cases are checked in
+/// order of certainty. A record of this exact directory is conclusive, so it comes first. The absence of a cluster is
+/// never certain, so it comes last.
 pub fn decide(
     me: SeedId,
     address: &str,
@@ -147,13 +149,14 @@ pub fn decide(
 /// one of them is committed.
 fn is_contested(of: ClusterId, id: SeedId, address: &str, others: &BTreeMap<SeedId, SeedHello>) -> bool {
     let histories = others.values().filter_map(|hello| hello.history.as_ref());
-    let records =
-        histories.filter(|history| history.cluster == of).filter_map(|history| history.seeds.get(&id));
-    records.into_iter().any(|record| record.address != address)
+    histories
+        .filter(|history| history.cluster == of)
+        .any(|history| history.seeds.get(&id).is_some_and(|record| record.address != address))
 }
 
-/// Returns the seeds that may still know of a replacement of `holder`, or `None` once that is ruled out. A committed
-/// change is on a majority of the seeds with logs, so every majority includes a seed that knows of it.
+/// Returns the seeds that must still answer before this seed concludes that it has lost its data, or `None` if enough
+/// have answered. `holder` is the seed that `history` records at this seed's address. If its replacement was committed,
+/// every majority of the seeds with logs includes a seed that knows of the replacement.
 fn unanswered(
     history: &History,
     holder: SeedId,
@@ -179,11 +182,12 @@ fn unanswered(
 pub fn update_history_with(history: &mut Option<History>, index: u64, entry: &Entry) {
     match (&entry.body, history) {
         (Body::Bootstrap { cluster, seeds }, history @ None) => {
-            let cluster = *cluster;
-            let records = seeds.clone();
-            let removed = BTreeMap::new();
-            let predecessors = Vec::new();
-            *history = Some(History { cluster, seeds: records, removed, predecessors });
+            *history = Some(History {
+                cluster: *cluster,
+                seeds: seeds.clone(),
+                removed: BTreeMap::new(),
+                predecessors: Vec::new(),
+            });
         }
         // This uses the registry's rules, so it rejects the same changes. Entries about members have no effect.
         (body, Some(History { seeds: records, removed, .. })) => {
@@ -355,7 +359,7 @@ mod tests {
 
     /// The seed list mixes two clusters, or a seed of another cluster answers at a listed address.
     #[test]
-    fn histories_count_per_cluster() {
+    fn each_cluster_is_judged_by_its_own_seeds() {
         let records = [(0, 0, Some(70)), (1, 1, Some(1)), (2, 2, Some(2))];
         let of_another = |id, records: &[(u64, u64, Option<u64>)], removed: &[u64]| {
             let mut other = hello(id, Some(records));

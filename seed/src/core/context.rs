@@ -61,7 +61,7 @@ impl Context {
         self.now = now;
     }
 
-    /// Ends the step and returns its effects.
+    /// Ends the step and returns its effects. `leads` says whether this seed is the leader.
     ///
     /// # Panics
     /// If a seed that does not lead proposes an entry or a voter change. Only the leader's registry is known to contain

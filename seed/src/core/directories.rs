@@ -35,7 +35,7 @@ pub struct Acknowledged {
     pub committed: LogPosition,
 }
 
-/// The evidence that a data directory is a stale copy.
+/// The evidence that a data directory is a stale copy. Each variant describes what the directory reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StaleReason {
     /// It lacks an entry that it had acknowledged.
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn regressed_directory_is_a_copy() {
+    fn regressed_directory_is_reported_as_stale() {
         let known = known_with(state(3, 6, (5, 40), (5, 44)));
         let reason = |state| known.check(1, &state, None).err();
         let forgot = |has: (u64, u64)| {

@@ -63,7 +63,7 @@ pub enum Input {
     Wake,
     /// A message arrived on a session. The first message also announces the session to the core.
     Session {
-        /// The session that the effect applies to.
+        /// The session on which the message arrived.
         session: SessionId,
         /// The encoding of the message.
         wire: Wire,
@@ -235,7 +235,7 @@ pub enum Effect {
     },
     /// Change Raft's voters to this set by joint consensus. A new voter first catches up on all but the latest entries.
     ChangeVoters(BTreeSet<SeedId>),
-    /// Accept vote requests although the leader of this term was heard recently, because that leader is gone.
+    /// Accept vote requests despite a recent heartbeat from the leader of this term, because that leader has crashed.
     IgnoreLeader(u64),
     /// Start an election now, if this term is still the latest.
     StartElection(u64),

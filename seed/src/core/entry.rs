@@ -105,7 +105,7 @@ pub struct DeathRecord {
     pub votes: Vec<Vote>,
     /// When the probe behind each of these votes ended, by the leader's clock.
     pub found_at: BTreeMap<SeedId, Timestamp>,
-    /// The cause of the suspicion. A later report changes it only if a connection broke.
+    /// Why the member was suspected. A later report replaces the cause only if it reports a broken connection.
     pub cause: Cause,
     /// The first reporter, or `None` if the leader opened the ballot itself.
     pub reporter: Option<Address>,

@@ -81,6 +81,7 @@ fn was_removed(registry: &Registry, other: &SeedHello) -> bool {
 /// A seed list as a hello carries it: addresses and optional keys.
 type SeedKeys = BTreeMap<String, Option<PublicKey>>;
 
+/// Checks that two hellos agree on the protocol version and on the cluster or seed list, and have distinct seed IDs.
 fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
     if other.version != VERSION {
         return Err(format!(

@@ -185,7 +185,7 @@ impl Leadership {
 
     // ---- inputs ----
 
-    /// Marks the entries of `cluster` up to `index` as old, unless this process has already known a leader.
+    /// Keeps the entries of `cluster` up to `index` out of the event log, unless this process has known a leader.
     pub(crate) fn mark_committed_before(&mut self, cluster: ClusterId, index: u64) {
         if !self.has_known_leader {
             self.progress.mark_committed_before(cluster, index);
@@ -334,17 +334,12 @@ impl Leadership {
             "the bootstrap names another directory"
         );
         let keys = &cx.config.keys.listed;
-        let record = |(id, address): (&SeedId, &String)| {
-            (
-                *id,
-                SeedRecord {
-                    address: address.clone(),
-                    directory_id: directories.get(id).copied(),
-                    key: keys.get(id).copied(),
-                },
-            )
+        let record = |id: &SeedId, address: &str| SeedRecord {
+            address: address.to_owned(),
+            directory_id: directories.get(id).copied(),
+            key: keys.get(id).copied(),
         };
-        let seeds: BTreeMap<SeedId, SeedRecord> = self.list.iter().map(record).collect();
+        let seeds = self.list.iter().map(|(id, address)| (*id, record(id, address))).collect();
         cx.propose(Body::Bootstrap { cluster: *cluster, seeds });
     }
 

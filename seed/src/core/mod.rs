@@ -78,10 +78,10 @@ use voter::Voter;
 pub struct Seed {
     /// The state that every module borrows during a call.
     cx: Context,
-    /// Changes only when an entry is applied or a snapshot replaces it.
+    /// The replicated state. It changes only when an entry is applied or a snapshot is installed.
     registry: Registry,
     leadership: Leadership,
-    /// Has no open ballots or member requests unless this seed leads.
+    /// The leader's work in progress. It has no open ballots or member requests unless this seed leads.
     leader: Leader,
     voter: Voter,
     forwarding: Forwarding,

@@ -36,7 +36,7 @@ impl LogProgress {
         LogProgress { lag: None, last_ready_at: Instant::START, printed, committed_before: BTreeMap::new() }
     }
 
-    /// Marks the entries of `cluster` up to `index` as old.
+    /// Marks the entries of `cluster` up to `index` as old, so that this seed omits them from its event log.
     pub(crate) fn mark_committed_before(&mut self, cluster: ClusterId, index: u64) {
         // Bound the map, because any client can claim to be a seed of any cluster.
         if self.committed_before.len() < SEEDS_MAX || self.committed_before.contains_key(&cluster) {

@@ -54,7 +54,7 @@ pub(crate) struct Expired {
     pub(crate) unknown: Vec<PendingRequest>,
 }
 
-/// The forwarded requests in progress.
+/// The requests that this seed has forwarded to the leader and has not answered to their clients yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Forwarding {
     /// The number of the last request. It starts at a random value, so that an answer to an earlier run of this seed

@@ -34,11 +34,13 @@ const REJOIN_WINDOW: Knob<Duration> = Knob::new("RETURNS_COUNT_FOR", Duration::f
 /// The number of rejoins that triggers the rate limit, or one per `MEMBERS_PER_REJOIN` members if that is more. Each
 /// address counts once, so a few members that stall repeatedly do not trigger it.
 const REJOINS_MIN: Knob<usize> = Knob::new("seed/returns/MANY", 10);
+/// In a large cluster, one rejoin per this many members triggers the rate limit.
 const MEMBERS_PER_REJOIN: Knob<usize> = Knob::new("seed/returns/MEMBERS_FOR_EACH", 200);
 
 /// After many rejoins, the leader opens one ballot per timeout for every 400 members, but at least `OPENINGS_MIN`. A
 /// cluster of 2,000 peers on two cores sustained 6 such removals per second, but not 36.
 const MEMBERS_PER_OPENING: Knob<usize> = Knob::new("MEMBERS_PER_OPENING", 400);
+/// The number of ballots per timeout that the rate limit after many rejoins always allows.
 const OPENINGS_MIN: Knob<usize> = Knob::new("OPENINGS_MIN", 4);
 
 /// The limits on ballots about silent members. They follow the majority of seeds with the most probe capacity, so one
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_off_leader_opens_five_percent() {
+    fn cut_off_leader_limits_ballots_to_five_percent_of_members() {
         let limit = BallotLimit::new(CUT_OFF, &[], 3, 40, TIMEOUT);
         let mut limiter = BallotLimiter::default();
         assert!((0..2).all(|_| limiter.try_acquire(Instant::START, limit, 0)));

@@ -54,7 +54,7 @@ pub(super) struct DeathBallot {
     pub(super) backoff: Backoff,
     /// Whether at least one round has started.
     pub(super) has_started: bool,
-    /// Whether a broken connection was reported during the current round about silence.
+    /// Whether a peer reported a broken connection while the seeds were voting on the member's silence.
     pub(super) broke_since: bool,
 }
 
@@ -84,10 +84,7 @@ impl DeathBallot {
                 self.cause = reported.report.cause;
                 self.broke_since = true;
             }
-            BallotState::Waiting(_)
-            | BallotState::Voting
-            | BallotState::Passed(_)
-            | BallotState::Proposed => {}
+            _ => {}
         }
         if self.reporter.is_none() {
             let DeathReport { suspected, timestamp, votes, .. } = reported.report;
@@ -143,6 +140,7 @@ impl DeathBallot {
         self.ballot.vote(cx.now, reply)
     }
 
+    /// Builds the record of the death for the log entry.
     pub(super) fn record(&self, cx: &Context, dead: MemberId) -> DeathRecord {
         DeathRecord {
             dead,

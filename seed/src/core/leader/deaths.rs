@@ -42,9 +42,9 @@ use crate::core::entry::Body;
 use crate::core::registry::Registry;
 use crate::core::request::RequestId;
 
-/// The longest pause between death entries: per member of the cluster, and in total. Without it, a mass failure would
-/// send everyone a new view for every few deaths. The values are not tuned. The first death after a quiet period never
-/// waits, nor does any death in a cluster of fewer than 80 members.
+/// The longest pause between death entries: per member of the cluster, and in total. Without a pause, a mass failure
+/// would send everyone a new view for every few deaths. The values are not tuned. The first death after a quiet period
+/// never waits, nor does any death in a cluster of fewer than 80 members.
 const DEATHS_WAIT: Knob<(Duration, Duration)> =
     Knob::new("DEATHS_WAIT", (Duration::from_micros(250), Duration::from_millis(500)));
 
@@ -105,7 +105,9 @@ impl Deaths {
             return Ok(report.dead);
         }
         let dead = reports::check(registry, report, reporter, self.len(), ended_recently)?;
-        if self.check_found_alive(now, dead, report.cause) {
+        // A recent finding that the member is alive answers the report, unless a connection broke.
+        self.found_alive.retain(|_, at| now.since(*at) <= PROBE_REUSE_TIME.get());
+        if !report.cause.is_break() && self.found_alive.contains_key(&dead) {
             Err(RejectReason::Alive.into())
         } else {
             Ok(dead)
@@ -166,6 +168,7 @@ impl Deaths {
         !self.open.values().any(|open| matches!(open.state, BallotState::Waiting(_)))
     }
 
+    /// Returns whether the ballot limit allows another ballot about a silent member, and counts that ballot if so.
     fn try_acquire_slot(&mut self, cx: &Context, limit: BallotLimit) -> bool {
         let open = self.open.values().filter(|open| open.is_voting_on_silence()).count();
         self.limiter.try_acquire(cx.now, limit, open)
@@ -222,8 +225,7 @@ impl Deaths {
     ) -> DeathProposal {
         let id = numbers.next();
         let ballot = new_ballot(cx, registry);
-        let open = self.open.get_mut(&dead);
-        let Some(open) = open else { panic!("no open ballot about {dead}") };
+        let Some(open) = self.open.get_mut(&dead) else { panic!("no open ballot about {dead}") };
         assert_ne!(open.state, BallotState::Voting, "the seeds are already voting on {dead}");
         open.id = id;
         open.ballot = ballot;
@@ -245,8 +247,7 @@ impl Deaths {
     }
 
     fn proposal(&self, registry: &Registry, dead: MemberId) -> DeathProposal {
-        let open = self.open.get(&dead);
-        let Some(open) = open else { panic!("no open ballot about {dead}") };
+        let Some(open) = self.open.get(&dead) else { panic!("no open ballot about {dead}") };
         DeathProposal { ballot: open.id, dead, commit: registry.applied(), cause: open.cause }
     }
 
@@ -331,13 +332,6 @@ impl Deaths {
         if let Some(open) = self.open.get_mut(&dead).filter(is_current) {
             open.schedule_retry(cx);
         }
-    }
-
-    /// Returns whether the seeds have just found `dead` alive and no connection broke, so that no new ballot is needed.
-    /// Also drops expired results.
-    fn check_found_alive(&mut self, now: Instant, dead: MemberId, cause: Cause) -> bool {
-        self.found_alive.retain(|_, at| now.since(*at) <= PROBE_REUSE_TIME.get());
-        !cause.is_break() && self.found_alive.contains_key(&dead)
     }
 
     /// Proposes the ballots that have passed. Schedules a retry for those whose evidence has become too old.

@@ -41,14 +41,9 @@ impl JoinerQueue {
 
     /// Adds requests to a queued joiner, which keeps its place and gets a new timeout. Returns `false` if the joiner is
     /// not queued.
-    pub(super) fn add_requests(
-        &mut self,
-        now: Instant,
-        key: (Address, RunId),
-        requests: &[RequestId],
-    ) -> bool {
-        let Some(waiting) = self.waiting.get_mut(&key) else { return false };
-        join(&mut waiting.requests, requests);
+    pub(super) fn add_requests(&mut self, now: Instant, joiner: &Candidate, requests: &[RequestId]) -> bool {
+        let Some(waiting) = self.waiting.get_mut(&(joiner.address, joiner.run_id)) else { return false };
+        merge_requests(&mut waiting.requests, requests);
         waiting.until = now + REGISTRATION_TIME_MAX.get();
         true
     }
@@ -77,7 +72,7 @@ impl JoinerQueue {
 }
 
 /// Merges `others` into `own` without duplicates, so that each request is answered once.
-pub(super) fn join(own: &mut Vec<RequestId>, others: &[RequestId]) {
+pub(super) fn merge_requests(own: &mut Vec<RequestId>, others: &[RequestId]) {
     own.extend_from_slice(others);
     own.sort_unstable();
     own.dedup();
@@ -102,9 +97,8 @@ mod tests {
         let mut queue = JoinerQueue::default();
         queue.push(Instant::START, joiner(1), vec![request(1)]);
         queue.push(Instant::START, joiner(2), vec![request(2)]);
-        let first = (joiner(1).address, RunId(1));
-        assert!(queue.add_requests(Instant::START, first, &[request(3), request(1)]));
-        assert!(!queue.add_requests(Instant::START, (joiner(3).address, RunId(1)), &[request(4)]));
+        assert!(queue.add_requests(Instant::START, &joiner(1), &[request(3), request(1)]));
+        assert!(!queue.add_requests(Instant::START, &joiner(3), &[request(4)]));
         queue.verify();
         assert_eq!(queue.pop(Instant::START), Some((joiner(1), vec![request(1), request(3)])));
         assert_eq!(queue.pop(Instant::START), Some((joiner(2), vec![request(2)])));

@@ -1,4 +1,4 @@
-//! The pause before the leader repeats a ballot that seeds withheld their votes on because of a lease.
+//! The pause before the leader retries a ballot in which seeds withheld their votes because the member holds a lease.
 
 use std::time::Duration;
 

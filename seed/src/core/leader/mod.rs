@@ -43,7 +43,7 @@ use crate::core::registry::Registry;
 /// those that span several parts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leader {
-    /// Survives a leader change within the same term.
+    /// The generator of ballot IDs. It survives a leader change within the same term.
     pub(crate) numbers: BallotNumbers,
     pub(crate) registrations: Registrations,
     pub(crate) deaths: Deaths,

@@ -24,7 +24,7 @@ use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX, JOINERS_PROBED_MAX};
 use coterie_common::message::{Answer, BallotId, Candidate, RegisterProposal, SeedId, Subject, VoteReply};
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
 
-use super::joiner_queue::{JoinerQueue, join};
+use super::joiner_queue::{JoinerQueue, merge_requests};
 use super::lease_wait;
 use super::pending_removals::PendingRemovals;
 use crate::core::Counter;
@@ -65,7 +65,7 @@ struct RegistrationBallot {
 enum Stage {
     /// The seeds are voting.
     Voting,
-    /// Seeds withheld their votes because the member to be replaced may hold a lease. The ballot is repeated then.
+    /// Seeds withheld their votes because the member to be replaced may hold a lease. Holds the time of the retry.
     WaitsForLease(Instant),
     /// The entry is proposed. The ballot has no timeout any more, because the log reports the outcome.
     Proposed,
@@ -73,10 +73,8 @@ enum Stage {
 
 impl RegistrationBallot {
     fn proposal(&self, registry: &Registry, ballot: BallotId) -> RegisterProposal {
-        let RegistrationBallot { joiner, replaces, .. } = self;
-        let candidate = joiner.clone();
-        let commit = registry.applied();
-        RegisterProposal { ballot, candidate, replaces: *replaces, commit }
+        let candidate = self.joiner.clone();
+        RegisterProposal { ballot, candidate, replaces: self.replaces, commit: registry.applied() }
     }
 }
 
@@ -115,13 +113,13 @@ impl Registrations {
     ) -> RegistrationStart {
         let key = (joiner.address, joiner.run_id);
         if let Some(ballot) = self.by_joiner.get(&key).and_then(|id| self.open.get_mut(id)) {
-            join(&mut ballot.requests, &requests);
+            merge_requests(&mut ballot.requests, &requests);
             return RegistrationStart::Waits;
         }
         if let Some(answer) = answer_if_member(registry, &joiner) {
             return RegistrationStart::Answered(requests, answer);
         }
-        if self.queue.add_requests(cx.now, key, &requests) {
+        if self.queue.add_requests(cx.now, &joiner, &requests) {
             return RegistrationStart::Waits;
         }
         if let Err(rejection) = self.check_tags(registry, &joiner) {
@@ -130,19 +128,11 @@ impl Registrations {
         // Checked after membership, so that an existing member gets its answer even under overload.
         if self.len() >= BALLOTS_MAX.get() {
             let detail = format!("too many registrations in progress (limit {BALLOTS_MAX}); retry later");
-            return RegistrationStart::Answered(
-                requests,
-                Answer::Rejected(Rejection::new(RejectReason::Limit, detail)),
-            );
+            let rejection = Rejection::new(RejectReason::Limit, detail);
+            return RegistrationStart::Answered(requests, Answer::Rejected(rejection));
         }
         if self.has_capacity() && self.queue.len() == 0 {
-            return RegistrationStart::Proposed(self.start_ballot(
-                cx,
-                numbers.next(),
-                registry,
-                joiner,
-                requests,
-            ));
+            return self.start_ballot(cx, numbers.next(), registry, joiner, requests);
         }
         self.queue.push(cx.now, joiner, requests);
         RegistrationStart::Waits
@@ -160,9 +150,7 @@ impl Registrations {
         let rejected = || self.check_tags(registry, &joiner).err().map(Answer::Rejected);
         Some(match answer_if_member(registry, &joiner).or_else(rejected) {
             Some(answer) => RegistrationStart::Answered(requests, answer),
-            None => {
-                RegistrationStart::Proposed(self.start_ballot(cx, numbers.next(), registry, joiner, requests))
-            }
+            None => self.start_ballot(cx, numbers.next(), registry, joiner, requests),
         })
     }
 
@@ -190,7 +178,7 @@ impl Registrations {
         registry: &Registry,
         joiner: Candidate,
         requests: Vec<RequestId>,
-    ) -> RegisterProposal {
+    ) -> RegistrationStart {
         let replaces = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
         let ends = cx.now + cx.config.timeouts().scale(BALLOT_TIME_MAX.get());
         let ballot = Ballot::new(registry.voter_sets().to_vec(), ends);
@@ -200,7 +188,7 @@ impl Registrations {
         self.open.insert(id, open);
         self.voting += 1;
         self.expiry.push_back((ends, id));
-        proposal
+        RegistrationStart::Proposed(proposal)
     }
 
     /// Returns the proposals on which `seed` has not voted yet.
@@ -337,9 +325,7 @@ impl Registrations {
 
     /// Panics if an invariant is violated.
     pub(super) fn verify(&self) {
-        let open = self.open.len();
-        let indexed = self.by_joiner.len();
-        assert_eq!(open, indexed, "ballots and their index differ in size");
+        assert_eq!(self.open.len(), self.by_joiner.len(), "ballots and their index differ in size");
         for (key, id) in &self.by_joiner {
             let joiner = self.open.get(id).map(|open| (open.joiner.address, open.joiner.run_id));
             assert_eq!(joiner, Some(*key), "ballot {id} is indexed under another joiner");

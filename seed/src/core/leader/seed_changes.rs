@@ -139,10 +139,7 @@ impl SeedChanges {
 
     /// Returns the requests that wait here for the entry `body`, which the registry has applied or rejected.
     pub(crate) fn close(&mut self, body: &Body) -> Vec<RequestId> {
-        let proposed = std::mem::take(&mut self.proposed);
-        let (these, others): (Vec<_>, Vec<_>) = proposed.into_iter().partition(|(other, _)| other == body);
-        self.proposed = others;
-        these.into_iter().map(|(_, request)| request).collect()
+        self.proposed.extract_if(.., |(other, _)| other == body).map(|(_, request)| request).collect()
     }
 
     /// Proposes a failed entry again if a request still waits for it. Otherwise an election has cleared the request,
@@ -213,20 +210,12 @@ impl SeedChanges {
     }
 }
 
-/// Returns the seed that this entry removes.
+/// Returns the seed that the entry `body` removes, if any.
 fn removed_seed(body: &Body) -> Option<SeedId> {
     match body {
         Body::SeedRemove(seed) => Some(*seed),
         Body::SeedAdd { replaces, .. } => *replaces,
-        Body::Bootstrap { .. }
-        | Body::SeedDirectory { .. }
-        | Body::Join { .. }
-        | Body::Own(_)
-        | Body::SeedKey { .. }
-        | Body::Secure(_)
-        | Body::Revoke(_)
-        | Body::Lease(_)
-        | Body::Deaths(_) => None,
+        _ => None,
     }
 }
 

@@ -21,8 +21,7 @@ impl Leadership {
             |id: &SeedId| registry.seeds().get(id).is_some_and(|record| record.directory_id.is_none());
         let own = [(self.me, cx.config.directory_id)];
         let known = self.others.iter().map(|(id, other)| (*id, other.directory_id)).chain(own);
-        let late: Vec<(SeedId, u64)> = known.filter(|(id, _)| is_unrecorded(id)).collect();
-        for (seed, directory_id) in late {
+        for (seed, directory_id) in known.filter(|(id, _)| is_unrecorded(id)) {
             cx.propose(Body::SeedDirectory { seed, directory_id });
         }
     }

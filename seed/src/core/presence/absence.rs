@@ -52,18 +52,9 @@ impl Absences {
         self.grace_until = now + ABSENCE_GRACE.get();
     }
 
-    /// Applies a seed's report of its sessions. If `whole` is set, the report replaces the earlier ones.
-    pub(super) fn apply_report(
-        &mut self,
-        from: SeedId,
-        whole: bool,
-        held: Vec<MemberId>,
-        lost: Vec<MemberId>,
-    ) {
+    /// Applies a seed's report of the members that have gained (`held`) and `lost` a session with it.
+    pub(super) fn apply_report(&mut self, from: SeedId, held: Vec<MemberId>, lost: Vec<MemberId>) {
         let held_by = self.held_by.entry(from).or_default();
-        if whole {
-            held_by.clear();
-        }
         held_by.extend(held);
         for member in lost {
             held_by.remove(&member);
@@ -75,7 +66,7 @@ impl Absences {
         self.held_by.iter().filter(move |(_, held)| held.contains(&member)).map(|(seed, _)| *seed)
     }
 
-    /// Forgets the sessions of a seed that has disconnected.
+    /// Forgets the sessions of a seed that has disconnected, or whose next report is complete.
     pub(super) fn forget_seed(&mut self, seed: SeedId) {
         self.held_by.remove(&seed);
     }
@@ -155,7 +146,7 @@ mod tests {
         let at = |ms| Instant::START + Duration::from_millis(ms);
         let mut absences = Absences::default();
         let time = Duration::from_secs(2);
-        absences.apply_report(SeedId(1), false, vec![id], vec![]);
+        absences.apply_report(SeedId(1), vec![id], vec![]);
         let overdue =
             |absences: &mut Absences, ms| absences.poll_overdue(at(ms), [id].into_iter(), time, |_| true);
         assert_eq!(overdue(&mut absences, 0), []);
@@ -171,7 +162,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "scheduled before its absence began")]
-    fn verify_detects_retry_before_absence() {
+    fn verify_panics_if_ballot_retry_predates_absence() {
         let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let mut absences = Absences::default();
         let at = Instant::START + Duration::from_secs(5);

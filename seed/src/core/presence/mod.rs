@@ -74,7 +74,7 @@ pub(crate) struct Presence {
 impl Presence {
     // ---- members ----
 
-    /// Handles a member's admission.
+    /// Drops the links that another incarnation reported for the address of a newly admitted member.
     pub(crate) fn admit(&mut self, member: MemberId) {
         self.topology.admit(member);
     }
@@ -206,7 +206,10 @@ impl Presence {
         let last = self.reported_at.entry(from).or_default();
         if at >= *last {
             *last = at;
-            self.absences.apply_report(from, whole, held, lost);
+            if whole {
+                self.absences.forget_seed(from);
+            }
+            self.absences.apply_report(from, held, lost);
             self.capacities.extend(capacity.map(|capacity| (from, capacity)));
         }
         // Link reports have sequence numbers, so they need no timestamp check.
@@ -308,33 +311,25 @@ impl Presence {
 /// state and the others add to it. All are sent together, so a member in a later fragment does not time out as absent.
 fn split_into_fragments(state: SoftState) -> Vec<SoftState> {
     let SoftState { whole, held, lost, links, term, at, capacity } = state;
-    let fragment =
-        SoftState { whole: false, held: Vec::new(), lost, links: Vec::new(), term, at, capacity: None };
-    let mut fragments = vec![SoftState { whole, capacity, ..fragment }];
+    let mut fragments = Vec::new();
+    let mut current = SoftState { whole, lost, term, at, capacity, ..SoftState::default() };
     let mut bytes = 0;
-    let mut reserve = |fragments: &mut Vec<SoftState>, more: usize| {
+    let mut reserve = |current: &mut SoftState, more: usize| {
         bytes += more;
         if bytes > FRAGMENT_BYTES_MAX {
             bytes = more;
-            fragments.push(SoftState { term, at, ..SoftState::default() });
+            fragments.push(std::mem::replace(current, SoftState { term, at, ..SoftState::default() }));
         }
     };
     for member in held {
-        reserve(&mut fragments, MEMBER_BYTES);
-        fragments
-            .last_mut()
-            .unwrap_or_else(|| unreachable!("the list starts with one fragment"))
-            .held
-            .push(member);
+        reserve(&mut current, MEMBER_BYTES);
+        current.held.push(member);
     }
     for (member, to) in links {
-        reserve(&mut fragments, MEMBER_BYTES + MEMBER_BYTES * to.to.len());
-        fragments
-            .last_mut()
-            .unwrap_or_else(|| unreachable!("the list starts with one fragment"))
-            .links
-            .push((member, to));
+        reserve(&mut current, MEMBER_BYTES + MEMBER_BYTES * to.to.len());
+        current.links.push((member, to));
     }
+    fragments.push(current);
     fragments
 }
 

@@ -1,8 +1,8 @@
 //! The leader's repair of a split overlay.
 //!
-//! Each peer chooses its own neighbours, so many simultaneous deaths can split the overlay into components. No peer can
-//! see that, and Plumtree's local repair cannot either. The leader knows all links, and orders members to dial across
-//! the split.
+//! Each peer selects its neighbours independently, so many simultaneous deaths can split the overlay into components.
+//! No peer can detect the split, and Plumtree's local repair cannot heal it. The leader knows all links, and orders
+//! members to dial across the split.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

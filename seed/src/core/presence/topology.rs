@@ -50,6 +50,7 @@ impl Topology {
         true
     }
 
+    /// Subtracts the links of a replaced or dropped report from `inbound_counts`.
     fn uncount(&mut self, before: Option<(MemberId, Links)>) {
         for to in before.map(|(_, links)| links.to).unwrap_or_default() {
             let count = self.inbound_counts.get_mut(&to);

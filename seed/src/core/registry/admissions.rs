@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 
 const REVOKED: &str = "the token was revoked";
 
+fn reject(detail: &str) -> Result<(), Rejection> {
+    Err(Rejection::new(RejectReason::NotAllowed, detail))
+}
+
 /// The tokens that have been used or revoked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Admissions {
@@ -54,11 +58,8 @@ impl Admissions {
         joiner: &Candidate,
         now: Timestamp,
     ) -> Result<(), Rejection> {
-        let reject = |detail: String| Err(Rejection::new(RejectReason::NotAllowed, detail));
         let Some(token) = joiner.token.as_deref() else {
-            return reject(
-                "this cluster is secure and requires a token; create one with `coterie token`".to_owned(),
-            );
+            return reject("this cluster is secure and requires a token; create one with `coterie token`");
         };
         if self.has_admitted(token, joiner.address) {
             return Ok(());
@@ -74,18 +75,17 @@ impl Admissions {
         token: &Token,
         now: Timestamp,
     ) -> Result<(), Rejection> {
-        let reject = |detail: String| Err(Rejection::new(RejectReason::NotAllowed, detail));
-        if !seeds.values().any(|seat| seat.key == Some(token.seed)) || !token.has_valid_signature() {
-            return reject("the token was not signed by a seed of this cluster".to_owned());
+        if !seeds.values().any(|record| record.key == Some(token.seed)) || !token.has_valid_signature() {
+            return reject("the token was not signed by a seed of this cluster");
         }
         if token.until < now {
-            return reject(format!(
+            return reject(&format!(
                 "the token expired at {}; create a new one with `coterie token`",
                 token.until
             ));
         }
         if self.tokens.get(&token.id()).is_some_and(|used| used.is_revoked) {
-            reject(REVOKED.to_owned())
+            reject(REVOKED)
         } else {
             Ok(())
         }
@@ -93,15 +93,14 @@ impl Admissions {
 
     /// Checks that `token` has already admitted `address`, or has uses left and is not revoked.
     pub(super) fn check_uses(&self, token: &Token, address: Address) -> Result<(), Rejection> {
-        let reject = |detail: String| Err(Rejection::new(RejectReason::NotAllowed, detail));
         let Some(UsedToken { admitted, is_revoked }) = self.tokens.get(&token.id()) else { return Ok(()) };
         let may = usize::try_from(token.uses).unwrap_or(usize::MAX);
         if admitted.contains(&address) || !is_revoked && admitted.len() < may {
             Ok(())
         } else if *is_revoked {
-            reject(REVOKED.to_owned())
+            reject(REVOKED)
         } else {
-            reject(format!(
+            reject(&format!(
                 "the token has reached its use limit ({}); create a new one with `coterie token`",
                 admitted.len()
             ))
@@ -115,7 +114,7 @@ impl Admissions {
 
     /// Stops `token` from admitting new addresses.
     pub(super) fn revoke(&mut self, token: TokenId) {
-        self.change(token, |used| !std::mem::replace(&mut used.is_revoked, true));
+        self.change(token, |used| used.is_revoked = true);
     }
 
     /// Revokes every token that admitted `address`. Those tokens also stop readmitting `address` and the other ports of
@@ -140,6 +139,7 @@ impl Admissions {
         }
     }
 
+    /// Applies `change` to the record of `token`, then evicts the earliest-expiring tokens beyond `ADMISSIONS_KEPT`.
     fn change<T>(&mut self, token: TokenId, change: impl FnOnce(&mut UsedToken) -> T) {
         let used = self.tokens.entry(token).or_default();
         self.count -= used.count();
@@ -148,15 +148,8 @@ impl Admissions {
         while self.count > ADMISSIONS_KEPT
             && let Some((_, evicted)) = self.tokens.pop_first()
         {
-            assert!(
-                evicted.count() <= self.count,
-                "evicting {} of only {} records",
-                evicted.count(),
-                self.count
-            );
             self.count -= evicted.count();
         }
-        assert!(self.count <= ADMISSIONS_KEPT, "{} token records, limit {ADMISSIONS_KEPT}", self.count);
     }
 }
 

@@ -59,7 +59,6 @@ impl Registry {
     /// # Panics
     /// If an invariant is violated.
     pub fn verify(&self) {
-        let checked = self.check();
-        assert_eq!(checked, Ok(()), "inconsistent registry");
+        assert_eq!(self.check(), Ok(()), "inconsistent registry");
     }
 }

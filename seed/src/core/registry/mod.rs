@@ -70,7 +70,7 @@ pub struct Registry {
 pub struct Death {
     /// The epoch of its entry.
     pub epoch: Epoch,
-    /// The evidence.
+    /// The dead member, the seeds' votes and the report.
     pub record: DeathRecord,
 }
 
@@ -454,7 +454,7 @@ impl Registry {
         View::new(self.epoch, self.members.values().cloned())
     }
 
-    /// Returns whether this run was a member and has been removed. Always `false` for a member without a run ID.
+    /// Returns whether the process with `run_id` was a member and has been removed. Always `false` without a run ID.
     pub fn is_ended(&self, address: Address, run_id: RunId) -> bool {
         self.ended.contains(address, run_id)
     }
@@ -469,11 +469,10 @@ impl Registry {
         let past = |epoch| Past { epoch, at: None, ended: Vec::new() };
         let mut all: BTreeMap<Epoch, Past> = BTreeMap::new();
         for (epoch, at) in &self.epoch_times {
-            all.entry(*epoch).or_insert_with_key(|epoch| past(*epoch)).at = Some(*at);
+            all.entry(*epoch).or_insert(past(*epoch)).at = Some(*at);
         }
         for Tombstone { ended, tags, .. } in &self.ended.entries {
-            let record = all.entry(ended.epoch).or_insert_with_key(|epoch| past(*epoch));
-            record.ended.push((*ended, tags.clone()));
+            all.entry(ended.epoch).or_insert(past(ended.epoch)).ended.push((*ended, tags.clone()));
         }
         all.into_values()
     }

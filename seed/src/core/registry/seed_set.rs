@@ -125,9 +125,9 @@ impl SeedSet<'_> {
         Applied::KeysRecorded
     }
 
+    /// Moves `seed` from the current seeds to the removed ones.
     pub(super) fn retire(&mut self, seed: SeedId) {
-        let record = self.current.remove(&seed);
-        let Some(record) = record else { panic!("removing unknown seed {seed}") };
+        let Some(record) = self.current.remove(&seed) else { panic!("removing unknown seed {seed}") };
         self.removed.insert(seed, record.directory_id);
     }
 }

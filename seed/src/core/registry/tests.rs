@@ -168,7 +168,7 @@ fn leave_requires_current_incarnation() {
 }
 
 #[test]
-fn first_directory_id_is_final() {
+fn recorded_seed_directory_id_cannot_change() {
     let mut registry = bootstrapped(3);
     let directory_id = |directory_id| Entry::new(Body::SeedDirectory { seed: SeedId(1), directory_id });
     assert_eq!(registry.apply(5, &directory_id(1)).applied, Applied::DirectoryRecorded);
@@ -184,7 +184,7 @@ fn first_directory_id_is_final() {
 }
 
 #[test]
-fn history_is_bounded() {
+fn tombstones_deaths_and_epochs_are_bounded() {
     let mut registry = bootstrapped(1);
     let last = TOMBSTONES_KEPT as u64 + 20;
     let mut replaces = 0;
@@ -203,7 +203,7 @@ fn history_is_bounded() {
 }
 
 #[test]
-fn history_evicts_oldest_tags_first() {
+fn tombstones_drop_oldest_tags_first() {
     let mut registry = bootstrapped(1);
     let tags = |number: u64| Tags::from([("name".to_owned(), format!("{number:0>16000}"))]);
     for index in (2..30).step_by(2) {

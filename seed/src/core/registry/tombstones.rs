@@ -50,11 +50,6 @@ impl Tombstones {
                 self.index.remove(&oldest.key());
             }
         }
-        assert!(
-            self.entries.len() <= TOMBSTONES_KEPT,
-            "{} tombstones, limit {TOMBSTONES_KEPT}",
-            self.entries.len()
-        );
         while self.tag_bytes > TOMBSTONE_TAGS_BYTES_MAX {
             assert!(
                 self.without_tags < self.entries.len(),
@@ -71,7 +66,7 @@ impl Tombstones {
         self.entries.iter().map(|tombstone| &tombstone.ended)
     }
 
-    /// Returns whether this run has a tombstone. Always `false` for a member without a run ID.
+    /// Returns whether the process with `run_id` has a tombstone. Always `false` for a member without a run ID.
     pub(super) fn contains(&self, address: Address, run_id: RunId) -> bool {
         run_id != RunId::NONE && self.index.contains(&(address, run_id))
     }

@@ -1,11 +1,10 @@
 //! Routes for messages from other seeds and for probe results: forwarded requests, proposals and votes.
 
 use coterie_common::message::{
-    Answer, BallotId, Candidate, ForwardedRequest, MeshMessage, OwnRequest, Revocation, SeedId, Subject,
-    VoteReply,
+    Answer, Candidate, ForwardedRequest, MeshMessage, OwnRequest, Revocation, SeedId, Subject, VoteReply,
 };
 use coterie_common::{
-    Address, EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Wire,
+    EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Wire,
 };
 
 use crate::core::Counter;
@@ -38,8 +37,8 @@ impl Seed {
                 self.presence.buffer_early(from, state);
             }
             MeshMessage::Soft(state) => self.presence.apply_report(&self.registry, from, state),
-            MeshMessage::Repair { member, target: dials } if self.leadership.leader() == Some(from) => {
-                self.send_dial_order(member, dials);
+            MeshMessage::Repair { member, target } if self.leadership.leader() == Some(from) => {
+                self.send_dial_order(member, target);
             }
             // The sender is not the current leader.
             MeshMessage::Repair { .. } => self.cx.count(Counter::MeshFramesOutOfPlace),
@@ -115,26 +114,13 @@ impl Seed {
 
     /// Logs a proposal from the leader and passes it to the voter.
     pub(super) fn handle_proposal(&mut self, from: SeedId, proposal: Proposal) {
-        let line = match &proposal {
-            Proposal::Registration(p) => {
-                self.proposal_line("REGISTER_PROPOSAL", p.ballot, from, "peer", p.candidate.address)
-            }
-            Proposal::Death(p) => self.proposal_line("DEAD_PROPOSAL", p.ballot, from, "dead", p.dead.address),
+        let (event, key, address) = match &proposal {
+            Proposal::Registration(join) => ("REGISTER_PROPOSAL", "peer", join.candidate.address),
+            Proposal::Death(death) => ("DEAD_PROPOSAL", "dead", death.dead.address),
         };
-        self.cx.log(line);
+        let line = EventLine::new(event).show("ballot", proposal.ballot()).with(key, address);
+        self.cx.log(line.with("proposer", self.leadership.name(&self.registry, from)));
         self.vote_on_proposal(from, proposal);
-    }
-
-    fn proposal_line(
-        &self,
-        event: &'static str,
-        ballot: BallotId,
-        from: SeedId,
-        key: &'static str,
-        subject: Address,
-    ) -> EventLine {
-        let proposer = self.leadership.name(&self.registry, from);
-        EventLine::new(event).show("ballot", ballot).with(key, subject).with("proposer", proposer)
     }
 
     /// Passes a proposal to the voter, and casts the vote if it is ready. It logs no proposal line, because a queued
@@ -143,8 +129,7 @@ impl Seed {
         let me = self.leadership.me();
         let last_received = |member| self.sessions.last_frame_at(member);
         let inputs = VoteInputs { me, registry: &self.registry, last_received: &last_received };
-        let reply = self.voter.handle_proposal(&mut self.cx, inputs, leader, proposal);
-        if let Some(reply) = reply {
+        if let Some(reply) = self.voter.handle_proposal(&mut self.cx, inputs, leader, proposal) {
             self.cast_vote(leader, reply);
         }
     }
@@ -161,8 +146,8 @@ impl Seed {
         }
     }
 
-    /// Records the result of a liveness check of a quiet JSON member. For a native member the probe came from a hint,
-    /// and only a ballot uses its result.
+    /// Records the result of a liveness check of a quiet member that uses the JSON protocol. Other members are probed
+    /// only after a hint (a peer's early notice of a suspicion), and only a ballot uses that result.
     fn handle_liveness_result(&mut self, target: ProbeTarget, is_gone: bool) {
         let member = self.registry.at(target.address);
         let member = member.filter(|member| member.life == target.run_id && member.wire == Wire::Json);
@@ -184,8 +169,7 @@ impl Seed {
         if leader == self.leadership.me() {
             return self.handle_vote(reply);
         }
-        let line = self.vote_line(&reply);
-        self.cx.log(line);
+        self.cx.log(self.vote_line(&reply));
         self.voter.store_vote(self.cx.now, leader, reply.clone());
         self.cx.send_to_seed(leader, MeshMessage::Vote(reply));
     }
@@ -225,8 +209,7 @@ impl Seed {
         if reply.rejection.is_none() && !is_own && !self.registry.is_authentic(&reply.vote) {
             return self.cx.count(Counter::VotesUnsigned);
         }
-        let line = self.vote_line(&reply);
-        self.cx.log(line);
+        self.cx.log(self.vote_line(&reply));
         match reply.vote.subject {
             Subject::Admission { .. } => {
                 let Leader { registrations, pending_removals, .. } = &mut self.leader;
@@ -310,8 +293,7 @@ impl Seed {
     pub(super) fn open_death(&mut self, suspicion: Suspicion) {
         let limit = self.ballot_limit();
         let Leader { deaths, numbers, .. } = &mut self.leader;
-        let opened = deaths.open(&mut self.cx, numbers, &self.registry, suspicion, limit);
-        if let Some(proposal) = opened {
+        if let Some(proposal) = deaths.open(&mut self.cx, numbers, &self.registry, suspicion, limit) {
             self.send_proposal(&Proposal::Death(proposal));
         }
     }
@@ -345,8 +327,7 @@ impl Seed {
 
     /// Closes a rejected death ballot, answers its reporters, and restarts the member's absence timer.
     pub(super) fn reject_death(&mut self, dead: MemberId, rejection: &Rejection) {
-        let closed = self.leader.deaths.close(dead);
-        let Some(ClosedBallot { requests, was_reported }) = closed else {
+        let Some(ClosedBallot { requests, was_reported }) = self.leader.deaths.close(dead) else {
             panic!("the rejected ballot about {dead} is not open")
         };
         self.cx.count(Counter::BallotsRejected);
@@ -359,14 +340,11 @@ impl Seed {
     }
 
     pub(super) fn open_own_request(&mut self, own_request: OwnRequest, request: RequestId) {
-        match self.registry.member(own_request.member()) {
-            // The member is already removed, so there is nothing to do.
-            None => self.reply(request, Answer::Recorded { index: self.registry.applied() }),
-            // A member sends its request to two seeds, and the other copy is already applied.
-            Some(known) if own_request.is_stale(known) => {
-                self.reply(request, Answer::Recorded { index: self.registry.applied() });
-            }
-            Some(_) => self.leader.own_requests.open(&mut self.cx, own_request, request),
+        // The member may be removed already. It also sends its request to two seeds, so the other copy may be applied.
+        if self.registry.member(own_request.member()).is_none_or(|known| own_request.is_stale(known)) {
+            self.reply(request, Answer::Recorded { index: self.registry.applied() });
+        } else {
+            self.leader.own_requests.open(&mut self.cx, own_request, request);
         }
     }
 }

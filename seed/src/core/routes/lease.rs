@@ -115,8 +115,8 @@ impl Seed {
         }
     }
 
-    /// Turns a yes vote that would remove a member into [`Why::LeaseGranted`] while this seed's grant to it lasts.
-    /// Stops renewing the grant in either case.
+    /// Turns a yes vote that would remove a member into a `LeaseGranted` abstention while this seed's grant to that
+    /// member lasts. Stops renewing the grant in either case.
     pub(super) fn withhold_if_granted(&mut self, mut reply: VoteReply) -> VoteReply {
         let removed = match reply.vote.subject {
             Subject::Death(dead) => dead,
@@ -135,8 +135,7 @@ impl Seed {
     }
 
     /// Stops renewing the lease of a member that an operator revokes. Returns whether the revocation has to wait for
-    /// the grant to end. In that case the operator gets [`Why::LeaseGranted`] now and the result later, on the same
-    /// session.
+    /// the grant to end. In that case the operator gets `LeaseGranted` now and the result later, on the same session.
     pub(super) fn withhold_revocation(&mut self, session: SessionId, member: MemberId) -> bool {
         self.voter.stop_granting(member);
         if !self.has_granted(member) {
@@ -184,9 +183,8 @@ impl Seed {
         if lease.is_zero() {
             return;
         }
-        for member in
-            self.voter.poll_lapsing(self.cx.now, lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE)
-        {
+        let lapse_time = lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE;
+        for member in self.voter.poll_lapsing(self.cx.now, lapse_time) {
             if !self.leader.deaths.is_open(member) && self.leader.deaths.len() < BALLOTS_MAX.get() {
                 self.cx.count(Counter::SuspicionsByLease);
                 self.open_death(Suspicion { dead: member, cause: Cause::Lapsing, report: None });

@@ -51,9 +51,7 @@ impl Seed {
         for change in &outcome.changes {
             self.update_soft_state(change);
         }
-        let registry = &self.registry;
-        let presence = &self.presence;
-        self.sessions.close_removed_json(&mut self.cx, registry, presence, &outcome.changes);
+        self.sessions.close_removed_json(&mut self.cx, &self.registry, &self.presence, &outcome.changes);
         match &entry.body {
             Body::Join { ballot, candidate, .. } => {
                 if let Applied::Joined(_) = outcome.applied
@@ -67,7 +65,7 @@ impl Seed {
                 self.handle_registration_applied(*ballot, index, &outcome.applied);
             }
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
-            Body::Lease(_) => {}
+            Body::Lease(_) | Body::SeedDirectory { .. } => {}
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
             Body::Bootstrap { cluster, .. } => {
                 self.handle_cluster_known(*cluster);
@@ -75,7 +73,6 @@ impl Seed {
                 self.resend_requests();
                 self.emit_seeds();
             }
-            Body::SeedDirectory { .. } => {}
             Body::SeedKey { .. } | Body::Secure(_) => {
                 self.handle_keys_applied(index, &entry.body, &outcome.applied);
             }
@@ -90,8 +87,7 @@ impl Seed {
     fn log_changes(&mut self, index: u64, changes: &[Change]) {
         if self.leadership.is_new_entry(index) {
             for change in changes {
-                let line = self.change_line(change);
-                self.cx.log(line);
+                self.cx.log(self.change_line(change));
                 if let Event::Died(dead, _) = change.event {
                     let now = self.cx.wall_time(self.cx.now);
                     self.cx.confirmed.record(dead, now);
@@ -102,6 +98,7 @@ impl Seed {
         }
     }
 
+    /// Logs one summary of the changes that this seed applied while catching up, once it has caught up.
     fn log_missed(&mut self) {
         if self.missed != Tally::default() && self.leadership.is_new_entry(self.registry.applied() + 1) {
             let missed = std::mem::take(&mut self.missed);
@@ -187,9 +184,7 @@ impl Seed {
         self.sessions.send_json_difference(&mut self.cx, &self.registry, &changes);
         self.emit_seeds();
         self.after_apply();
-        let registry = &self.registry;
-        let presence = &self.presence;
-        self.sessions.close_removed_json(&mut self.cx, registry, presence, &changes);
+        self.sessions.close_removed_json(&mut self.cx, &self.registry, &self.presence, &changes);
     }
 
     // ---- outcomes of entries ----
@@ -208,16 +203,7 @@ impl Seed {
                 return self.handle_registration_outcome(outcome);
             }
             Applied::Rejected(rejection) => Answer::Rejected(rejection.clone()),
-            Applied::Bootstrapped
-            | Applied::DirectoryRecorded
-            | Applied::KeysRecorded
-            | Applied::SeedAdded(_)
-            | Applied::SeedRemoved
-            | Applied::RevocationRecorded
-            | Applied::LeaseRecorded
-            | Applied::Left
-            | Applied::Updated
-            | Applied::Died { .. } => panic!("unexpected outcome of a join: {applied:?}"),
+            _ => panic!("unexpected outcome of a join: {applied:?}"),
         };
         let requests = self.leader.registrations.close(ballot);
         self.reply_to_all(requests, &answer);
@@ -243,17 +229,7 @@ impl Seed {
             Applied::Died { rejected } => rejected,
             // The entry precedes the bootstrap.
             Applied::Rejected(_) => return,
-            Applied::Bootstrapped
-            | Applied::DirectoryRecorded
-            | Applied::KeysRecorded
-            | Applied::SeedAdded(_)
-            | Applied::SeedRemoved
-            | Applied::RevocationRecorded
-            | Applied::LeaseRecorded
-            | Applied::Joined(_)
-            | Applied::AlreadyMember(_)
-            | Applied::Left
-            | Applied::Updated => panic!("unexpected outcome of a deaths entry: {applied:?}"),
+            _ => panic!("unexpected outcome of a deaths entry: {applied:?}"),
         };
         if self.leadership.leads() {
             let is_removed = |record: &&DeathRecord| rejected.iter().all(|(dead, _)| *dead != record.dead);
@@ -293,7 +269,11 @@ impl Seed {
                     self.leader.deaths.handle_entry_failed(&mut self.cx, record.dead, record.ballot);
                 }
             }
-            Body::Own(request) => self.handle_own_request_failed(&request),
+            Body::Own(own_request) => {
+                for request in self.leader.own_requests.close(&own_request) {
+                    self.open_own_request(own_request.clone(), request);
+                }
+            }
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // Upkeep proposes it again.
             Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Secure(_) | Body::Lease(_) => {}
@@ -318,12 +298,6 @@ impl Seed {
             _ => Answer::Recorded { index },
         };
         self.reply_to_all(requests, &answer);
-    }
-
-    fn handle_own_request_failed(&mut self, own_request: &OwnRequest) {
-        for request in self.leader.own_requests.close(own_request) {
-            self.open_own_request(own_request.clone(), request);
-        }
     }
 
     // ---- leader changes ----

@@ -92,15 +92,12 @@ impl Seed {
     /// Sends a request to the leader. Does nothing if there is no leader or no cluster yet; the request is then resent
     /// after the election or the bootstrap.
     fn send_to_leader(&mut self, number: u64, forwarded: ForwardedRequest) {
-        match self.leadership.leader() {
-            Some(leader) if self.leadership.accepts_requests(&self.registry) => {
-                if self.leadership.leads() {
-                    self.handle_request(RequestId { seed: leader, number }, forwarded);
-                } else {
-                    self.cx.send_to_seed(leader, MeshMessage::Request { number, forwarded });
-                }
-            }
-            Some(_) | None => {}
+        let leader = self.leadership.leader().filter(|_| self.leadership.accepts_requests(&self.registry));
+        let Some(leader) = leader else { return };
+        if self.leadership.leads() {
+            self.handle_request(RequestId { seed: leader, number }, forwarded);
+        } else {
+            self.cx.send_to_seed(leader, MeshMessage::Request { number, forwarded });
         }
     }
 

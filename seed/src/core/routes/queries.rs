@@ -46,13 +46,12 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
         if !linearizable {
-            let registry = &self.registry;
-            let presence = &self.presence;
-            return self.sessions.send_whole(&mut self.cx, registry, presence, id);
+            return self.sessions.send_whole(&mut self.cx, &self.registry, &self.presence, id);
         }
         self.begin_read(id, None);
     }
 
+    /// Starts a linearizable read of whether `member` is still a member.
     pub(super) fn handle_confirm(&mut self, id: SessionId, member: MemberId) {
         match self.unavailable_reason() {
             Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
@@ -72,11 +71,7 @@ impl Seed {
     pub(super) fn handle_list_request(&mut self, id: SessionId, requester: Option<Address>) {
         match self.unavailable_reason() {
             Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
-            None => {
-                let registry = &self.registry;
-                let presence = &self.presence;
-                self.sessions.send_list(&mut self.cx, registry, presence, id, requester);
-            }
+            None => self.sessions.send_list(&mut self.cx, &self.registry, &self.presence, id, requester),
         }
     }
 
@@ -152,9 +147,7 @@ impl Seed {
         if is_too_often || !self.leadership.has_known_leader() {
             return self.cx.count(Counter::RequestsDropped);
         }
-        let registry = &self.registry;
-        let presence = &self.presence;
-        self.sessions.send_changes_since(&mut self.cx, registry, presence, id, epoch);
+        self.sessions.send_changes_since(&mut self.cx, &self.registry, &self.presence, id, epoch);
     }
 
     pub(super) fn handle_evidence_request(&mut self, id: SessionId, dead: MemberId) {
@@ -170,7 +163,7 @@ impl Seed {
         }
     }
 
-    /// Sends the members' progress in chunks, followed by an empty chunk.
+    /// Sends each connected member's epoch and health score in chunks, followed by an empty chunk.
     pub(super) fn handle_progress_request(&mut self, id: SessionId) {
         let progress: Vec<_> = self.sessions.progress().collect();
         for part in progress.chunks(CHUNK_SIZE).chain([[].as_slice()]) {

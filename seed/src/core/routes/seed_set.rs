@@ -21,19 +21,10 @@ impl Seed {
             Applied::SeedAdded(_) | Applied::SeedRemoved | Applied::RevocationRecorded => {
                 Answer::Recorded { index }
             }
-            Applied::Bootstrapped
-            | Applied::DirectoryRecorded
-            | Applied::KeysRecorded
-            | Applied::Joined(_)
-            | Applied::AlreadyMember(_)
-            | Applied::Left
-            | Applied::Updated
-            | Applied::LeaseRecorded
-            | Applied::Died { .. } => panic!("unexpected outcome of a seed change: {applied:?}"),
+            _ => panic!("unexpected outcome of a seed change: {applied:?}"),
         };
         if self.leadership.is_new_entry(index) && matches!(answer, Answer::Recorded { .. }) {
-            let line = self.seed_change_line(body);
-            self.cx.log(line);
+            self.cx.log(self.seed_change_line(body));
         }
         if let Body::Revoke(Revocation { revoked: Revoked::Member(id), .. }) = body
             && self.registry.member(*id).is_none()
@@ -55,8 +46,7 @@ impl Seed {
         // The switch is permanent, so a seed logs it even while catching up.
         let is_unlogged_switch = matches!(body, Body::Secure(_)) && index > self.cx.config.printed;
         if self.leadership.is_new_entry(index) || is_unlogged_switch {
-            let line = self.seed_change_line(body);
-            self.cx.log(line);
+            self.cx.log(self.seed_change_line(body));
         }
         if let Body::SeedKey { seed, .. } = body {
             // The seed may already have voted with its new key, and those votes were ignored.
@@ -115,6 +105,7 @@ impl Seed {
     }
 }
 
+/// Builds the log line for the switch to a secure cluster. The event keeps its released name.
 pub(super) fn secured_line(seeds: usize) -> EventLine {
     EventLine::new("CLOSED").with("seeds", seeds)
 }

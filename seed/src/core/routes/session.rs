@@ -28,8 +28,7 @@ impl Seed {
         match message {
             Message::Ping { nonce } => {
                 let leads = self.leadership.leads();
-                let registry = &self.registry;
-                self.sessions.handle_ping(&mut self.cx, registry, &self.presence, id, leads);
+                self.sessions.handle_ping(&mut self.cx, &self.registry, &self.presence, id, leads);
                 self.cx.emit(Effect::Send { to: id, message: self.pong(nonce) });
                 self.send_lease(id, wire, nonce);
             }
@@ -52,8 +51,7 @@ impl Seed {
     /// Builds a pong. Its `ready` flag means that this seed can get a decision, not merely that it listens.
     fn pong(&self, nonce: u64) -> Message {
         let address = self.cx.config.address;
-        let ready = self.is_ready();
-        Message::Pong { nonce, address, run_id: None, incarnation: None, ready }
+        Message::Pong { nonce, address, run_id: None, incarnation: None, ready: self.is_ready() }
     }
 
     /// Applies the rate limits to a request for a list or a view, which is expensive. Returns the reason if a limit is
@@ -176,14 +174,12 @@ impl Seed {
 
     fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
         if self.sessions.check_open(&mut self.cx, &self.registry, id, member, run_id) {
-            let registry = &self.registry;
-            let presence = &self.presence;
-            self.sessions.handle_open(&mut self.cx, registry, presence, id, member, epoch);
+            self.sessions.handle_open(&mut self.cx, &self.registry, &self.presence, id, member, epoch);
         }
     }
 
-    /// Handles a hint. Only members may send one, because it costs a probe. Dropping a hint is harmless, because the
-    /// report follows.
+    /// Handles a hint, which is a peer's early notice of a suspicion. Only members may send one, because it costs a
+    /// probe. Dropping a hint is harmless, because the death report follows.
     fn handle_hint(&mut self, id: SessionId, suspect: MemberId, cause: Cause) {
         let is_allowed = self.sessions.allow_hint(self.cx.now, id);
         let member = self.sessions.member_on(id);
@@ -222,7 +218,7 @@ impl Seed {
     }
 
     /// Forwards a leave or tag change that arrives on the member's own session with its signature. The signature is
-    /// needed because anyone who reads the view could open a session in the member's name.
+    /// needed because any client with a copy of the view could open a session in the member's name.
     ///
     /// The member sees the result in its view. If its join is not applied here yet, it retries.
     fn handle_own_request(&mut self, id: SessionId, request: OwnRequest) {
@@ -282,15 +278,10 @@ impl Seed {
                 if rejection.reason == RejectReason::NotMember && has_ended() {
                     // Other reports already removed the member. That is the desired outcome, so log no rejection.
                     self.cx.count(Counter::ReportsLate);
-                    return self.sessions.send(
-                        &mut self.cx,
-                        session,
-                        SessionMessage::Rejected { dead, rejection },
-                    );
+                } else {
+                    let line = EventLine::new("DEAD_REJECTED").with("dead", dead.address);
+                    self.cx.log(line.show("reason", &rejection));
                 }
-                self.cx.log(
-                    EventLine::new("DEAD_REJECTED").with("dead", dead.address).show("reason", &rejection),
-                );
                 self.sessions.send(&mut self.cx, session, SessionMessage::Rejected { dead, rejection });
             }
             (ForwardedRequest::Seeds { .. }, Answer::Rejected(rejection)) => {
@@ -339,10 +330,10 @@ impl Seed {
         self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, id, member);
     }
 
-    /// Orders `member` to dial `dials`, to repair the overlay. Does nothing if the member has no session here.
-    pub(super) fn send_dial_order(&mut self, member: MemberId, dials: Address) {
+    /// Orders `member` to dial `target`, to repair the overlay. Does nothing if the member has no session here.
+    pub(super) fn send_dial_order(&mut self, member: MemberId, target: Address) {
         if let Some(session) = self.sessions.of(member).first() {
-            self.sessions.send(&mut self.cx, *session, SessionMessage::Dial(dials));
+            self.sessions.send(&mut self.cx, *session, SessionMessage::Dial(target));
         }
     }
 }

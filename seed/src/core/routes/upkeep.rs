@@ -14,7 +14,7 @@ use crate::core::Seed;
 use crate::core::forwarding::Expired;
 use crate::core::leader::Suspicion;
 
-/// The upkeep interval.
+/// The interval between two runs of the periodic work.
 const UPKEEP_INTERVAL: Knob<Duration> = Knob::new("seed/upkeep/EVERY", Duration::from_millis(100));
 
 /// The interval between scans of all sessions and members, per session and member, up to `SCAN_INTERVAL_MAX`. It is
@@ -54,9 +54,8 @@ impl Seed {
             self.leadership.propose_keys(&mut self.cx, &self.registry);
             self.leadership.propose_lease(&mut self.cx, &self.registry);
             let now = self.cx.now;
-            let registry = &self.registry;
-            let is_available = |seed| self.leadership.is_available(now, registry, seed);
-            self.leader.seed_changes.poll_voters(&mut self.cx, registry, is_available);
+            let is_available = |seed| self.leadership.is_available(now, &self.registry, seed);
+            self.leader.seed_changes.poll_voters(&mut self.cx, &self.registry, is_available);
         }
         if self.cx.now >= self.scan_next {
             let all = u32::try_from(self.sessions.len() + self.registry.members().len()).unwrap_or(u32::MAX);

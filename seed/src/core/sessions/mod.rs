@@ -56,7 +56,7 @@ pub(crate) const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10)
 /// new one. It costs about a tenth of a core, and allows 10,000 requests in a cluster of 100 members.
 pub(crate) const MEMBERS_LISTED_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_TOLD_PER_SECOND", 1_000_000);
 
-/// The reasons for rejecting a linearizable read. A stale view would not answer it.
+/// The reasons for rejecting a linearizable read, which must not be answered from a stale view.
 const NOT_CONFIRMED: &str = "no leader could confirm the read";
 const NOT_CAUGHT_UP: &str = "this seed has not caught up with the committed log";
 
@@ -103,9 +103,7 @@ impl Sessions {
 
     /// Returns a session that must exist, such as the one whose message is being handled.
     fn session(&mut self, id: SessionId) -> &mut Session {
-        let session = self.all.get_mut(&id);
-        let Some(session) = session else { panic!("session {id:?} does not exist") };
-        session
+        self.all.get_mut(&id).unwrap_or_else(|| panic!("session {id:?} does not exist"))
     }
 
     /// Whether session `id` is still open.
@@ -225,11 +223,6 @@ impl Sessions {
         self.send(cx, id, SessionMessage::Cluster(Some(own)));
         self.send(cx, id, SessionMessage::SilenceMax(silence_max(cx)));
         true
-    }
-
-    /// Whether the other end has named a cluster. An incarnation is meaningless without one.
-    fn names_cluster(&mut self, id: SessionId) -> bool {
-        self.session(id).cluster.flatten().is_some()
     }
 
     /// Records the health score that the other end reports.
@@ -352,7 +345,7 @@ impl Sessions {
 
     // ---- silence ----
 
-    /// Returns a view for finding silent sessions.
+    /// Borrows the sessions for the checks that find silent ones.
     pub(crate) fn silence(&mut self) -> Silence<'_> {
         Silence(&mut self.all)
     }

@@ -77,6 +77,8 @@ impl Sessions {
         self.joins.deadline()
     }
 
+    /// Sends `sessions` their pending changes, even if a push is in flight. Call it before an answer that must not
+    /// overtake the changes that caused it.
     fn push_to(
         &mut self,
         cx: &mut Context,
@@ -105,18 +107,6 @@ impl Sessions {
             let message = Message::Session(SessionMessage::Changes { previous, epoch, changes });
             cx.emit(Effect::Push { to, message });
         }
-    }
-
-    /// Sends a session its pending changes, even if a push is in flight. Use it before an answer that must not overtake
-    /// the changes that caused it.
-    pub(crate) fn flush(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-        presence: &Presence,
-        id: SessionId,
-    ) {
-        self.push_to(cx, registry, presence, &[id]);
     }
 
     /// Handles the completion of a push, and sends the changes made meanwhile if they are due.
@@ -203,9 +193,8 @@ impl Sessions {
         let session = self.session(id);
         // A JSON client names itself in its request. A native peer is identified by its session.
         let wire = session.wire;
-        let member = session.member;
-        let requester = requester.or(member.map(|member| member.address));
-        self.flush(cx, registry, presence, id);
+        let requester = requester.or(session.member.map(|member| member.address));
+        self.push_to(cx, registry, presence, &[id]);
         let mut roster = self.rosters.get(cx, registry, presence, wire);
         if requester.is_some_and(|requester| registry.at(requester).is_some()) {
             let mut others = roster.into_inner();
@@ -274,8 +263,8 @@ impl Sessions {
         member: MemberId,
     ) {
         // The removal of the previous member at this address must arrive before the admission. `routes::log` does not
-        // guarantee that order within a batch of entries, so flush first.
-        self.flush(cx, registry, presence, id);
+        // guarantee that order within a batch of entries, so push the pending changes first.
+        self.push_to(cx, registry, presence, &[id]);
         let session = self.session(id);
         assert!(
             session.sent_epoch.is_none_or(|sent| sent >= registry.epoch()),
@@ -300,7 +289,8 @@ impl Sessions {
         member: MemberId,
         run_id: RunId,
     ) -> bool {
-        if !self.names_cluster(id) {
+        // An incarnation is meaningless without a cluster ID.
+        if self.session(id).cluster.flatten().is_none() {
             let problem = "the member did not send its cluster ID".to_owned();
             self.close(cx, id, CloseReason::Protocol(problem));
             return false;
@@ -386,7 +376,7 @@ impl Sessions {
             };
             for id in self.of(*member) {
                 if self.session(id).wire == Wire::Json {
-                    self.flush(cx, registry, presence, id);
+                    self.push_to(cx, registry, presence, &[id]);
                     self.close(cx, id, CloseReason::Ended(change.epoch));
                 }
             }

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limit_resets_each_second() {
+    fn rate_limit_resets_each_second() {
         let mut rate = RateLimiter::default();
         let at = |ms| Instant::START + Duration::from_millis(ms);
         assert_eq!((0..12).filter(|i| rate.try_acquire(at(1000 + i), 10)).count(), 10);

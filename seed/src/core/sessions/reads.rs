@@ -59,11 +59,8 @@ impl Reads {
     /// Removes and returns the reads whose index is at most `applied`. The caller must check that each session is still
     /// open.
     pub(super) fn take_due(&mut self, applied: u64) -> Vec<(SessionId, Option<MemberId>)> {
-        let is_due = |read: &Read| read.index.is_some_and(|index| index <= applied);
-        let due = self.pending.values().filter(|read| is_due(read));
-        let due = due.map(|read| (read.session, read.about)).collect();
-        self.pending.retain(|_, read| !is_due(read));
-        due
+        let due = self.pending.extract_if(.., |_, read| read.index.is_some_and(|index| index <= applied));
+        due.map(|(_, read)| (read.session, read.about)).collect()
     }
 
     /// Checks the invariants that hold between steps.

@@ -31,7 +31,7 @@ pub(super) struct Leases {
     last_query: u64,
     /// The latest term in which this seed voted for a removal.
     voted_in: u64,
-    /// When this seed started, or when the voters last changed.
+    /// The start of the wait for grants that this seed cannot know of: its startup, or the last change of voters.
     counts_since: Instant,
 }
 
@@ -115,9 +115,9 @@ impl Leases {
         now < self.counts_since + forgotten_for || is_granted
     }
 
-    /// Records that this seed votes for the removal of `member`, or would but for its grant. The grant is not renewed
-    /// until the leader confirms that no removal is pending. Otherwise a member that can ping but cannot be reached
-    /// would never be removed.
+    /// Records that this seed votes for the removal of `member`, or withholds that vote because of its grant. The
+    /// grant is not renewed until the leader confirms that no removal is pending. Otherwise a member that can ping but
+    /// cannot be reached would never be removed.
     pub(super) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
         if let Some(grant) = self.grants.get_mut(&member) {
             grant.may_renew = false;
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn first_grant_and_votes_require_leader_query() {
+    fn grant_needs_leader_query_at_first_and_after_a_vote() {
         let mut leases = Leases::default();
         assert_eq!(ping(&mut leases, 1_000), Err(101));
         assert_eq!(ping(&mut leases, 1_000), Err(101), "the same query");

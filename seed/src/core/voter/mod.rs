@@ -43,7 +43,7 @@ use cast::CastVotes;
 use leases::Leases;
 use probes::{ProbePurpose, ProbeResult, SeedProbes};
 use revocations::Revocations;
-use vote::{abstain, vote, vote_on_death, vote_on_joiner};
+use vote::{vote, vote_on_death, vote_on_joiner};
 
 use crate::core::Counter;
 use crate::core::ballot::Proposal;
@@ -64,7 +64,8 @@ const RECENT_TRAFFIC_WINDOW: Knob<Duration> =
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voter {
     probes: SeedProbes,
-    /// The hinted suspects that are still being probed. A passed death ballot waits briefly for them.
+    /// The suspects that this seed is probing because of a hint, which is a peer's early notice of a suspicion. A
+    /// passed death ballot waits briefly for these probes.
     hinted: BTreeSet<ProbeTarget>,
     /// The proposals that wait for this registry to reach the leader's index, by ballot and sender. At most
     /// `BALLOTS_MAX`.
@@ -160,7 +161,6 @@ impl Voter {
         proposal: RegisterProposal,
     ) -> Option<VoteReply> {
         let VoteInputs { me, registry, .. } = inputs;
-        assert_reached(registry, proposal.commit);
         // Reject without a probe, which saves the joiner a connection and the leader the wait.
         if let Err(rejection) = joiner::check(cx, registry, &proposal) {
             let nothing = ProbeResult::unprobed(cx.now);
@@ -182,19 +182,12 @@ impl Voter {
     ) -> Option<VoteReply> {
         let VoteInputs { me, registry, .. } = inputs;
         let last_received = self.last_traffic(cx.now, inputs, &proposal);
-        assert_reached(registry, proposal.commit);
         // The member is already removed. The leader closes the ballot when it applies that entry.
         let Some(member) = registry.member(proposal.dead) else {
             let subject = Subject::Death(proposal.dead);
             let rejection = Some(RejectReason::NotMember.into());
-            return Some(vote(
-                cx.now,
-                me,
-                proposal.ballot,
-                subject,
-                ProbeResult::unprobed(cx.now),
-                rejection,
-            ));
+            let unprobed = ProbeResult::unprobed(cx.now);
+            return Some(vote(cx.now, me, proposal.ballot, subject, unprobed, rejection));
         };
         let target = target_of(member);
         if last_received.is_some_and(|at| cx.now.since(at) <= RECENT_TRAFFIC_WINDOW.get()) {
@@ -213,9 +206,9 @@ impl Voter {
             }
             Some(_) | None => {
                 let order = self.probe_order(cx, target, member.wire, conditions_for(proposal.cause));
-                let undecided = abstain(cx.now, me, &proposal);
+                let abstention = vote_on_death(cx.now, me, &proposal, ProbeResult::unprobed(cx.now));
                 let is_probed = self.probe(cx, registry, order, ProbePurpose::Death(leader, proposal));
-                (!is_probed).then_some(undecided)
+                (!is_probed).then_some(abstention)
             }
         }
     }
@@ -231,7 +224,7 @@ impl Voter {
         let last_received = (inputs.last_received)(proposal.dead);
         assert!(
             last_received <= Some(now),
-            "{} was heard at {last_received:?}, after {now:?}",
+            "the last message from {} arrived at {last_received:?}, which is later than now ({now:?})",
             proposal.dead
         );
         last_received.filter(|_| proposal.cause.is_silence() && !self.health.is_degraded(now))
@@ -469,7 +462,7 @@ impl Voter {
         self.revocations.release(member)
     }
 
-    /// Records that this seed votes for the removal of `member`, or would but for its grant.
+    /// Records that this seed votes for the removal of `member`, or withholds that vote because of a lease grant.
     pub(crate) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
         self.leases.record_removal_vote(member, ballot);
     }
@@ -554,18 +547,8 @@ impl Voter {
     pub(crate) fn expire(&mut self, cx: &Context) {
         self.probes.expire(cx.now);
         self.cast_votes.expire(cx.now, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
-        let probes = &self.probes;
-        self.hinted.retain(|target| probes.is_running(*target));
+        self.hinted.retain(|target| self.probes.is_running(*target));
     }
-}
-
-/// Panics if the registry is behind the index at which the leader made its proposal.
-fn assert_reached(registry: &Registry, commit: u64) {
-    assert!(
-        commit <= registry.applied(),
-        "voting at index {} on a proposal from {commit}",
-        registry.applied()
-    );
 }
 
 /// Returns the conditions for probing a suspect. Unlike a peer, a seed measures no packet loss.

@@ -192,8 +192,7 @@ impl SeedProbes {
             self.joiners.pop_front();
         }
         let is_free = self.joiners_probed() < JOINERS_PROBED_MAX.get();
-        let (_, order, purpose) = if is_free { self.joiners.pop_front() } else { None }?;
-        Some((order, purpose))
+        self.joiners.pop_front_if(|_| is_free).map(|(_, order, purpose)| (order, purpose))
     }
 
     /// Returns whether the budget allows a full probe for a ballot now.
@@ -356,7 +355,7 @@ mod tests {
 
     /// A member falsely reports a broken connection. The suspect is found alive, and then dies.
     #[test]
-    fn earlier_break_does_not_hide_later_one() {
+    fn old_alive_result_does_not_answer_new_connection_loss() {
         let alive = ProbeResult {
             finding: Finding::Alive,
             follows_a_break: true,

@@ -19,15 +19,18 @@ pub(super) struct Revocations {
 }
 
 impl Revocations {
+    /// Stops granting leases to `member` for good, because an operator revokes it.
     pub(super) fn insert(&mut self, member: MemberId) {
         self.members.insert(member);
     }
 
+    /// Returns whether an operator has asked this seed to revoke `member`.
     pub(super) fn contains(&self, member: MemberId) -> bool {
         self.members.contains(&member)
     }
 
-    /// Adds `session` to those that wait. Drops closed sessions first, so that repeated requests do not pile up.
+    /// Keeps the revocation that `session` asked for until the grant to `member` has ended. Drops closed sessions
+    /// first, so that repeated requests do not pile up.
     pub(super) fn withhold(
         &mut self,
         member: MemberId,
@@ -39,10 +42,12 @@ impl Revocations {
         sessions.insert(session);
     }
 
+    /// Returns the members whose revocation is withheld.
     pub(super) fn withheld(&self) -> Vec<MemberId> {
         self.withheld.keys().copied().collect()
     }
 
+    /// Stops withholding the revocation of `member`, and returns the sessions that asked for it.
     pub(super) fn release(&mut self, member: MemberId) -> BTreeSet<SessionId> {
         self.withheld.remove(&member).unwrap_or_default()
     }

@@ -32,11 +32,6 @@ pub(super) fn vote_on_joiner(
     vote(now, me, proposal.ballot, subject, found, rejection)
 }
 
-/// Returns an abstention on a death, for when no probe could be made.
-pub(super) fn abstain(now: Instant, me: SeedId, proposal: &DeathProposal) -> VoteReply {
-    vote_on_death(now, me, proposal, ProbeResult::unprobed(now))
-}
-
 /// Returns the vote on a death. An inconclusive finding becomes an abstention.
 pub(super) fn vote_on_death(
     now: Instant,
