@@ -17,7 +17,7 @@ use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Incarnation, Instant};
 use coterie_peer::core::Config;
-use coterie_peer::shell::{self as peer, Handle, PeerEvent};
+use coterie_peer::tokio_shell::{self as peer, Handle, PeerEvent};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::broadcast::Receiver;

@@ -22,9 +22,9 @@ use coterie_common::net::options::parse_duration;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, RunId, Timeouts};
+use coterie_common::{Address, Instant, RunId, Timeouts, Version};
 use coterie_seed::raft;
-use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 
 use super::nodes::seed_entry;
 use super::stub_peer::StubPeer;
@@ -171,6 +171,8 @@ fn start_seeds(directory: &Path, probe_mode: ProbeMode) -> Result<Vec<Handle>, F
             lease: Duration::ZERO,
             raft: raft::Options::default(),
             probe_mode,
+            max_version: Version::LATEST,
+            first_epoch: None,
             bootstrap_without: Vec::new(),
             directories: Vec::new(),
             force_new_cluster: None,

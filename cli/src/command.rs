@@ -14,8 +14,8 @@ use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::process::{block_on, exit};
 use coterie_common::seed_list::canonical;
-use coterie_peer::shell::PeerArgs;
-use coterie_seed::shell::SeedArgs;
+use coterie_peer::tokio_shell::PeerArgs;
+use coterie_seed::tokio_shell::SeedArgs;
 
 use crate::doctor::doctor;
 use crate::explain::{DeathFormat, DeathSelector, explain};

@@ -5,7 +5,7 @@ use coterie_common::message::Roster;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Member, MemberId, format_tags};
 use coterie_integrations::MemberJson;
-use coterie_peer::shell::parse_tag;
+use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
 
 use crate::seed_client::{AnySeed, print, staleness_warning};

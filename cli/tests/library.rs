@@ -10,7 +10,7 @@ use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Timeouts};
 use coterie_peer::core::Config;
-use coterie_peer::shell::{self as peer, Handle};
+use coterie_peer::tokio_shell::{self as peer, Handle};
 use tokio::time::timeout;
 
 /// Starts a peer at a free port, with its log in a file.

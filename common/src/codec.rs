@@ -2,6 +2,9 @@
 //!
 //! A payload that begins with `{` is JSON. A payload that begins with [`VERSION`] is bincode, which native nodes use. A
 //! node replies in the encoding of the request.
+//!
+//! [`Message::Versions`] is the exception: native nodes send it as JSON. A node of the first version ignores a JSON
+//! message that it does not know, but closes the connection on an unknown binary one.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,7 +12,7 @@ pub use crate::binary::{MalformedError, from_bytes, from_trusted_bytes, to_bytes
 use crate::json::{self, JsonError};
 use crate::{Address, Message, Wire, binary};
 
-/// The version of the binary protocol, and the first byte of each payload. Other versions are rejected.
+/// The first byte of each binary payload. It never changes, because [`crate::version`] describes how the protocol evolves.
 pub const VERSION: u8 = 5;
 
 /// An error in decoding a payload. The connection cannot be read any further.
@@ -42,7 +45,11 @@ pub struct Decoded {
 pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     match payload.first() {
         None => Err(CodecError::Empty),
-        Some(b'{') => Ok(Decoded { wire: Wire::Json, message: json::decode(payload)? }),
+        Some(b'{') => {
+            let message = json::decode(payload)?;
+            let wire = if let Some(Message::Versions(_)) = message { Wire::Native } else { Wire::Json };
+            Ok(Decoded { wire, message })
+        }
         Some(&VERSION) => Ok(Decoded { wire: Wire::Native, message: Some(from_bytes(&payload[1..])?) }),
         Some(&other) => Err(CodecError::Version(other)),
     }
@@ -53,20 +60,22 @@ pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
 /// The result is empty if `wire` is JSON and the message has no JSON form.
 pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
     let mut out = BytesMut::new();
-    match wire {
-        Wire::Native => {
+    let put_frame = |payload: Vec<u8>| {
+        out.put_u32(payload.len() as u32);
+        out.put_slice(&payload);
+    };
+    match (wire, message) {
+        (Wire::Native, Message::Versions(build)) => {
+            json::encode_versions(build).into_iter().for_each(put_frame);
+        }
+        (Wire::Native, _) => {
             out.put_u32(0);
             out.put_u8(VERSION);
             binary::append(message, &mut out);
             let length = out.len() - 4;
             out[..4].copy_from_slice(&(length as u32).to_be_bytes());
         }
-        Wire::Json => {
-            for payload in json::encode(message, me) {
-                out.put_u32(payload.len() as u32);
-                out.put_slice(&payload);
-            }
-        }
+        (Wire::Json, _) => json::encode(message, me).into_iter().for_each(put_frame),
     }
     out.freeze()
 }

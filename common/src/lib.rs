@@ -42,6 +42,7 @@ pub mod rng;
 pub mod seed_list;
 pub mod timeouts;
 pub mod token;
+pub mod version;
 pub mod view;
 pub mod warnings;
 
@@ -78,5 +79,6 @@ pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
 pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Token, TokenId};
+pub use version::{Build, Version, VersionRange};
 pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use warnings::Warnings;

@@ -399,6 +399,7 @@ fn kind(message: &Message) -> String {
         Message::Pong { .. } => "Pong".to_owned(),
         Message::ConfirmedRequest(_) => "ConfirmedRequest".to_owned(),
         Message::ConfirmedAt { .. } => "ConfirmedAt".to_owned(),
+        Message::Versions(_) => "Versions".to_owned(),
         Message::Close(reason) => outer("Close", format!("{reason:?}")),
         Message::Link(message) => outer("Link", format!("{message:?}")),
         Message::Session(message) => outer("Session", format!("{message:?}")),

@@ -10,7 +10,7 @@ use coterie_common::net::tcp::Bound;
 use coterie_common::network::NetworkKind;
 use coterie_common::{Timeouts, timeouts};
 use coterie_peer::core::Config;
-use coterie_peer::shell::Options;
+use coterie_peer::tokio_shell::Options;
 
 use crate::error::Error;
 use crate::member::{LocalMember, check_tags};

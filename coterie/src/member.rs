@@ -9,7 +9,7 @@ use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
-use coterie_peer::shell::Handle;
+use coterie_peer::tokio_shell::Handle;
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
 

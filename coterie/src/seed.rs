@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::Address;
+use coterie_common::Version;
 use coterie_common::limits::LEASE_RANGE;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::network::NetworkKind;
 use coterie_seed::raft;
-use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 use tokio::sync::{oneshot, watch};
 
 use crate::error::Error;
@@ -151,6 +152,8 @@ impl StartSeed {
                 lease: self.lease,
                 raft: raft::Options::from_timeouts(self.network.patience()),
                 probe_mode: ProbeMode::Sockets,
+                max_version: Version::LATEST,
+                first_epoch: None,
                 bootstrap_without: Vec::new(),
                 directories: Vec::new(),
                 force_new_cluster: None,

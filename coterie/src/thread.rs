@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coterie_common::net::tcp::Bound;
 use coterie_common::{Change, Epoch, View};
-use coterie_peer::shell::{self as peer, PeerEvent};
+use coterie_peer::tokio_shell::{self as peer, PeerEvent};
 #[cfg(not(coterie_simulated))]
 use tokio::runtime::Builder;
 use tokio::sync::broadcast::Receiver;

@@ -1,8 +1,8 @@
 //! A peer of a Coterie cluster.
 //!
-//! [`core`] is a deterministic state machine that turns inputs into effects. [`shell`], behind the feature `net`,
+//! [`core`] is a deterministic state machine that turns inputs into effects. [`tokio_shell`], behind the feature `net`,
 //! performs those effects with sockets and timers.
 
 pub mod core;
 #[cfg(feature = "net")]
-pub mod shell;
+pub mod tokio_shell;

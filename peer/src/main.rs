@@ -1,5 +1,5 @@
 //! The `peer` program.
 
 fn main() -> std::process::ExitCode {
-    coterie_peer::shell::main()
+    coterie_peer::tokio_shell::main()
 }

@@ -1,10 +1,10 @@
 //! A seed of a Coterie cluster.
 //!
 //! [`core`] is the deterministic state machine, which takes inputs and returns effects. [`raft`] replicates the log,
-//! and [`shell`] performs the effects with sockets and timers. Both need the feature `net`.
+//! and [`tokio_shell`] performs the effects with sockets and timers. Both need the feature `net`.
 
 pub mod core;
 #[cfg(feature = "net")]
 pub mod raft;
 #[cfg(feature = "net")]
-pub mod shell;
+pub mod tokio_shell;

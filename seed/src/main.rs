@@ -1,5 +1,5 @@
 //! The `seed` binary.
 
 fn main() -> std::process::ExitCode {
-    coterie_seed::shell::main()
+    coterie_seed::tokio_shell::main()
 }

@@ -12,11 +12,11 @@ use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, ports, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, RejectReason, RunId, Timeouts};
+use coterie_common::{Address, Instant, RejectReason, RunId, Timeouts, Version};
 use coterie_seed::core::Registry;
 use coterie_seed::raft::store::Identity;
 use coterie_seed::raft::{self, Store};
-use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 use tokio::runtime::{Builder, Runtime};
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -101,6 +101,8 @@ impl Seeds {
             lease: Duration::ZERO,
             raft: raft::Options { snapshot_every: self.snapshot_every, ..raft::Options::default() },
             probe_mode: ProbeMode::Assumed,
+            max_version: Version::LATEST,
+            first_epoch: None,
             changes_from: ChangesFrom::Host,
             requires_tokens: false,
             key: None,

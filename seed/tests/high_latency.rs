@@ -9,9 +9,9 @@ use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, RunId, Timeouts};
+use coterie_common::{Address, Instant, RunId, Timeouts, Version};
 use coterie_seed::raft;
-use coterie_seed::shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -86,6 +86,8 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
             lease: Duration::ZERO,
             raft: raft::Options::new(heartbeat),
             probe_mode: ProbeMode::Assumed,
+            max_version: Version::LATEST,
+            first_epoch: None,
             changes_from: ChangesFrom::Host,
             requires_tokens: false,
             key: None,

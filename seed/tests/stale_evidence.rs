@@ -9,7 +9,7 @@ use coterie_common::message::{
 };
 use coterie_common::{
     Address, Epoch, Finding, HostEvidence, Incarnation, Instant, MemberId, Message, ProbeTarget, RunId,
-    Timestamp, Wire,
+    Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Config, Effect, Entry, Input, Keys, Registry, Seed, SessionId};
@@ -55,6 +55,7 @@ fn leader() -> Seed {
         patience: coterie_common::Timeouts::default(),
         lease: Duration::ZERO,
         printed: 0,
+        max_version: Version::LATEST,
         started: Timestamp::default(),
         keys: Keys::default(),
     };

@@ -42,8 +42,8 @@ fn released_metrics_are_exported() {
 /// code increments each listed counter, and the test above checks how a counter's name becomes a metric's name.
 #[test]
 fn released_counter_names_are_in_the_code() {
-    let seed = coterie_seed::shell::metric_catalog();
-    let peer = coterie_peer::shell::metric_catalog();
+    let seed = coterie_seed::tokio_shell::metric_catalog();
+    let peer = coterie_peer::tokio_shell::metric_catalog();
     for (role, catalog) in [("seed", seed), ("peer", peer)] {
         let described = catalog.iter().map(coterie_integrations::Metric::describe);
         let names: Vec<String> = described.map(|metric| metric.alias.unwrap_or(metric.name)).collect();

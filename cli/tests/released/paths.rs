@@ -7,7 +7,7 @@ use coterie_common::net::{JournalOptions, tcp};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, Life, Patience};
 use coterie_peer::core::Config;
-use coterie_peer::shell::{Happening, Look, Options, start};
+use coterie_peer::tokio_shell::{Happening, Look, Options, start};
 
 #[tokio::test]
 async fn peer_starts_through_released_paths() {

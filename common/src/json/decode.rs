@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Json, JsonError};
 use crate::message::{Candidate, Cause, DeathReport, LinkMessage, Rumor, RumorId, SessionMessage};
-use crate::{Address, Incarnation, MemberId, Message, RunId, Timestamp, Wire};
+use crate::{Address, Build, Incarnation, MemberId, Message, RunId, Timestamp, Version, VersionRange, Wire};
 
 /// Decodes a JSON payload. Returns `None` for a message type that nodes ignore.
 pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
@@ -69,6 +69,14 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonError> {
             alive,
             responder: address("responder_ip", &responder_ip, responder_port)?,
         }),
+        Json::CoterieVersions { min, max, release } => {
+            let build = Build { versions: VersionRange { min: Version(min), max: Version(max) }, release };
+            if !build.is_valid() {
+                let value = format!("{} {:.80}", build.versions, build.release);
+                return Err(invalid_value("versions", value, "a range and a release number"));
+            }
+            Some(Message::Versions(build))
+        }
         Json::RegisterResponse { .. }
         | Json::PeerListResponse { .. }
         | Json::DeadConfirmed { .. }

@@ -2,7 +2,7 @@
 
 use super::{Json, JsonPeer};
 use crate::message::{LinkMessage, Registration, Roster, RumorId, SessionMessage};
-use crate::{Address, Event, Incarnation, Member, MemberId, Message, RejectReason};
+use crate::{Address, Build, Event, Incarnation, Member, MemberId, Message, RejectReason};
 
 /// Encodes `message` from the sender `me` as JSON payloads. The list is empty if the message has no JSON form.
 pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
@@ -22,10 +22,17 @@ pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
         Message::Close(_)
         | Message::ConfirmedRequest(_)
         | Message::ConfirmedAt { .. }
+        | Message::Versions(_)
         | Message::Mesh(_)
         | Message::Log(_) => Vec::new(),
     };
     messages.iter().filter_map(|json| serde_json::to_vec(json).ok()).collect()
+}
+
+/// Encodes the statement that a native node sends in place of a binary [`Message::Versions`].
+pub(crate) fn encode_versions(Build { versions, release }: &Build) -> Option<Vec<u8>> {
+    let json = Json::CoterieVersions { min: versions.min.0, max: versions.max.0, release: release.clone() };
+    serde_json::to_vec(&json).ok()
 }
 
 fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
@@ -131,6 +138,14 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Authorize(_)
         | SessionMessage::Revoke(_)
         | SessionMessage::Revocation(_)
+        | SessionMessage::ClusterVersion(_)
+        | SessionMessage::Upgrade(_)
+        | SessionMessage::Upgraded(_)
+        | SessionMessage::ViewDigest(_)
+        | SessionMessage::ReportsRequest
+        | SessionMessage::Reports(_)
+        | SessionMessage::BackupRequest { .. }
+        | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)
         | SessionMessage::Status(_) => Vec::new(),
     }

@@ -10,7 +10,7 @@ mod encode;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use decode::decode;
-pub(crate) use encode::encode;
+pub(crate) use encode::{encode, encode_versions};
 
 /// An error in decoding a JSON payload.
 #[derive(Debug, thiserror::Error)]
@@ -131,6 +131,12 @@ enum Json {
         responder_port: u16,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         incarnation: Option<u64>,
+    },
+    /// Only native nodes send it.
+    CoterieVersions {
+        min: u8,
+        max: u8,
+        release: String,
     },
     #[serde(other)]
     Unknown,

@@ -26,7 +26,7 @@ use super::{
     Candidate, DeathProposal, DeathReport, OwnRequest, RegisterProposal, Revocation, SoftState, VoteReply,
 };
 use crate::log_event::hex;
-use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection};
+use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Version};
 
 /// A seed's ID in the Raft log.
 ///
@@ -77,7 +77,7 @@ impl fmt::Display for ClusterId {
 /// The handshake of a mesh connection, which carries all traffic between two seeds except Raft's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedHello {
-    /// The sender's protocol version.
+    /// Always [`crate::codec::VERSION`]. The sender states its range of versions in an earlier frame.
     pub version: u8,
     /// The sender's seed ID.
     pub id: SeedId,
@@ -301,6 +301,18 @@ pub enum ForwardedRequest {
     },
     /// An operator's request to revoke a member or a token.
     Revoke(Revocation),
+    /// An operator's request to raise the cluster version to this one.
+    Upgrade(Version),
+}
+
+impl ForwardedRequest {
+    /// Returns the first version that has this request.
+    pub fn version(&self) -> Version {
+        match self {
+            ForwardedRequest::Upgrade(_) => Version::SECOND,
+            _ => Version::FIRST,
+        }
+    }
 }
 
 /// The outcome of a forwarded request.

@@ -12,13 +12,14 @@
 //! ```
 //!
 //! Native nodes encode a message as a version byte followed by bincode ([`crate::codec`]). The encoding is positional,
-//! so variants and fields must not be reordered. Clients in other languages use a subset in JSON ([`crate::json`]).
+//! so a released type never changes, and new variants go last ([`crate::version`]). Clients in other languages use a subset in JSON ([`crate::json`]).
 
 mod ballot;
 mod evidence;
 mod lease;
 mod link;
 mod log;
+mod member_report;
 mod mesh;
 mod own_request;
 mod revocation;
@@ -33,6 +34,7 @@ pub use evidence::{Evidence, SeedFinding, Stages};
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage, Rumor, RumorId};
 pub use log::{LogHello, LogMessage};
+pub use member_report::{MemberReport, ViewDigest};
 pub use mesh::{
     Answer, ClusterId, DirectoryState, ForwardedRequest, History, LogPosition, MeshMessage, SeedChange,
     SeedHello, SeedId, SeedRecord,
@@ -46,7 +48,7 @@ pub use session::{
 };
 pub use soft_state::{ProbeCapacity, SoftState};
 
-use crate::{Address, Epoch, Incarnation, MemberId, RunId, Timestamp};
+use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};
 
 /// Any message that a frame can carry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -88,15 +90,28 @@ pub enum Message {
         /// The current time on the sender's clock.
         clock: Timestamp,
     },
+    /// The versions that the sender supports. It precedes the first frame of a session, a link or a mesh connection.
+    #[serde(skip)]
+    Versions(Build),
 }
 
 impl Message {
+    /// Returns the first version that has this message. A node sends it only to a node that supports that version.
+    pub fn version(&self) -> Version {
+        match self {
+            Message::Session(message) => message.version(),
+            Message::Mesh(MeshMessage::Request { forwarded, .. }) => forwarded.version(),
+            _ => Version::FIRST,
+        }
+    }
+
     /// Returns whether a delay of this message could cause a false death or hold up a decision.
     ///
     /// An urgent message may overtake a backlog of views and gossip. Reordering does not change its meaning.
     pub fn is_urgent(&self) -> bool {
         match self {
-            Message::Ping { .. } | Message::Pong { .. } => true,
+            // No frame may overtake `Versions`.
+            Message::Ping { .. } | Message::Pong { .. } | Message::Versions(_) => true,
             Message::Link(message) => matches!(
                 message,
                 LinkMessage::SuspectRequest { .. }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! peer                                   seed
+//!   | <------------- Versions ------------> |   the seed answers a peer that states its range
 //!   | Cluster(its own, or none) ----------> |   Close(OtherCluster) if the clusters differ
 //!   | <------------------ Cluster(its own)  |   as soon as the seed knows it
 //!   | <---------------- SilenceMax(timeout) |   the peer sends at least three times per timeout
@@ -25,10 +26,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, ClusterId, Evidence, Lease, LogPosition, OwnRequest, Revoked, SeedChange, SharedRoster};
+use super::{
+    Cause, ClusterId, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked, SeedChange,
+    SharedRoster, ViewDigest,
+};
 use crate::{
     Address, Change, Ended, Epoch, EventLine, Histogram, Incarnation, MemberId, Past, PublicKey, Rejection,
-    RunId, Tags, Timestamp, Token, Wire,
+    RunId, Tags, Timestamp, Token, Version, Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -186,6 +190,44 @@ pub enum SessionMessage {
     Revocation(Result<u32, Rejection>),
     /// Seed: reports the member's lease.
     Lease(Lease),
+
+    // ---- version 2 ----
+    /// Seed: announces the cluster version, before a `Pong` or a `Status` whenever it has changed.
+    ClusterVersion(Version),
+    /// Operator: requests that the cluster version be raised to this one.
+    Upgrade(Version),
+    /// Seed: answers `Upgrade` with the resulting cluster version, or with a rejection.
+    Upgraded(Result<Version, Rejection>),
+    /// Peer: reports a digest of its view.
+    ViewDigest(ViewDigest),
+    /// Observer: requests the reports of the members that have sessions with this seed.
+    ReportsRequest,
+    /// Seed: answers `ReportsRequest` in parts. An empty part ends the answer.
+    Reports(Vec<MemberReport>),
+    /// Operator: requests a snapshot of the registry.
+    BackupRequest {
+        /// Whether the snapshot must include everything committed before this request, which needs a quorum.
+        linearizable: bool,
+    },
+    /// Seed: answers `BackupRequest` in parts, or with a rejection. An empty part ends the answer.
+    Backup(Result<Bytes, Rejection>),
+}
+
+impl SessionMessage {
+    /// Returns the first version that has this message.
+    pub fn version(&self) -> Version {
+        match self {
+            SessionMessage::ClusterVersion(_)
+            | SessionMessage::Upgrade(_)
+            | SessionMessage::Upgraded(_)
+            | SessionMessage::ViewDigest(_)
+            | SessionMessage::ReportsRequest
+            | SessionMessage::Reports(_)
+            | SessionMessage::BackupRequest { .. }
+            | SessionMessage::Backup(_) => Version::SECOND,
+            _ => Version::FIRST,
+        }
+    }
 }
 
 /// A member's state, as a seed that has a session with it sees it.

@@ -233,6 +233,7 @@ impl Authenticator {
             | Message::Close(_)
             | Message::Link(_)
             | Message::Session(_)
+            | Message::Versions(_)
             | Message::ConfirmedRequest(_)
             | Message::ConfirmedAt { .. } => true,
         };

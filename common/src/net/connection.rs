@@ -22,7 +22,7 @@ use crate::fragment::Reassembler;
 use crate::frame::Frames;
 use crate::limits::{FIRST_FRAME_TIME_MAX, FRAME_TIME_MAX};
 use crate::message::{LogHello, LogMessage};
-use crate::{Address, Message, PublicKey};
+use crate::{Address, Message, PublicKey, Wire};
 
 /// The bytes reserved for each read. The value is small because a node has thousands of connections.
 const READ_BYTES: usize = 4 << 10;
@@ -159,14 +159,24 @@ impl<K: Copy> Reader<K> {
         let mut timeout_reason = "sent no message";
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
         let mut was_inside = false;
+        // A seed chooses the queue by the message that follows `Versions`, so that frame waits here.
+        let mut versions = None;
         loop {
             // Decode buffered frames first, because a resumed connection may already have some.
             let mut took_one = false;
             while let Some(payload) = self.frames.next_frame().map_err(|e| e.to_string())? {
                 let Some(payload) = reassembler.push(payload).map_err(|e| e.to_string())? else { continue };
-                took_one = true;
                 let Decoded { wire, message } = codec::decode(&payload).map_err(|e| e.to_string())?;
                 let message = message.map(|it| self.auth.verify_message(self.remote_key, it)).transpose()?;
+                if self.is_new
+                    && versions.is_none()
+                    && self.inbox.seed_queues.is_some()
+                    && matches!(message, Some(Message::Versions(_)))
+                {
+                    versions = message;
+                    continue;
+                }
+                took_one = true;
                 if std::mem::take(&mut self.is_new)
                     && let Some(seed_queues) = &self.inbox.seed_queues
                     && matches!(message, Some(Message::Mesh(_) | Message::Log(_)))
@@ -177,10 +187,12 @@ impl<K: Copy> Reader<K> {
                         return Ok(Some(hello));
                     }
                 }
-                let Some(message) = message else { continue };
-                let event = ConnectionEvent::Message { wire, message };
-                if self.inbox.usual.send((self.key, event)).await.is_err() {
-                    return Ok(None);
+                for (wire, message) in [(Wire::Native, versions.take()), (wire, message)] {
+                    let Some(message) = message else { continue };
+                    let event = ConnectionEvent::Message { wire, message };
+                    if self.inbox.usual.send((self.key, event)).await.is_err() {
+                        return Ok(None);
+                    }
                 }
             }
             let is_inside = self.frames.is_inside_frame() || reassembler.is_inside_message();

@@ -10,7 +10,7 @@ use super::connection;
 use super::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::message::{CloseReason, SeedStatus, SessionMessage};
 use crate::seed_list::{parse_port, split_host_port};
-use crate::{Address, Message, Wire};
+use crate::{Address, Build, Message, Version, Wire};
 
 /// The timeout for connecting to a seed, and for each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -27,6 +27,10 @@ pub struct Observer {
     me: Address,
     /// The number of pings since the seed last sent anything.
     unanswered: u32,
+    /// The seed's statement about its program, once it has arrived.
+    build: Option<Build>,
+    /// The cluster version that the seed last announced.
+    cluster_version: Version,
 }
 
 impl Observer {
@@ -40,7 +44,10 @@ impl Observer {
         let me = Address::from(stream.local_addr()?);
         let (events, inbox) = mpsc::channel(64);
         let outbox = connection::spawn((), auth, stream, events);
-        let observer = Observer { name, outbox, inbox, me, unanswered: 0 };
+        // The outbox is empty, so it cannot overflow.
+        let _ = outbox.send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me);
+        let cluster_version = Version::FIRST;
+        let observer = Observer { name, outbox, inbox, me, unanswered: 0, build: None, cluster_version };
         if let Some(credentials) = auth.credentials() {
             observer.send(SessionMessage::Authorize(Box::new(credentials)));
         }
@@ -57,6 +64,22 @@ impl Observer {
         self.me
     }
 
+    /// Returns the seed's statement about its program. It arrives before any answer, so `None` after an answer means
+    /// that the seed supports only the first version.
+    pub fn build(&self) -> Option<&Build> {
+        self.build.as_ref()
+    }
+
+    /// Returns the cluster version according to the seed. It is current after [`status`](Self::status).
+    pub fn cluster_version(&self) -> Version {
+        self.cluster_version
+    }
+
+    /// Returns whether the seed accepts the messages of `version`. Call it after an answer, such as a status.
+    pub fn supports(&self, version: Version) -> bool {
+        Build::versions_of(self.build()).contains(version)
+    }
+
     /// Sends `message` to the seed.
     pub fn send(&self, message: SessionMessage) {
         // The outbox cannot overflow, because an observer sends only a few bytes per second.
@@ -70,6 +93,14 @@ impl Observer {
             self.unanswered = 0;
             let reason = match event {
                 ConnectionEvent::Message { message, .. } => match message {
+                    Message::Versions(build) => {
+                        self.build = Some(build);
+                        continue;
+                    }
+                    Message::Session(SessionMessage::ClusterVersion(version)) => {
+                        self.cluster_version = version;
+                        continue;
+                    }
                     Message::Session(message) => return Ok(message),
                     Message::Close(CloseReason::Rejected(reason)) => reason,
                     Message::Close(reason) => reason.to_string(),

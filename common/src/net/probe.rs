@@ -228,7 +228,9 @@ pub async fn read_message<T>(
 ) -> io::Result<Option<T>> {
     let mut frames = Frames::default();
     loop {
-        while let Ok(Some(payload)) = frames.next_frame() {
+        loop {
+            let Ok(frame) = frames.next_frame() else { return Ok(None) };
+            let Some(payload) = frame else { break };
             let Ok(Decoded { message, .. }) = codec::decode(&payload) else { return Ok(None) };
             if let Some(found) = message.and_then(&wanted) {
                 return Ok(Some(found));

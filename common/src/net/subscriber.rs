@@ -64,7 +64,7 @@ mod tests {
         assert!(!default_filter.would_enable("openraft::core", &Level::ERROR));
         let custom = filter("info,coterie_peer=debug").unwrap();
         assert!(custom.would_enable("openraft::core", &Level::INFO));
-        assert!(custom.would_enable("coterie_peer::shell", &Level::DEBUG));
+        assert!(custom.would_enable("coterie_peer::tokio_shell", &Level::DEBUG));
     }
 
     #[test]

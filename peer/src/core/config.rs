@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use coterie_common::network::NetworkKind;
-use coterie_common::{Tags, Timeouts, Timestamp, Token};
+use coterie_common::{Tags, Timeouts, Timestamp, Token, Version};
 
 /// The strategy by which a peer chooses its neighbours and their number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub struct Config {
     pub token: Option<Token>,
     /// Whether the peer signs its broadcasts and drops unsigned ones. True in a secure cluster.
     pub signs: bool,
+    /// The highest version that this peer supports.
+    pub max_version: Version,
     /// The wall-clock time at [`coterie_common::Instant::START`], for the timestamps in messages.
     pub started: Timestamp,
 }
@@ -75,6 +77,7 @@ impl Default for Config {
             join_timeout: None,
             token: None,
             signs: false,
+            max_version: Version::LATEST,
             started: Timestamp::default(),
         }
     }

@@ -99,6 +99,7 @@ impl Player {
             ping_misses: 3,
             token: None,
             signs: false,
+            max_version: coterie_common::Version::FIRST,
             patience: Timeouts::default(),
             join_timeout: words.key("join-timeout").map(duration),
             started: STARTED,

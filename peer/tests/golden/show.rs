@@ -88,6 +88,7 @@ impl Player {
             }
             Message::Close(CloseReason::Ended(epoch)) => format!("close ended={epoch}"),
             Message::Close(reason) => format!("close {reason}"),
+            Message::Versions(build) => format!("versions {}", build.versions),
             Message::Link(message) => self.show_link(message),
             Message::Session(message) => self.show_session(message),
             Message::ConfirmedAt { at, .. } => {

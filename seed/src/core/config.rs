@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::message::{ClusterId, SeedId};
-use coterie_common::{Address, PublicKey, SeedKey, Timeouts, Timestamp};
+use coterie_common::{Address, PublicKey, SeedKey, Timeouts, Timestamp, Version};
 
 /// The parsed options of a seed.
 #[derive(Clone, Debug)]
@@ -38,6 +38,8 @@ pub struct Config {
     pub keys: Keys,
     /// The lease that this seed grants to members. Zero disables leases.
     pub lease: Duration,
+    /// The highest version that this seed supports.
+    pub max_version: Version,
 }
 
 impl Config {

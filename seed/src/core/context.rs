@@ -91,8 +91,12 @@ impl Context {
 
     /// Proposes an entry to the Raft log. The outcome arrives later, as a commit or as a failed proposal.
     pub(crate) fn propose(&mut self, body: Body) {
-        let now = self.wall_time(self.now);
-        self.emit(Effect::Propose(Entry::new(body).with_timestamp(now)));
+        self.propose_entry(Entry::new(body));
+    }
+
+    /// Like [`propose`](Self::propose), for an entry whose version does not follow from its command.
+    pub(crate) fn propose_entry(&mut self, entry: Entry) {
+        self.emit(Effect::Propose(entry.with_timestamp(self.wall_time(self.now))));
     }
 
     /// Raises a health warning with the given reason, or clears it if the reason is `None`. The warning is printed once

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_common::message::{
     Answer, Candidate, CloseReason, ClusterId, Lease, LogPosition, MeshMessage, SeedId,
 };
-use coterie_common::{EventLine, Finding, HostEvidence, KeyChange, Message, ProbeOrder, Wire};
+use coterie_common::{
+    EventLine, Finding, HostEvidence, KeyChange, Message, ProbeOrder, Version, VersionRange, Wire,
+};
 
 use super::bootstrap::Bootstrap;
 use super::entry::{Body, Entry};
@@ -41,6 +43,14 @@ impl Commit {
             records.retain(|record| record.ballot.term == term);
         }
         Commit { index, payload }
+    }
+
+    /// Returns the cluster version that a seed must support to apply this entry.
+    pub fn version(&self) -> Version {
+        match &self.payload {
+            Payload::Entry(entry) => entry.version,
+            Payload::Seeds(_) | Payload::Blank => Version::FIRST,
+        }
     }
 }
 
@@ -85,6 +95,13 @@ pub enum Input {
         address: String,
         /// The chain of key rotations that leads to its current key.
         key_changes: Vec<KeyChange>,
+    },
+    /// Another seed's hello was accepted, on a connection in either direction. Sent before its `SeedUp`.
+    SeedVersions {
+        /// The other seed.
+        seed: SeedId,
+        /// The versions that it supports.
+        versions: VersionRange,
     },
     /// Entries up to this index were committed earlier, according to another seed or to this seed's disk at startup.
     /// Sent before any entry of that log.

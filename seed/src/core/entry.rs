@@ -11,18 +11,16 @@ use coterie_common::message::{
     BallotId, Candidate, Cause, ClusterId, JurorVote, OwnAction, OwnRequest, Revocation, SeedId, SeedRecord,
     Stages, Vote,
 };
-use coterie_common::{Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp};
+use coterie_common::{
+    Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
+};
 use serde::{Deserialize, Serialize};
-
-/// The version of the rules for applying entries. A later release must apply old entries by the old rules, so that
-/// seeds agree during a rolling upgrade. Nothing reads it yet, because there is only one version.
-pub const RULES: u8 = 1;
 
 /// An application entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The rules version under which the entry was written.
-    pub rules: u8,
+    /// The cluster version that the entry needs. A bootstrap entry starts its cluster at this version.
+    pub version: Version,
     /// When the entry was proposed, by the leader's clock.
     pub at: Timestamp,
     /// The command.
@@ -92,6 +90,18 @@ pub enum Body {
     /// Records the longest lease. A leader proposes it if its configured lease is longer than the recorded one. The
     /// value never decreases, because a restarted seed must wait out any grant that it has forgotten.
     Lease(Duration),
+    /// Raises the cluster version to this one. The leader proposes it only while every seed supports that version.
+    Upgrade(Version),
+}
+
+impl Body {
+    /// Returns the cluster version that a seed must support to apply this command.
+    pub fn version(&self) -> Version {
+        match self {
+            Body::Upgrade(version) => *version,
+            _ => Version::FIRST,
+        }
+    }
 }
 
 /// A death and its evidence.
@@ -142,6 +152,8 @@ pub enum Applied {
     RevocationRecorded,
     /// The longest lease is recorded, now or by an earlier entry.
     LeaseRecorded,
+    /// The cluster has at least the requested version, now or from an earlier entry.
+    Upgraded,
     /// The joiner was admitted with this incarnation.
     Joined(Incarnation),
     /// The joiner was already a member with this incarnation. This makes a duplicate join idempotent.
@@ -160,9 +172,9 @@ pub enum Applied {
 }
 
 impl Entry {
-    /// Creates an entry with the current rules version and no timestamp.
+    /// Creates an entry with the version that its command needs and no timestamp.
     pub fn new(body: Body) -> Self {
-        Entry { rules: RULES, at: Timestamp::default(), body }
+        Entry { version: body.version(), at: Timestamp::default(), body }
     }
 
     /// Sets the time at which the entry was proposed.
@@ -190,6 +202,7 @@ impl fmt::Display for Entry {
             Body::Secure(keys) => write!(f, "Close with {} keys", keys.len()),
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
+            Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
         }
     }
 }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::PublicKey;
 use coterie_common::codec::VERSION;
 use coterie_common::message::{CloseReason, History, SeedHello, SeedId};
+use coterie_common::{PublicKey, VersionRange};
 
 use super::registry::Registry;
 
@@ -22,6 +22,25 @@ pub fn validate_hello(
     let other = resolve_seed_id(own.history.as_ref(), registry, other)?;
     check(own, &other).map_err(CloseReason::Rejected)?;
     Ok(other)
+}
+
+/// Checks that the seed at `address`, which supports `theirs`, can work with this seed and with the cluster's log.
+pub fn check_versions(
+    own: VersionRange,
+    registry: &Registry,
+    address: &str,
+    theirs: VersionRange,
+) -> Result<(), CloseReason> {
+    own.negotiate(theirs).map_err(CloseReason::Rejected)?;
+    let version = registry.version();
+    // A seed that has not bootstrapped has no version yet.
+    if registry.cluster().is_none() || theirs.contains(version) {
+        return Ok(());
+    }
+    Err(CloseReason::Rejected(format!(
+        "the cluster is at version {version}, but seed {address} supports {theirs} (the rejecting seed supports \
+         {own}); run a release that supports version {version} there"
+    )))
 }
 
 /// Returns the close reason for a former seed: `Replaced` if another seed has its address, otherwise `Removed`.

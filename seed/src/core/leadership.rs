@@ -10,19 +10,20 @@
 mod failover;
 mod quorum;
 mod recording;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::limits::SEED_SILENCE_MAX;
 use coterie_common::message::{ClusterId, SeedId, SeedRecord};
-use coterie_common::{EventLine, Instant, KeyChange, majority};
+use coterie_common::{EventLine, Instant, KeyChange, VersionRange, majority};
 
 use crate::core::Counter;
 use crate::core::bootstrap::Bootstrap;
 use crate::core::config::Config;
 use crate::core::context::Context;
-use crate::core::entry::Body;
+use crate::core::entry::{Body, Entry};
 use crate::core::progress::LogProgress;
 use crate::core::registry::Registry;
 use failover::Failover;
@@ -47,6 +48,8 @@ pub(crate) struct Leadership {
     others: BTreeMap<SeedId, OtherSeed>,
     /// The addresses of seeds that the registry does not contain yet, or no longer contains.
     names: BTreeMap<SeedId, String>,
+    /// The versions that each other seed last stated. They outlast its connections.
+    versions: BTreeMap<SeedId, VersionRange>,
     progress: LogProgress,
     /// Whether a quorum was available at the last check, or `None` if there has never been one.
     had_quorum: Option<bool>,
@@ -93,6 +96,7 @@ impl Leadership {
             term: 0,
             others: BTreeMap::new(),
             names: BTreeMap::new(),
+            versions: BTreeMap::new(),
             progress: LogProgress::new(config.printed),
             had_quorum: None,
             is_unacknowledged: false,
@@ -340,7 +344,8 @@ impl Leadership {
             key: keys.get(id).copied(),
         };
         let seeds = self.list.iter().map(|(id, address)| (*id, record(id, address))).collect();
-        cx.propose(Body::Bootstrap { cluster: *cluster, seeds });
+        let version = self.highest_shared_version(cx, directories.keys().copied());
+        cx.propose_entry(Entry { version, ..Entry::new(Body::Bootstrap { cluster: *cluster, seeds }) });
     }
 
     /// Allows the bootstrap entry to be proposed again after it has failed.

@@ -326,6 +326,7 @@ fn size(entry: &LogEntry) -> usize {
             | Body::SeedKey { .. }
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::Upgrade(_)
             | Body::Own(_) => 256,
             Body::Secure(keys) => 64 * keys.len(),
         },

@@ -45,7 +45,8 @@ use coterie_common::message::{
     SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
 };
 use coterie_common::{
-    Epoch, Finding, Incarnation, Instant, MemberId, Message, ProbeTarget, RunId, Timeouts, Timestamp, Wire,
+    Epoch, Finding, Incarnation, Instant, MemberId, Message, ProbeTarget, RunId, Timeouts, Timestamp,
+    Version, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -93,6 +94,7 @@ fn core(printed: u64, seeds: u64, lease: Duration) -> Seed {
         patience: Timeouts::default(),
         lease,
         printed,
+        max_version: Version::LATEST,
         started: STARTED,
         keys: Keys::default(),
     };

@@ -108,6 +108,7 @@ fn show_candidate(candidate: &Candidate) -> String {
 fn show_forwarded(forwarded: &ForwardedRequest) -> String {
     match forwarded {
         ForwardedRequest::Register(candidate) => format!("register {}", show_candidate(candidate)),
+        ForwardedRequest::Upgrade(version) => format!("upgrade {version}"),
         ForwardedRequest::Revoke(revocation) => format!("revoke {:?}", revocation.revoked),
         ForwardedRequest::Own(request) => show_own_request(&request.action),
         ForwardedRequest::Report { report, reporter } => format!("{} by={reporter}", show_report(report)),
@@ -206,7 +207,9 @@ pub(super) fn show_entry(entry: &Entry) -> String {
             )
         }
         Body::Own(request) => show_own_request(&request.action),
-        Body::SeedKey { .. } | Body::Secure(_) | Body::Revoke(_) | Body::Lease(_) => entry.to_string(),
+        Body::SeedKey { .. } | Body::Secure(_) | Body::Revoke(_) | Body::Lease(_) | Body::Upgrade(_) => {
+            entry.to_string()
+        }
         Body::Deaths(verdicts) => {
             let one = |v: &DeathRecord| {
                 let jurors =

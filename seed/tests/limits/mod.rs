@@ -18,7 +18,7 @@ use coterie_common::message::{
 };
 use coterie_common::{
     Address, Epoch, Finding, HostEvidence, Incarnation, Instant, MemberId, Message, ProbeTarget,
-    RejectReason, RunId, SecretKey, Tags, Timeouts, Timestamp, Wire,
+    RejectReason, RunId, SecretKey, Tags, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -95,6 +95,7 @@ fn leader_with(registry: Registry, timeouts: Timeouts) -> Seed {
         patience: timeouts,
         lease: Duration::ZERO,
         printed: 0,
+        max_version: Version::LATEST,
         started: Timestamp::default(),
         keys: Keys::default(),
     };

@@ -7,7 +7,7 @@ use coterie_common::message::{
     BallotId, Cause, ClusterId, DeathReport, SeedId, SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Event, Finding, HostEvidence, Incarnation, Instant, Message, RunId, Timeouts, Timestamp, Wire,
+    Event, Finding, HostEvidence, Incarnation, Instant, Message, RunId, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -72,6 +72,7 @@ impl TwoSeeds {
                 patience: Timeouts::default(),
                 lease: std::time::Duration::ZERO,
                 printed: 0,
+                max_version: Version::LATEST,
                 started: Timestamp::default(),
                 keys: Keys::default(),
             };

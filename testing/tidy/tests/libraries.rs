@@ -97,11 +97,11 @@ fn simulation_cfg_stays_in_known_files() {
         "common/src/clock.rs",
         "common/src/net/icmp.rs",
         "common/src/net/tcp.rs",
-        "peer/src/shell/mod.rs",
-        "peer/src/shell/node.rs",
+        "peer/src/tokio_shell/mod.rs",
+        "peer/src/tokio_shell/node.rs",
         "seed/src/raft/runtime.rs",
-        "seed/src/shell/mod.rs",
-        "seed/src/shell/node.rs",
+        "seed/src/tokio_shell/mod.rs",
+        "seed/src/tokio_shell/node.rs",
     ];
     let sources = sources_of(&["common/src", "peer/src", "seed/src"]).into_iter();
     let mut found: Vec<PathBuf> =

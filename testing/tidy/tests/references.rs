@@ -111,8 +111,8 @@ fn cli_reference_is_current() {
 fn metrics_reference_is_current() {
     let sections = [
         ("Seeds and peers", common_metric_catalog()),
-        ("Seeds", coterie_seed::shell::metric_catalog()),
-        ("Peers", coterie_peer::shell::metric_catalog()),
+        ("Seeds", coterie_seed::tokio_shell::metric_catalog()),
+        ("Peers", coterie_peer::tokio_shell::metric_catalog()),
     ];
     let mut page = String::new();
     for (title, catalog) in sections {

@@ -76,8 +76,8 @@ impl NodeCluster {
             .tcp_capacity(4_096)
             .build();
         let seen = Rc::new(RefCell::new(Seen::new(schedule.max_neighbours, sink)));
-        coterie_seed::shell::tap::install(SeedTap(Rc::clone(&seen)));
-        coterie_peer::shell::tap::install(PeerTap(Rc::clone(&seen)));
+        coterie_seed::tokio_shell::tap::install(SeedTap(Rc::clone(&seen)));
+        coterie_peer::tokio_shell::tap::install(PeerTap(Rc::clone(&seen)));
         let all: BTreeSet<Host> =
             (0..schedule.seeds).map(Host::Seed).chain((0..schedule.peers).map(Host::Peer)).collect();
         let syncs = if disks_lie { Syncs::Lying } else { Syncs::Honest };

@@ -13,10 +13,10 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, RejectReason, Timeouts};
-use coterie_peer::shell as peer;
+use coterie_common::{Address, RejectReason, Timeouts, Version};
+use coterie_peer::tokio_shell as peer;
 use coterie_seed::raft::{self, Store};
-use coterie_seed::shell::{self as seed, ChangesFrom, ProbeMode};
+use coterie_seed::tokio_shell::{self as seed, ChangesFrom, ProbeMode};
 use tokio::time::{sleep, timeout};
 
 use super::disk::Disk;
@@ -183,6 +183,8 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         lease: schedule.lease,
         raft: raft::Options { snapshot_every: schedule.snapshot_every, ..raft::Options::default() },
         probe_mode: ProbeMode::Sockets,
+        max_version: Version::LATEST,
+        first_epoch: None,
         bootstrap_without: Vec::new(),
         force_new_cluster: None,
         changes_from: ChangesFrom::Anywhere,

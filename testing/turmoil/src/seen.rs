@@ -208,7 +208,7 @@ fn processes<'a>(
 /// The hook that every seed's shell calls before and after each step of its core.
 pub(super) struct SeedTap(pub(super) Shared);
 
-impl coterie_seed::shell::tap::Tap for SeedTap {
+impl coterie_seed::tokio_shell::tap::Tap for SeedTap {
     fn before_step(&mut self, me: Address, input: &seed::Input, core: &seed::Seed) {
         let seen = &mut *self.0.borrow_mut();
         seen.pass_time();
@@ -329,7 +329,7 @@ impl Seen {
 /// The hook that every peer's shell calls before and after each step of its core.
 pub(super) struct PeerTap(pub(super) Shared);
 
-impl coterie_peer::shell::tap::Tap for PeerTap {
+impl coterie_peer::tokio_shell::tap::Tap for PeerTap {
     fn before_step(&mut self, _: Address, _: &peer::Input, _: &peer::Peer) {
         self.0.borrow_mut().pass_time();
     }

@@ -15,7 +15,7 @@
 
 use coterie_common::limits::LINKS_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, Rumor};
-use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Address, Build, EventLine, Instant, MemberId, Message, RunId, Wire};
 
 use super::link::{Direction, Hello, Link, LinkNumber, Purpose};
 use super::pending_hellos::HeldHello;
@@ -63,6 +63,9 @@ impl Overlay {
             cx.emit(Effect::Close(to));
             return None;
         };
+        if member.wire == Wire::Native {
+            state_versions(cx, to);
+        }
         cx.send(to, hello(members, me, is_repair));
         match member.wire {
             Wire::Native => {
@@ -193,7 +196,8 @@ impl Overlay {
         }
         let is_native = hello.wire == Wire::Native;
         if is_native {
-            // `HELLO` must be the first frame on the link. Only the dialling end marks a repair.
+            state_versions(cx, connection);
+            // `HELLO` must precede the traffic on the link. Only the dialling end marks a repair.
             let is_repair = false;
             cx.send(connection, self::hello(members, me, is_repair));
         }
@@ -366,6 +370,13 @@ fn check_hello(members: &Membership, hello: Hello, me: Address) -> HelloVerdict 
         Wire::Native if present.is_some_and(|m| m.id == hello.id) => HelloVerdict::Accept(hello),
         Wire::Native if hello.id.incarnation.0 > view.epoch.0 => HelloVerdict::Hold,
         Wire::Native => HelloVerdict::Reject(CloseReason::Ended(view.epoch)),
+    }
+}
+
+/// States this peer's versions, which precede its `HELLO`.
+fn state_versions(cx: &mut Context, to: ConnectionId) {
+    if let Some(message) = Build::announcement(cx.config.max_version) {
+        cx.send(to, message);
     }
 }
 

@@ -46,16 +46,14 @@ impl Peer {
                 let reason = CloseReason::Protocol(
                     "send queue overflowed because the receiver reads too slowly".to_owned(),
                 );
-                if let Some(id) = self.overlay.reject_connection(&mut self.cx, connection, &reason) {
-                    self.failure.handle_link_closed(id);
-                }
+                self.reject_connection(connection, &reason);
             }
             Input::SendQueueDrained { connection } => {
                 if self.overlay.renumber_link(connection) {
                     self.gossip.send_recent(&mut self.cx, connection);
                 }
             }
-            Input::SessionUp { seed } => self.seeds.handle_opened(&self.cx, seed),
+            Input::SessionUp { seed } => self.seeds.handle_opened(&mut self.cx, seed),
             Input::SessionDown { seed, reason } => self.seeds.handle_lost(&mut self.cx, seed, reason),
             Input::Session { seed, message } => self.handle_session_frame(seed, message),
             Input::Probed { target, finding, host } => {

@@ -3,7 +3,7 @@
 //! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
 
 use coterie_common::message::{Cause, CloseReason, LinkMessage, SessionMessage};
-use coterie_common::{Address, Epoch, MemberId, Message, Wire};
+use coterie_common::{Address, Epoch, MemberId, Message, VersionRange, Wire};
 use rand::seq::IndexedRandom;
 
 use crate::core::Counter;
@@ -61,12 +61,25 @@ impl Peer {
             Message::ConfirmedAt { .. } => self.cx.count(Counter::FramesOutOfPlace),
             Message::Session(_) | Message::Mesh(_) | Message::Log(_) => {
                 self.cx.count(Counter::FramesOutOfPlace);
-                let reason = CloseReason::Protocol("this is a peer, not a seed".to_owned());
-                // This peer closes the connection deliberately, so it raises no suspicion.
-                if let Some(id) = self.overlay.reject_connection(&mut self.cx, connection, &reason) {
-                    self.failure.handle_link_closed(id);
+                self.reject_connection(
+                    connection,
+                    &CloseReason::Protocol("this is a peer, not a seed".to_owned()),
+                );
+            }
+            // Every link message is of the first version, so the negotiated version need not be kept.
+            Message::Versions(build) => {
+                if let Err(reason) = VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions)
+                {
+                    self.reject_connection(connection, &CloseReason::Rejected(reason));
                 }
             }
+        }
+    }
+
+    /// Closes a connection deliberately, which raises no suspicion.
+    pub(super) fn reject_connection(&mut self, connection: ConnectionId, reason: &CloseReason) {
+        if let Some(id) = self.overlay.reject_connection(&mut self.cx, connection, reason) {
+            self.failure.handle_link_closed(id);
         }
     }
 

@@ -13,9 +13,10 @@ use crate::core::membership::{ViewDelta, ended_member, joined_member};
 use crate::core::seeds::{ClusterSwitch, SeedCluster};
 
 impl Peer {
-    /// Handles a frame on a session. Any frame except a close shows that the seed is alive.
+    /// Handles a frame on a session. Any frame except a close or a statement of versions shows that the seed serves
+    /// this peer.
     pub(super) fn handle_session_frame(&mut self, seed: SeedSlot, message: Message) {
-        if !matches!(message, Message::Close(_)) {
+        if !matches!(message, Message::Close(_) | Message::Versions(_)) {
             // A close must not reset the backoff, or a seed that only closes would be redialled rapidly.
             self.seeds.handle_frame(&self.cx, seed);
         }
@@ -36,6 +37,7 @@ impl Peer {
                 self.seeds.handle_pong(seed, Instant::from_nanos(nonce), ready);
             }
             Message::Close(reason) => self.handle_session_closed(seed, &reason),
+            Message::Versions(build) => self.seeds.handle_versions(&mut self.cx, seed, build.versions),
             Message::Session(message) => self.handle_session_message(seed, message),
             Message::Link(_)
             | Message::Mesh(_)
@@ -120,6 +122,7 @@ impl Peer {
             SessionMessage::Lease(lease) => {
                 self.seeds.handle_lease(self.cx.now, seed, lease, self.membership.incarnation());
             }
+            SessionMessage::ClusterVersion(version) => self.seeds.set_cluster_version(seed, version),
             SessionMessage::Cluster(None)
             | SessionMessage::Register(_)
             | SessionMessage::Open { .. }
@@ -147,6 +150,13 @@ impl Peer {
             | SessionMessage::Authorize(_)
             | SessionMessage::Revoke(_)
             | SessionMessage::Revocation(_)
+            | SessionMessage::Upgrade(_)
+            | SessionMessage::Upgraded(_)
+            | SessionMessage::ViewDigest(_)
+            | SessionMessage::ReportsRequest
+            | SessionMessage::Reports(_)
+            | SessionMessage::BackupRequest { .. }
+            | SessionMessage::Backup(_)
             | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),
         }
     }

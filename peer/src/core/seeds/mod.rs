@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use coterie_common::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SESSION_SILENCE_MAX};
 use coterie_common::message::{CloseReason, ClusterId, Lease, SessionMessage};
-use coterie_common::{Incarnation, Instant, LocalHealth, Message, majority};
+use coterie_common::{Build, Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
 use rand::{Rng, RngExt};
 
 use clusters::Clusters;
@@ -108,10 +108,26 @@ impl SeedSessions {
 
     // ---- sessions ----
 
-    /// Handles a newly opened session. Its timeout starts now.
-    pub(crate) fn handle_opened(&mut self, cx: &Context, seed: SeedSlot) {
+    /// Handles a newly opened session, and states this peer's versions on it. Its timeout starts now.
+    pub(crate) fn handle_opened(&mut self, cx: &mut Context, seed: SeedSlot) {
         self.slots.get_mut(seed).handle_opened(cx.now);
         self.clusters.set_quorum_timeout(self.slots.longest_timeout());
+        if let Some(message) = Build::announcement(cx.config.max_version) {
+            self.send(cx, seed, message);
+        }
+    }
+
+    /// Negotiates the version of a session. Closes the session if the two ends share none.
+    pub(crate) fn handle_versions(&mut self, cx: &mut Context, seed: SeedSlot, theirs: VersionRange) {
+        match VersionRange::up_to(cx.config.max_version).negotiate(theirs) {
+            Ok(version) => self.slots.get_mut(seed).version = version,
+            Err(reason) => self.close(cx, seed, &format!("was rejected: {reason}")),
+        }
+    }
+
+    /// Records the cluster version that a seed announced.
+    pub(crate) fn set_cluster_version(&mut self, seed: SeedSlot, version: Version) {
+        self.slots.get_mut(seed).cluster_version = version;
     }
 
     /// Extends the session timeouts by a stall of this peer, because the seeds' frames may still be unread.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::message::ClusterId;
-use coterie_common::{Backoff, Instant, LocalHealth};
+use coterie_common::{Backoff, Instant, LocalHealth, Version};
 
 /// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
 /// little (a guess).
@@ -44,6 +44,10 @@ pub(super) enum SessionState {
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
     pub(super) state: SessionState,
+    /// The highest version that both ends of this session support.
+    pub(super) version: Version,
+    /// The cluster version that the seed announced on this session.
+    pub(super) cluster_version: Version,
     /// The earliest time of the next dial.
     pub(super) not_before: Instant,
     /// Grows with each failed session, and resets on a frame from the seed.
@@ -77,6 +81,8 @@ impl Slot {
     pub(super) fn new() -> Self {
         Slot {
             state: SessionState::Down,
+            version: Version::FIRST,
+            cluster_version: Version::FIRST,
             not_before: Instant::START,
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
@@ -130,6 +136,8 @@ impl Slot {
         };
         // The seed may have restarted, and would then have few sessions and the usual timeout.
         self.min_ping_interval = Duration::ZERO;
+        self.version = Version::FIRST;
+        self.cluster_version = Version::FIRST;
         self.lease = Duration::ZERO;
         self.is_leader = false;
         self.sent_health_score = LocalHealth::HEALTHY;

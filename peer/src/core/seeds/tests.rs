@@ -46,7 +46,7 @@ fn registration_fails_over_to_another_seed() {
     let (mut sessions, mut cx) = five_seeds();
     let cluster = ClusterId([1; 16]);
     for seed in opened(&poll(&mut sessions, &mut cx, 0)) {
-        sessions.handle_opened(&cx, seed);
+        sessions.handle_opened(&mut cx, seed);
         assert_eq!(sessions.poll_registration(&cx, None), None, "no majority has named a cluster");
         assert!(!sessions.handle_cluster_id(
             &mut cx,
@@ -60,7 +60,7 @@ fn registration_fails_over_to_another_seed() {
     sessions.handle_lost(&mut cx, first, "is gone".to_owned());
     assert_eq!(sessions.poll_registration(&cx, None), None, "two of five are not a majority");
     for seed in opened(&poll(&mut sessions, &mut cx, 1)) {
-        sessions.handle_opened(&cx, seed);
+        sessions.handle_opened(&mut cx, seed);
         assert!(!sessions.handle_cluster_id(
             &mut cx,
             None,
@@ -79,7 +79,7 @@ fn registration_fails_over_to_another_seed() {
 fn sessions_follow_seed_list_changes() {
     let (mut sessions, mut cx) = five_seeds();
     let first = opened(&poll(&mut sessions, &mut cx, 0));
-    first.iter().for_each(|seed| sessions.handle_opened(&cx, *seed));
+    first.iter().for_each(|seed| sessions.handle_opened(&mut cx, *seed));
     let mut list: Vec<String> = sessions.slots.names.clone();
     list.push("10.0.0.6:1".to_owned());
     sessions.handle_seed_list(&mut cx, 7, &list);
@@ -99,7 +99,7 @@ fn sessions_follow_seed_list_changes() {
 fn dials_former_seeds_when_current_fail() {
     let (mut sessions, mut cx) = five_seeds();
     let first = opened(&poll(&mut sessions, &mut cx, 0));
-    first.iter().for_each(|seed| sessions.handle_opened(&cx, *seed));
+    first.iter().for_each(|seed| sessions.handle_opened(&mut cx, *seed));
     let former = first[0];
     let current = [first[1], first[2]];
     let list: Vec<String> = current.iter().map(|seed| sessions.name_of(*seed).to_owned()).collect();
@@ -121,8 +121,8 @@ fn dials_former_seeds_when_current_fail() {
     }
     assert_eq!(dialled[..2].iter().filter(|seed| current.contains(seed)).count(), 2, "{dialled:?}");
     assert!(dialled.contains(&former), "{dialled:?}");
-    sessions.handle_opened(&cx, former);
-    sessions.handle_opened(&cx, current[0]);
+    sessions.handle_opened(&mut cx, former);
+    sessions.handle_opened(&mut cx, current[0]);
     sessions.handle_frame(&cx, current[0]);
     let effects = poll(&mut sessions, &mut cx, 71_000);
     assert!(
@@ -135,7 +135,7 @@ fn dials_former_seeds_when_current_fail() {
 fn silent_session_is_pinged_then_closed() {
     let (mut sessions, mut cx) = five_seeds();
     let seed = opened(&poll(&mut sessions, &mut cx, 0))[0];
-    sessions.handle_opened(&cx, seed);
+    sessions.handle_opened(&mut cx, seed);
     assert!(!sessions.handle_cluster_id(
         &mut cx,
         None,
@@ -164,7 +164,7 @@ fn follows_cluster_of_initial_seed_list() {
     let other = ClusterId([2; 16]);
     sessions.handle_seed_list(&mut cx, 9, &["10.0.9.1:1".to_owned()]);
     for index in 0..3 {
-        sessions.handle_opened(&cx, SeedSlot(index));
+        sessions.handle_opened(&mut cx, SeedSlot(index));
         assert!(sessions.handle_cluster_id(
             &mut cx,
             Some(own),

@@ -1,4 +1,4 @@
-//! Operator requests: adding, removing and replacing seeds at run time, and revoking members and tokens.
+//! Operator requests: adding, removing and replacing seeds at run time, revoking members and tokens, and upgrades.
 //!
 //! ```text
 //! operator            its seed          leader                             every seed
@@ -127,7 +127,7 @@ impl SeedChanges {
     }
 
     /// Proposes `body` unless it is already proposed for another request. One entry answers both.
-    fn propose(&mut self, cx: &mut Context, body: Body, request: RequestId) {
+    pub(crate) fn propose(&mut self, cx: &mut Context, body: Body, request: RequestId) {
         let is_first = self.proposed.iter().all(|(other, _)| *other != body);
         if !self.proposed.contains(&(body.clone(), request)) {
             self.proposed.push((body.clone(), request));

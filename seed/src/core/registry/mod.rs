@@ -5,11 +5,15 @@
 //! entry is a normal outcome that changes neither the view nor the epoch. The registry checks the seeds' votes again,
 //! so that a leader cannot commit a join or death that did not pass.
 //!
+//! Seeds of different releases must agree too. A change to these rules therefore needs a new cluster version, and
+//! applies only once the log has reached it.
+//!
 //! Each epoch names exactly one view, as in virtual synchrony (Birman and Joseph, 1987). Here the epoch is a log index,
 //! and no node waits for others to install a view.
 
 mod admissions;
 mod check;
+mod header;
 mod revocations;
 mod seed_set;
 mod succession;
@@ -27,7 +31,7 @@ use coterie_common::message::{
 };
 use coterie_common::{
     Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Past, PublicKey,
-    RejectReason, Rejection, RunId, Timestamp, View, tag_bytes,
+    RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +39,7 @@ pub(super) use seed_set::SeedSet;
 pub use succession::successor_of;
 
 use admissions::Admissions;
+use header::Header;
 use tombstones::{Tombstone, Tombstones};
 use voters::Voters;
 
@@ -43,7 +48,7 @@ use crate::core::entry::{Applied, Body, DeathRecord, Entry, Outcome};
 /// The replicated state that results from applying the log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Registry {
-    cluster: Option<ClusterId>,
+    header: Header,
     /// The clusters that this one was recovered from, oldest first.
     predecessors: Vec<ClusterId>,
     applied: u64,
@@ -80,9 +85,13 @@ impl Registry {
         self.applied = index;
         let mut changes = Vec::new();
         let applied = match &entry.body {
-            Body::Bootstrap { cluster, seeds } => self.bootstrap(*cluster, seeds),
-            _ if self.cluster.is_none() => {
+            Body::Bootstrap { cluster, seeds } => self.bootstrap(*cluster, entry.version, seeds),
+            _ if self.header.cluster.is_none() => {
                 rejected(RejectReason::BadRequest, "the cluster has not bootstrapped")
+            }
+            Body::Upgrade(version) => {
+                self.header.version = self.header.version.max(*version);
+                Applied::Upgraded
             }
             body @ (Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
@@ -119,7 +128,7 @@ impl Registry {
     pub fn set_voter_sets(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
         self.applied = index;
         self.voters.set(sets);
-        if self.cluster.is_some() {
+        if self.header.cluster.is_some() {
             self.voters.changed_at = index;
         }
     }
@@ -129,11 +138,16 @@ impl Registry {
         self.applied = index;
     }
 
-    fn bootstrap(&mut self, cluster: ClusterId, seeds: &BTreeMap<SeedId, SeedRecord>) -> Applied {
-        if self.cluster.is_some() {
+    fn bootstrap(
+        &mut self,
+        cluster: ClusterId,
+        version: Version,
+        seeds: &BTreeMap<SeedId, SeedRecord>,
+    ) -> Applied {
+        if self.header.cluster.is_some() {
             return rejected(RejectReason::Superseded, "the cluster has already bootstrapped");
         }
-        self.cluster = Some(cluster);
+        self.header = Header { cluster: Some(cluster), version };
         self.seeds = seeds.clone();
         Applied::Bootstrapped
     }
@@ -288,7 +302,12 @@ impl Registry {
 
     /// Returns the cluster ID, or `None` before bootstrap.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.cluster
+        self.header.cluster
+    }
+
+    /// Returns the cluster version. It never decreases.
+    pub fn version(&self) -> Version {
+        self.header.version
     }
 
     /// Returns the clusters that an operator recovered this one from, oldest first.
@@ -352,7 +371,7 @@ impl Registry {
     /// Returns whether `vote` is signed by the seed that it names. Always `true` in an insecure cluster.
     pub fn is_authentic(&self, vote: &Vote) -> bool {
         let key = self.seeds.get(&vote.seed).and_then(|record| record.key);
-        match (self.cluster, key) {
+        match (self.header.cluster, key) {
             (Some(cluster), Some(key)) => vote.is_signed_by(cluster, key),
             (Some(_) | None, _) => !self.is_secure(),
         }

@@ -42,7 +42,8 @@ impl SeedSet<'_> {
             | Body::Own(_)
             | Body::Deaths(_)
             | Body::Revoke(_)
-            | Body::Lease(_) => None,
+            | Body::Lease(_)
+            | Body::Upgrade(_) => None,
         }
     }
 

@@ -20,7 +20,7 @@ use super::seed_set::added_seed;
 pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Registry {
     let applied = registry.applied;
     assert!(index > applied, "successor index {index} is not above the applied index {applied}");
-    let Some(former) = registry.cluster else { panic!("no cluster to recover") };
+    let Some(former) = registry.header.cluster else { panic!("no cluster to recover") };
     let Some(directory_id) = seed.directory_id else { panic!("{} has no directory ID", seed.address) };
     for id in registry.seeds.keys().copied().collect::<Vec<_>>() {
         registry.seed_set().retire(id);
@@ -29,7 +29,7 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
     if registry.predecessors.len() > PREDECESSORS_KEPT {
         registry.predecessors.remove(0);
     }
-    registry.cluster = Some(ClusterId::successor(former, directory_id));
+    registry.header.cluster = Some(ClusterId::successor(former, directory_id));
     let id = added_seed(index);
     registry.seeds.insert(id, seed);
     registry.voters.set(vec![BTreeSet::from([id])]);

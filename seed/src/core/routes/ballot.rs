@@ -81,6 +81,7 @@ impl Seed {
                     request,
                 );
             }
+            ForwardedRequest::Upgrade(target) => self.open_upgrade(target, request),
             ForwardedRequest::Report { report, reporter } => {
                 let ended_recently = |member| self.presence.was_recently_removed(member);
                 let now = self.cx.now;

@@ -41,6 +41,7 @@ impl Seed {
     }
 
     fn apply(&mut self, index: u64, entry: &Entry) {
+        let version_before = self.registry.version();
         let outcome = self.registry.apply(index, entry);
         let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
         assert!(has_entry_epoch, "entry {index} made changes of another epoch: {:?}", outcome.changes);
@@ -66,6 +67,7 @@ impl Seed {
             }
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
             Body::Lease(_) | Body::SeedDirectory { .. } => {}
+            body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
             Body::Bootstrap { cluster, .. } => {
                 self.handle_cluster_known(*cluster);
@@ -277,7 +279,7 @@ impl Seed {
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // Upkeep proposes it again.
             Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Secure(_) | Body::Lease(_) => {}
-            body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_)) => {
+            body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_) | Body::Upgrade(_)) => {
                 self.leader.seed_changes.handle_entry_failed(
                     &mut self.cx,
                     &mut self.leader.pending_removals,

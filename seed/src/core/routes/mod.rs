@@ -1,9 +1,10 @@
 //! Dispatch of inputs to the core's modules. This is the only module that changes several of them.
 //!
 //! `session` and `queries` handle clients, `ballot` handles other seeds and probes, and `log` and `seed_set` handle
-//! Raft. `lease` grants leases, and `upkeep` does the periodic work. This file forwards requests to the leader and
+//! Raft. `lease` grants leases, `versions` negotiates and upgrades, `backup` exports the registry, and `upkeep` does the periodic work. This file forwards requests to the leader and
 //! returns their answers.
 
+mod backup;
 mod ballot;
 mod lease;
 mod log;
@@ -11,6 +12,7 @@ mod queries;
 mod seed_set;
 mod session;
 mod upkeep;
+mod versions;
 
 use coterie_common::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
@@ -34,6 +36,7 @@ impl Seed {
             Input::SeedUp { seed, directory_id, address, key_changes } => {
                 self.handle_seed_up(seed, directory_id, address, key_changes);
             }
+            Input::SeedVersions { seed, versions } => self.leadership.record_versions(seed, versions),
             Input::CommittedBefore { cluster, index } => {
                 self.leadership.mark_committed_before(cluster, index);
             }
@@ -71,7 +74,8 @@ impl Seed {
             return match forwarded {
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
-                | ForwardedRequest::Revoke(_) => {
+                | ForwardedRequest::Revoke(_)
+                | ForwardedRequest::Upgrade(_) => {
                     let max = coterie_common::limits::FORWARDED_MAX.get();
                     let rejection = Rejection::new(
                         RejectReason::Limit,
@@ -96,7 +100,8 @@ impl Seed {
         let Some(leader) = leader else { return };
         if self.leadership.leads() {
             self.handle_request(RequestId { seed: leader, number }, forwarded);
-        } else {
+        } else if self.leadership.versions_of(&self.cx, leader).max >= forwarded.version() {
+            // An older leader could not decode the request, which then waits for the next leader.
             self.cx.send_to_seed(leader, MeshMessage::Request { number, forwarded });
         }
     }

@@ -171,6 +171,14 @@ impl Seed {
         }
     }
 
+    /// Sends the members' reports in chunks, followed by an empty chunk.
+    pub(super) fn handle_reports_request(&mut self, id: SessionId) {
+        let reports: Vec<_> = self.sessions.reports(&self.registry).collect();
+        for part in reports.chunks(CHUNK_SIZE).chain([[].as_slice()]) {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Reports(part.to_vec()));
+        }
+    }
+
     /// Sends the history of recent epochs in chunks, followed by an empty chunk. All retained tags fit in one message.
     pub(super) fn handle_past_request(&mut self, id: SessionId) {
         if let Some(reason) = self.unavailable_reason() {
@@ -183,6 +191,7 @@ impl Seed {
     }
 
     pub(super) fn handle_status_request(&mut self, id: SessionId) {
+        self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
         let status = SessionMessage::Status(Box::new(self.status()));
         self.sessions.send(&mut self.cx, id, status);
     }

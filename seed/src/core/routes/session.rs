@@ -27,12 +27,14 @@ impl Seed {
         self.sessions.record_frame(self.cx.now, id, wire);
         match message {
             Message::Ping { nonce } => {
+                self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
                 let leads = self.leadership.leads();
                 self.sessions.handle_ping(&mut self.cx, &self.registry, &self.presence, id, leads);
                 self.cx.emit(Effect::Send { to: id, message: self.pong(nonce) });
                 self.send_lease(id, wire, nonce);
             }
             Message::Pong { .. } => {}
+            Message::Versions(build) => self.handle_versions(id, build),
             Message::Close(_) => self.sessions.close(&mut self.cx, id, CloseReason::ShuttingDown),
             Message::Session(message) => self.handle_session_message(id, message),
             Message::ConfirmedRequest(dead) => {
@@ -64,6 +66,8 @@ impl Seed {
                 | SessionMessage::OverlayRequest
                 | SessionMessage::PastRequest
                 | SessionMessage::ProgressRequest
+                | SessionMessage::ReportsRequest
+                | SessionMessage::BackupRequest { .. }
         );
         let is_delta_request =
             matches!(message, SessionMessage::Open { .. } | SessionMessage::ChangesSince(_));
@@ -83,6 +87,10 @@ impl Seed {
     }
 
     fn handle_session_message(&mut self, id: SessionId, message: SessionMessage) {
+        if message.version() > self.sessions.version(id) {
+            let reason = format!("sent a message of version {}, which was not negotiated", message.version());
+            return self.sessions.close(&mut self.cx, id, CloseReason::Protocol(reason));
+        }
         if let Some(reason) = self.check_view_rate_limit(id, &message) {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
         }
@@ -115,6 +123,10 @@ impl Seed {
             SessionMessage::ProgressRequest => self.handle_progress_request(id),
             SessionMessage::PastRequest => self.handle_past_request(id),
             SessionMessage::HealthScore(score) => self.sessions.set_health_score(id, score),
+            SessionMessage::Upgrade(target) => self.handle_upgrade(id, target),
+            SessionMessage::ViewDigest(digest) => self.sessions.set_digest(id, digest),
+            SessionMessage::ReportsRequest => self.handle_reports_request(id),
+            SessionMessage::BackupRequest { linearizable } => self.handle_backup_request(id, linearizable),
             SessionMessage::StatusRequest => self.handle_status_request(id),
             // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Authorize(_) => {}
@@ -132,6 +144,10 @@ impl Seed {
             | SessionMessage::Seeds { .. }
             | SessionMessage::SeedsChanged(_)
             | SessionMessage::Revocation(_)
+            | SessionMessage::ClusterVersion(_)
+            | SessionMessage::Upgraded(_)
+            | SessionMessage::Reports(_)
+            | SessionMessage::Backup(_)
             | SessionMessage::SilenceMax(_)
             | SessionMessage::PingEvery(_)
             | SessionMessage::Leads(_)
@@ -289,6 +305,13 @@ impl Seed {
             }
             (ForwardedRequest::Seeds { .. }, Answer::Recorded { .. } | Answer::Admitted { .. }) => {
                 self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Ok(())));
+            }
+            (ForwardedRequest::Upgrade(_), answer) => {
+                let answer = match answer {
+                    Answer::Rejected(rejection) => Err(rejection),
+                    Answer::Recorded { .. } | Answer::Admitted { .. } => Ok(self.registry.version()),
+                };
+                self.sessions.send(&mut self.cx, session, SessionMessage::Upgraded(answer));
             }
             (ForwardedRequest::Revoke(revocation), answer) => {
                 let answer = match answer {

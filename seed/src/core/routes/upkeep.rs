@@ -93,7 +93,8 @@ impl Seed {
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {}
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
-                | ForwardedRequest::Revoke(_) => {
+                | ForwardedRequest::Revoke(_)
+                | ForwardedRequest::Upgrade(_) => {
                     let detail = "the request was committed, but this seed did not receive the result \
                                   within 10 s; ask another seed";
                     self.answer(request, Answer::Rejected(Rejection::new(RejectReason::NoQuorum, detail)));
@@ -117,7 +118,9 @@ impl Seed {
                     "no leader with a quorum decided within 10 s, possibly because many registrations are \
                      queued; this one may still be committed"
                 }
-                ForwardedRequest::Seeds { .. } | ForwardedRequest::Revoke(_) => {
+                ForwardedRequest::Seeds { .. }
+                | ForwardedRequest::Revoke(_)
+                | ForwardedRequest::Upgrade(_) => {
                     "no leader with a quorum answered within 10 s; the request may still be committed"
                 }
             };

@@ -16,6 +16,7 @@ mod recent_changes;
 mod rosters;
 mod session;
 mod silence;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::message::ClusterId;
-use coterie_common::{Epoch, Instant, LocalHealth, MemberId, Wire};
+use coterie_common::message::{ClusterId, ViewDigest};
+use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
 
 use super::rate::RateLimiter;
 
@@ -12,6 +12,14 @@ use super::rate::RateLimiter;
 pub(super) struct Session {
     /// The wire format that the other end uses.
     pub(super) wire: Wire,
+    /// The highest version that both ends support.
+    pub(super) version: Version,
+    /// The other end's statement about its program, if it made one.
+    pub(super) build: Option<Build>,
+    /// The last cluster version that was sent.
+    pub(super) sent_cluster_version: Version,
+    /// The last digest of its view that the other end sent.
+    pub(super) digest: Option<ViewDigest>,
     /// The other end's cluster: `None` before the handshake, and `Some(None)` if it has no cluster yet.
     pub(super) cluster: Option<Option<ClusterId>>,
     /// The member that this session is bound to. Only `Sessions::bind` and `Sessions::release` change it, because they
@@ -59,6 +67,10 @@ impl Session {
     pub(super) fn new(now: Instant, wire: Wire) -> Self {
         Session {
             wire,
+            version: Version::FIRST,
+            build: None,
+            sent_cluster_version: Version::FIRST,
+            digest: None,
             cluster: None,
             member: None,
             sent_epoch: None,

@@ -32,7 +32,11 @@ pub fn is_suspicion_traffic(message: &Message) -> bool {
             SessionMessage::Hint { .. } | SessionMessage::Report(_) | SessionMessage::Rejected { .. }
         ),
         Message::Mesh(message) => is_ballot_traffic(message),
-        Message::Ping { .. } | Message::Pong { .. } | Message::Close(_) | Message::Log(_) => false,
+        Message::Ping { .. }
+        | Message::Pong { .. }
+        | Message::Close(_)
+        | Message::Versions(_)
+        | Message::Log(_) => false,
         // Only clients request these.
         Message::ConfirmedRequest(_) | Message::ConfirmedAt { .. } => false,
     }

@@ -399,6 +399,7 @@ impl Simulation {
             | Body::Secure(_)
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::Upgrade(_)
             | Body::Deaths(_) => {}
         }
     }

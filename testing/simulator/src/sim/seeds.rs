@@ -1,7 +1,7 @@
 //! Starts and steps seeds, and performs their effects.
 
 use coterie_common::message::{MeshMessage, Registration, SeedId, SessionMessage};
-use coterie_common::{Instant, MemberId, Message, Timestamp};
+use coterie_common::{Instant, MemberId, Message, Timestamp, Version};
 use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
 use rand::RngExt;
 
@@ -43,6 +43,7 @@ impl Simulation {
             patience: self.plan.swarm.network.patience(),
             lease: self.plan.swarm.lease,
             printed: (seed.replica.len() as u64).saturating_sub(1),
+            max_version: Version::LATEST,
             started: Timestamp::default().after(self.now.since(Instant::START)),
             keys,
         };

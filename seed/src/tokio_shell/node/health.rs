@@ -12,7 +12,7 @@ use coterie_common::{Instant, Timeouts};
 use super::log::NodeLog;
 use crate::core::Seed;
 use crate::raft::Consensus;
-use crate::shell::mesh::Mesh;
+use crate::tokio_shell::mesh::Mesh;
 
 /// The minimum interval between checks. It is slightly shorter than an idle seed's wake-up interval. A check on every
 /// frame would cost more than handling the frame.

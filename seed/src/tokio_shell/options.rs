@@ -14,7 +14,7 @@ use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_le
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::{Authenticator, Identity, check, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
-use coterie_common::{Address, Role, Wire, majority};
+use coterie_common::{Address, Role, Version, Wire, majority};
 use coterie_integrations::IntegrationArgs;
 
 use super::api::SeedApi;
@@ -108,7 +108,7 @@ pub struct SeedArgs {
     #[arg(long, value_name = "NUMBER", env = "COTERIE_CLEAR_COPY_MARK", help_heading = "Recovery")]
     clear_copy_mark: Option<u64>,
 
-    /// Where this seed accepts seed-add, seed-remove, seed-replace and revoke from
+    /// Where this seed accepts seed-add, seed-remove, seed-replace, revoke, upgrade and backup from
     ///
     /// In a secure cluster, these commands also need this seed's key file.
     #[arg(
@@ -146,6 +146,19 @@ pub struct SeedArgs {
         help_heading = "Failure detection"
     )]
     lease: Option<Duration>,
+
+    /// The highest cluster version that this seed accepts (default: the highest that this release supports)
+    ///
+    /// A new cluster starts at the highest version that all its seeds accept. Set a lower one to keep the option of
+    /// running an older release [example: 1]
+    #[arg(
+        long,
+        value_name = "VERSION",
+        env = "COTERIE_MAX_CLUSTER_VERSION",
+        value_parser = clap::value_parser!(u8).range(i64::from(Version::FIRST.0)..=i64::from(Version::LATEST.0)),
+        help_heading = "Upgrades"
+    )]
+    max_cluster_version: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -228,6 +241,8 @@ impl SeedArgs {
             lease: self.lease.unwrap_or_default(),
             raft: raft::Options::from_timeouts(timeouts),
             probe_mode: ProbeMode::Sockets,
+            max_version: self.max_cluster_version.map_or(Version::LATEST, Version),
+            first_epoch: None,
             bootstrap_without,
             directories: self.directories,
             force_new_cluster: self.force_new_cluster,

@@ -9,7 +9,7 @@ use coterie_common::clock::wall;
 use coterie_common::message::SeedId;
 use coterie_common::net::{Authenticator, EventLogOptions};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, PublicKey, SeedKey, Timeouts};
+use coterie_common::{Address, Epoch, PublicKey, SeedKey, Timeouts, Version};
 
 use crate::core::{Config, Keys};
 use crate::raft::store::Identity;
@@ -57,6 +57,10 @@ pub struct Options {
     pub patience: Timeouts,
     /// The duration of the leases that this seed grants. Zero disables leases.
     pub lease: Duration,
+    /// The highest version that this seed states and accepts.
+    pub max_version: Version,
+    /// The epoch above which a new cluster starts (`--first-epoch`).
+    pub first_epoch: Option<Epoch>,
     /// The Raft settings.
     pub raft: raft::Options,
     /// The way in which this seed probes members.
@@ -94,6 +98,7 @@ pub(super) fn core_config(
         requests_from,
         patience: options.patience,
         lease: options.lease,
+        max_version: options.max_version,
         printed: store.committed_index(),
         started: wall(),
         keys: Keys {

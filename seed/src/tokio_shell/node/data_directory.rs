@@ -5,12 +5,13 @@ use std::path::Path;
 
 use coterie_common::message::{ClusterId, SeedRecord};
 use coterie_common::net::Failure;
+use coterie_common::{Version, VersionRange};
 
 use super::handshakes::keys_of;
 use crate::core::Registry;
 use crate::raft::store::Identity;
 use crate::raft::{self, Store};
-use crate::shell::config::Options;
+use crate::tokio_shell::config::Options;
 
 /// Opens the store, and trusts the seed keys that it records.
 pub(super) fn open(options: &Options) -> Result<Store, Failure> {
@@ -65,6 +66,19 @@ pub(super) fn check_own_directory(
         }
         Some(_) | None => Ok(()),
     }
+}
+
+/// Fails if the log has reached a `version` that this seed does not support. The seed must not apply such a log,
+/// because its view would differ from that of the other seeds.
+pub(super) fn check_supported(version: Version, options: &Options) -> Result<(), Failure> {
+    if version <= options.max_version {
+        return Ok(());
+    }
+    let own = VersionRange::up_to(options.max_version);
+    Err(Failure::running(format!(
+        "the cluster is at version {version}, but this seed supports {own}; run a release that supports version \
+         {version}, without a lower --max-cluster-version"
+    )))
 }
 
 /// The failure of a seed whose directory was emptied after it had joined `cluster`.
@@ -123,7 +137,7 @@ pub(super) fn copied_directory_failure(options: &Options, store: &Store, report:
 ///
 /// The number ties the option to one report. Left in a unit file, the option does not clear a later mark.
 #[cfg(feature = "cli")]
-pub(in crate::shell) fn clear_copy_mark(options: &Options, run: u64) -> Result<(), Failure> {
+pub(in crate::tokio_shell) fn clear_copy_mark(options: &Options, run: u64) -> Result<(), Failure> {
     let store = open(options)?;
     let failed = |error| data_directory_failure(&options.data, &error);
     match store.copy_mark().map_err(failed)? {

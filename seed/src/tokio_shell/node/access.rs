@@ -1,4 +1,4 @@
-//! Access control on sessions, for seed changes and revocations, and for reads in a secure cluster.
+//! Access control on sessions, for the requests of operators, and for reads in a secure cluster.
 //!
 //! In a secure cluster only a key or a token grants a right. A source address grants none, because every connection
 //! through a proxy or a sidecar comes from the loopback. An insecure cluster has no keys, so there `--changes-from` is
@@ -10,7 +10,7 @@ use coterie_common::{Message, RejectReason, Rejection};
 
 use super::connections::OpenConnection;
 use crate::core::Registry;
-use crate::shell::config::{ChangesFrom, Options};
+use crate::tokio_shell::config::{ChangesFrom, Options};
 
 /// The reason for rejecting a change that `--changes-from` does not allow.
 const FROM_HOST: &str = "this seed's --changes-from setting does not allow this request; run coterie on the \
@@ -93,6 +93,7 @@ impl Access<'_> {
             | SessionMessage::OverlayRequest
             | SessionMessage::ProgressRequest
             | SessionMessage::PastRequest
+            | SessionMessage::ReportsRequest
             | SessionMessage::StatusRequest => {}
             _ => return Verdict::Allow,
         }
@@ -107,7 +108,7 @@ impl Access<'_> {
         }
     }
 
-    /// Returns the reply to a seed change or revocation that this connection may not request.
+    /// Returns the reply to a seed change, revocation, upgrade or backup that this connection may not request.
     pub(super) fn change_rejection(
         &self,
         connection: &OpenConnection,
@@ -119,6 +120,12 @@ impl Access<'_> {
             }
             Message::Session(SessionMessage::Revoke(_)) => {
                 |rejection| SessionMessage::Revocation(Err(rejection))
+            }
+            Message::Session(SessionMessage::Upgrade(_)) => {
+                |rejection| SessionMessage::Upgraded(Err(rejection))
+            }
+            Message::Session(SessionMessage::BackupRequest { .. }) => {
+                |rejection| SessionMessage::Backup(Err(rejection))
             }
             _ => return None,
         };

@@ -9,7 +9,7 @@ use coterie_common::net::connection::{Handover, Inbox};
 use coterie_common::net::limiter::{Admission, ConnectionLimiter, host_of};
 use coterie_common::net::{Authenticator, Stream};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
-use coterie_common::{PublicKey, Wire};
+use coterie_common::{Build, PublicKey, Wire};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -66,6 +66,8 @@ pub(super) struct OpenConnection {
     /// Whether a read was allowed on the strength of those credentials. If so, they are checked again after a
     /// revocation.
     pub(super) was_authorized: bool,
+    /// The other end's statement about its program, if it made one before its first message.
+    pub(super) build: Option<Build>,
 }
 
 /// A seed's open connections, and the queues of their events.
@@ -136,7 +138,10 @@ impl Connections {
         let key = stream.remote();
         let pass = Credentials::default();
         let outbox = connection::spawn(self.last, &self.auth, stream, inbox);
-        self.open.insert(self.last, OpenConnection { outbox, kind, key, pass, was_authorized: false });
+        self.open.insert(
+            self.last,
+            OpenConnection { outbox, kind, key, pass, was_authorized: false, build: None },
+        );
         self.last
     }
 

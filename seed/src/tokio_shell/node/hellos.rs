@@ -3,11 +3,11 @@
 //!
 //! A hello that passes the checks admits its sender to the mesh, and may admit it to Raft.
 
-use coterie_common::Message;
 use coterie_common::codec::VERSION;
 use coterie_common::message::{CloseReason, LogHello, MeshMessage, SeedHello, SeedId};
 use coterie_common::net::Failure;
 use coterie_common::net::connection::Handover;
+use coterie_common::{Build, Message, VersionRange};
 
 use super::Node;
 use super::connections::{ConnectionKind, SeedProcess};
@@ -15,9 +15,9 @@ use super::directories::OlderRun;
 use super::handshakes::keys_of;
 use crate::core::Counter;
 use crate::core::Input;
-use crate::core::hello::validate_hello;
+use crate::core::hello::{check_versions, validate_hello};
 use crate::raft::store::Identity;
-use crate::shell::replication::RaftEndpoint;
+use crate::tokio_shell::replication::RaftEndpoint;
 
 impl Node {
     /// Builds this seed's hello.
@@ -37,6 +37,13 @@ impl Node {
 
     /// Sends this seed's hello on connection `id`.
     pub(super) fn send_hello(&mut self, id: u64) {
+        // A seed that dials without stating its versions has no use for this seed's.
+        let wants_versions = self.connections.get(id).is_some_and(|connection| {
+            matches!(connection.kind, ConnectionKind::MeshOut(_)) || connection.build.is_some()
+        });
+        if let Some(versions) = Build::announcement(self.options.max_version).filter(|_| wants_versions) {
+            self.send(id, &versions);
+        }
         let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
         self.send(id, &hello);
     }
@@ -191,7 +198,14 @@ impl Node {
     fn accept_hello(&mut self, id: u64, hello: SeedHello) -> Option<SeedHello> {
         let own = self.hello();
         let address = hello.address.clone();
+        let versions = self.versions_at(id);
         let checked = validate_hello(&own, self.core.registry(), hello).and_then(|hello| {
+            check_versions(
+                VersionRange::up_to(self.options.max_version),
+                self.core.registry(),
+                &address,
+                versions,
+            )?;
             self.check_directory(&hello)?;
             Ok(hello)
         });
@@ -199,6 +213,7 @@ impl Node {
             Ok(hello) => {
                 self.connections.set_seed_process(id, SeedProcess::from_hello(&hello));
                 self.directories.remember(hello.directory_id, hello.directory);
+                self.step(Input::SeedVersions { seed: hello.id, versions });
                 if let Some(history) = &hello.history {
                     // A seed that was added while this one was down may now lead, and be the only source of the entry
                     // that added it.
@@ -217,6 +232,25 @@ impl Node {
                 self.warnings.warn(self.clock.now(), &address, &format!("rejected seed {address}: {cause}"));
                 self.close_with_reason(id, reason);
                 None
+            }
+        }
+    }
+
+    /// Returns the versions that the other end of a connection supports.
+    fn versions_at(&self, id: u64) -> VersionRange {
+        Build::versions_of(self.connections.get(id).and_then(|connection| connection.build.as_ref()))
+    }
+
+    /// Closes the connections with seeds that do not support the cluster version. Such a seed was rolled back while
+    /// the upgrade was being committed. The next handshake tells it the reason.
+    pub(super) fn close_outdated_seeds(&mut self) {
+        let version = self.core.registry().version();
+        for id in self.connections.ids_where(ConnectionKind::is_mesh) {
+            if self.connections.process_at(id).is_some() && !self.versions_at(id).contains(version) {
+                self.close_with_reason(
+                    id,
+                    CloseReason::Rejected(format!("the cluster is now at version {version}")),
+                );
             }
         }
     }

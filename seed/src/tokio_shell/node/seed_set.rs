@@ -20,7 +20,7 @@ use super::shutdown::Reason;
 use crate::core::Input;
 use crate::core::bootstrap::{Bootstrap, Decision, decide};
 use crate::core::hello::removal_reason;
-use crate::shell::dial;
+use crate::tokio_shell::dial;
 
 /// The subject of the health warning for a seed that has not joined a cluster yet.
 const WAITING: &str = "not in a cluster yet";

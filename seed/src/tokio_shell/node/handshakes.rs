@@ -9,8 +9,8 @@ use coterie_common::{Backoff, PublicKey, majority};
 use tokio::sync::Notify;
 
 use crate::core::bootstrap::Waiver;
-use crate::shell::config::Options;
-use crate::shell::dial::redial_backoff;
+use crate::tokio_shell::config::Options;
+use crate::tokio_shell::dial::redial_backoff;
 
 /// The address, latest hello and redial state of each other seed.
 #[derive(Debug)]

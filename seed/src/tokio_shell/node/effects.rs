@@ -11,7 +11,7 @@ use super::connections::ConnectionKind;
 use super::events::TaskEvent;
 use crate::core::Counter;
 use crate::core::{Effect, SessionId};
-use crate::shell::config::ProbeMode;
+use crate::tokio_shell::config::ProbeMode;
 
 impl Node {
     pub(super) fn perform(&mut self, effect: Effect) {

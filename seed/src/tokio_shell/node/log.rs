@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use super::events::{Queue, TaskEvent};
 use crate::core::Entry;
 use crate::raft::{self, Consensus, Notice, Owner, RaftThread, StateRequest, Store};
-use crate::shell::mesh::Mesh;
-use crate::shell::replication::{self, RaftClient, RaftEndpoint};
+use crate::tokio_shell::mesh::Mesh;
+use crate::tokio_shell::replication::{self, RaftClient, RaftEndpoint};
 
 /// The node's Raft instance, its store, and the channels between them and the node's task.
 pub(super) struct NodeLog {

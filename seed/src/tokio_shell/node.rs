@@ -42,7 +42,9 @@ use tokio::task::JoinSet;
 
 use callers::Callers;
 use connections::Connections;
-use data_directory::{check_own_record, copied_directory_failure, data_directory_failure, open};
+use data_directory::{
+    check_own_record, check_supported, copied_directory_failure, data_directory_failure, open,
+};
 use directories::Directories;
 use events::{Queue, TaskEvent};
 use handshakes::{Handshakes, current_seeds};
@@ -150,10 +152,11 @@ impl Node {
         let task_events = mpsc::channel(INBOX_FRAMES_MAX);
         let directories = Directories::begin(&store, process, task_events.0.clone()).map_err(data_error)?;
         let ids = current_seeds(ids, store.history().as_ref());
-        let registry = store.snapshot().map_err(data_error)?;
+        let registry = store.snapshot().map_err(data_error)?.unwrap_or_default();
+        check_supported(registry.version(), &options)?;
         let clock = Clock::start();
         let config = core_config(&options, identity, &ids, &store, requests_from >> 1);
-        let core = Seed::new(config, registry.unwrap_or_default(), entropy());
+        let core = Seed::new(config, registry, entropy());
         let event_log = EventLog::open(Role::Seed, options.address, &options.journal)?;
         let (pinger, warning) = Pinger::new();
         if let Some(warning) = warning {

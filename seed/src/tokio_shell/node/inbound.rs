@@ -8,7 +8,7 @@ use coterie_common::{Message, Wire};
 use super::Node;
 use super::access::{Access, Verdict};
 use super::connections::ConnectionKind;
-use super::data_directory::{check_own_directory, copied_directory_failure, log_stopped};
+use super::data_directory::{check_own_directory, check_supported, copied_directory_failure, log_stopped};
 use super::events::TaskEvent;
 use super::shutdown::Reason;
 use crate::core::Counter;
@@ -17,8 +17,10 @@ use crate::raft::{Notice, StateRequest};
 
 impl Node {
     pub(super) fn handle_state_request(&mut self, request: StateRequest) -> Result<(), Failure> {
+        let version_before = self.core.registry().version();
         match request {
             StateRequest::Apply(commits, done) => {
+                commits.iter().try_for_each(|commit| check_supported(commit.version(), &self.options))?;
                 self.step(Input::Committed(commits));
                 let _ = done.send(());
             }
@@ -26,9 +28,13 @@ impl Node {
                 let _ = reply.send(self.core.registry().clone());
             }
             StateRequest::Replace(registry, done) => {
+                check_supported(registry.version(), &self.options)?;
                 self.step(Input::Restored(registry));
                 let _ = done.send(());
             }
+        }
+        if self.core.registry().version() != version_before {
+            self.close_outdated_seeds();
         }
         self.send_history_if_changed();
         check_own_directory(self.core.registry(), self.identity, &self.options)
@@ -154,6 +160,13 @@ impl Node {
     fn handle_message(&mut self, id: u64, wire: Wire, message: Message) -> Result<(), Failure> {
         let Some(kind) = self.connections.get(id).map(|c| c.kind) else { return Ok(()) };
         match (kind, message) {
+            // The next message shows whether the other end is a seed or a client.
+            (ConnectionKind::New | ConnectionKind::MeshOut(_), Message::Versions(build)) => {
+                if let Some(connection) = self.connections.get_mut(id) {
+                    connection.build.get_or_insert(build);
+                }
+                Ok(())
+            }
             (ConnectionKind::New, Message::Mesh(MeshMessage::Hello(hello))) => {
                 self.handle_inbound_hello(id, *hello)
             }
@@ -209,6 +222,9 @@ impl Node {
     /// Passes a session's message to the core if the access rules allow it.
     fn handle_session_message(&mut self, id: u64, wire: Wire, message: Message) {
         self.connections.set_kind(id, ConnectionKind::Session(wire));
+        if let Some(build) = self.connections.get_mut(id).and_then(|connection| connection.build.take()) {
+            self.step(Input::Session { session: SessionId(id), wire, message: Message::Versions(build) });
+        }
         let Some(connection) = self.connections.get_mut(id) else { return };
         let access = Access { options: &self.options, registry: self.core.registry() };
         if let Some(rejection) = access.change_rejection(connection, &message) {

@@ -1,0 +1,59 @@
+//! Routes for version negotiation on sessions, and for raising the cluster version.
+//!
+//! The receiving seed and the leader both check an upgrade. The first check also works if the leader is too old to
+//! decode the request. Members never block an upgrade, because each session negotiates its own version.
+
+use coterie_common::message::{Answer, CloseReason, ForwardedRequest, SessionMessage};
+use coterie_common::{Build, EventLine, RejectReason, Rejection, Version, VersionRange};
+
+use crate::core::Seed;
+use crate::core::effect::SessionId;
+use crate::core::entry::Body;
+use crate::core::forwarding::Caller;
+use crate::core::request::RequestId;
+
+impl Seed {
+    /// Handles a client's statement of its versions. Closes the session if the two ends share no version.
+    pub(super) fn handle_versions(&mut self, id: SessionId, build: Build) {
+        match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
+            Ok(version) => self.sessions.set_version(&mut self.cx, id, version, build),
+            Err(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason)),
+        }
+    }
+
+    /// Handles an operator's request to raise the cluster version to `target`.
+    pub(super) fn handle_upgrade(&mut self, id: SessionId, target: Version) {
+        let answer = if self.registry.cluster().is_none() {
+            Err(Rejection::new(RejectReason::NoQuorum, "the cluster has not bootstrapped yet"))
+        } else if target <= self.registry.version() {
+            Ok(self.registry.version())
+        } else if let Err(rejection) = self.leadership.check_upgrade(&self.cx, &self.registry, target) {
+            Err(rejection)
+        } else {
+            return self.forward(ForwardedRequest::Upgrade(target), Caller::Session(id));
+        };
+        self.sessions.send(&mut self.cx, id, SessionMessage::Upgraded(answer));
+    }
+
+    /// Proposes an upgrade as the leader, if every seed is connected and supports `target`.
+    pub(super) fn open_upgrade(&mut self, target: Version, request: RequestId) {
+        if target <= self.registry.version() {
+            return self.reply(request, Answer::Recorded { index: self.registry.applied() });
+        }
+        match self.leadership.check_upgrade(&self.cx, &self.registry, target) {
+            Ok(()) => self.leader.seed_changes.propose(&mut self.cx, Body::Upgrade(target), request),
+            Err(rejection) => self.reply(request, Answer::Rejected(rejection)),
+        }
+    }
+
+    /// Logs and answers an applied upgrade. `before` is the cluster version before the entry.
+    pub(super) fn handle_upgrade_applied(&mut self, index: u64, body: &Body, before: Version) {
+        let version = self.registry.version();
+        // An upgrade is permanent, so a seed logs it even while catching up.
+        if version > before && index > self.cx.config.printed {
+            self.cx.log(EventLine::new("UPGRADED").show("from", before).show("to", version));
+        }
+        let requests = self.leader.seed_changes.close(body);
+        self.reply_to_all(requests, &Answer::Recorded { index });
+    }
+}

@@ -1,0 +1,53 @@
+//! The version of each session, and the statements that members make about themselves on it.
+
+use coterie_common::message::{MemberReport, SessionMessage, ViewDigest};
+use coterie_common::{Build, Version};
+
+use super::Sessions;
+use crate::core::context::Context;
+use crate::core::effect::{Effect, SessionId};
+use crate::core::registry::Registry;
+
+impl Sessions {
+    /// Returns the version that both ends of a session support.
+    pub(crate) fn version(&self, id: SessionId) -> Version {
+        self.all.get(&id).map_or(Version::FIRST, |session| session.version)
+    }
+
+    /// Records the negotiated `version` and the client's `build`, and states this seed's versions in return. Only the
+    /// first statement on a session counts.
+    pub(crate) fn set_version(&mut self, cx: &mut Context, id: SessionId, version: Version, build: Build) {
+        let session = self.session(id);
+        if session.build.is_some() {
+            return;
+        }
+        session.version = version;
+        session.build = Some(build);
+        if let Some(message) = Build::announcement(cx.config.max_version) {
+            cx.emit(Effect::Send { to: id, message });
+        }
+    }
+
+    /// Announces the cluster version if the session does not have it yet. Both ends start from the first version.
+    pub(crate) fn send_cluster_version(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
+        let session = self.session(id);
+        let message = SessionMessage::ClusterVersion(registry.version());
+        if session.version >= message.version() && session.sent_cluster_version != registry.version() {
+            session.sent_cluster_version = registry.version();
+            self.send(cx, id, message);
+        }
+    }
+
+    /// Records the digest of the view that the other end holds.
+    pub(crate) fn set_digest(&mut self, id: SessionId, digest: ViewDigest) {
+        self.session(id).digest = Some(digest);
+    }
+
+    /// Returns a report for each session of a current member.
+    pub(crate) fn reports(&self, registry: &Registry) -> impl Iterator<Item = MemberReport> {
+        self.all.values().filter_map(|session| {
+            let member = registry.member(session.member?)?.id;
+            Some(MemberReport { member, build: session.build.clone(), digest: session.digest })
+        })
+    }
+}
