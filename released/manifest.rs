@@ -1,4 +1,4 @@
-//! Reads the lists in `released/ca2e877`. The tests of several crates include this file by its path.
+//! Reads the lists in `released`. The tests of several crates include this file by its path.
 
 #![allow(dead_code, reason = "each test program uses its own part of this file")]
 
@@ -48,10 +48,24 @@ pub(crate) fn assert_produced(file: &str, prefix: &str, observed: &BTreeSet<Stri
 /// Checks that `program` accepts every released command line that starts with the words `name`.
 pub(crate) fn assert_accepts_released_arguments(program: &str, name: &str) {
     for line in entries("commands.txt", &format!("{name} ")) {
-        // The parser rejects an unknown flag or a bad value before it reaches `--help`.
-        let arguments = line[name.len()..].split_whitespace();
-        let output = Command::new(program).args(arguments).arg("--help").output();
-        let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        assert_accepts(program, &words(&line[name.len()..]));
     }
+}
+
+/// Checks that `program` accepts `arguments`, without running the command.
+pub(crate) fn assert_accepts(program: &str, arguments: &[String]) {
+    // The parser rejects an unknown flag or a bad value before it reaches `--help`.
+    let output = Command::new(program).args(arguments).arg("--help").output();
+    let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Returns the argument lists that b7a2f8a accepted after `coterie` and `command`.
+pub(crate) fn b7a2f8a_arguments(command: &str) -> Vec<Vec<String>> {
+    let prefix = format!("coterie {command}");
+    entries("../b7a2f8a/commands.txt", &prefix).iter().map(|line| words(&line[prefix.len()..])).collect()
+}
+
+fn words(text: &str) -> Vec<String> {
+    text.split_whitespace().map(str::to_owned).collect()
 }

@@ -30,6 +30,7 @@ mod returns;
 mod sessions;
 mod stub_members;
 pub mod stub_peer;
+mod tool;
 
 use std::path::Path;
 
@@ -39,6 +40,7 @@ use coterie_common::net::process;
 
 pub use figures::Series;
 pub use results::{Results, ResultsArgs};
+pub use tool::{Tool, ToolArgs};
 
 /// Command-line options of `coterie bench`.
 #[derive(Args, Clone, Debug)]
@@ -80,6 +82,12 @@ enum Benchmark {
     /// Hold a connection open until killed; used by the detect and memory benchmarks
     #[command(hide = true)]
     Hold(held_process::HoldArgs),
+    /// Measure how long the cluster takes to detect a failed host
+    ///
+    /// Runs `lab hosts` with the given arguments and exits with its status. The `lab` program is installed separately,
+    /// and must be beside this program or on the PATH. It needs root or Docker. To list its options, pass `-- --help`.
+    #[command(after_help = "Example:\n  coterie bench hosts --ways kill --deaths 5")]
+    Hosts(ToolArgs),
     /// Measure the CPU, memory and network use of an idle cluster
     ///
     /// Needs Linux. The network figure counts all loopback traffic on this machine, including that of other programs.
@@ -143,6 +151,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Benchmark::Crowd(args) => crowd::run(&args),
         Benchmark::Form(args) => form::run(&args),
         Benchmark::Hold(args) => held_process::hold(&args),
+        Benchmark::Hosts(args) => Tool::LAB_HOSTS.run(&args),
         Benchmark::Idle(args) => idle::run(&args),
         Benchmark::Instructions(args) => instructions::run(&args),
         Benchmark::Memory(args) => memory::run(&args),

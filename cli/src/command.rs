@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use coterie_bench::BenchArgs;
+use coterie_bench::{BenchArgs, Tool, ToolArgs};
 use coterie_common::PublicKey;
 use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::message::SeedChange;
@@ -17,6 +17,7 @@ use coterie_common::seed_list::canonical;
 use coterie_peer::tokio_shell::PeerArgs;
 use coterie_seed::tokio_shell::SeedArgs;
 
+use crate::backup::BackupCommand;
 use crate::doctor::doctor;
 use crate::explain::{DeathFormat, DeathSelector, explain};
 use crate::keygen::keygen;
@@ -30,6 +31,7 @@ use crate::share;
 use crate::token::token;
 use crate::top::top;
 use crate::up::{self, UpArgs};
+use crate::versions::{UpgradeArgs, upgrade};
 use crate::watch::watch;
 
 /// Cluster membership with fast failure detection
@@ -118,6 +120,9 @@ pub enum Command {
     /// Prints the leader, the Raft term and log position, the seeds and how many voters are available, the cluster ID,
     /// the epoch, any health warnings, and the counters. The exit status is 0 whenever a seed answers, even if it is
     /// unhealthy. For a health check, use the --check option of the seed command.
+    ///
+    /// The last lines show the cluster version, and each seed's supported versions and release. For those the command
+    /// queries every seed, even with --seed, and waits up to one second.
     #[command(after_help = "Example:\n  coterie status --seed 127.0.0.1:5011")]
     Status {
         #[command(flatten)]
@@ -245,6 +250,24 @@ pub enum Command {
         #[command(flatten)]
         seed: AnySeed,
     },
+    /// Save, verify or restore a backup of the cluster
+    ///
+    /// A backup holds what members cannot bring back by rejoining: the epoch, the used and revoked tokens, the longest
+    /// lease and the cluster version. See docs/operate/backup.md.
+    #[command(subcommand, after_help = "Example:\n  coterie backup save cluster.backup")]
+    Backup(BackupCommand),
+    /// Raise the cluster version after all seeds run a new release
+    ///
+    /// The upgrade is permanent: afterwards a seed release that does not support the new version cannot be put back.
+    /// The command exits with status 1, and names the seeds, while a seed is unreachable from this host or does not
+    /// support the version. Older members keep working and do not block the upgrade; the command lists them. If the
+    /// cluster already has the version, the command succeeds and changes nothing.
+    ///
+    /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
+    /// secure cluster the command also needs that seed's key file. A dry run checks neither. If the answer is lost, the
+    /// command exits with status 1, but the change may still take effect.
+    #[command(after_help = "Example:\n  coterie upgrade --dry-run")]
+    Upgrade(UpgradeArgs),
     /// Generate seed keys for a secure cluster
     ///
     /// Generates a key for each seed in the seed list that has none. Each private key is written beside the list, to a
@@ -329,6 +352,12 @@ pub enum Command {
     /// the event logs is kept.
     #[command(after_help = "Example:\n  coterie bench detect")]
     Bench(BenchArgs),
+    /// Simulate clusters under random faults and check their invariants
+    ///
+    /// Runs `simulate` with the given arguments and exits with its status. That program is installed separately, and
+    /// must be beside this program or on the PATH. To list its options, pass `-- --help`.
+    #[command(after_help = "Example:\n  coterie sim --runs 500")]
+    Sim(ToolArgs),
     /// Make a directory writable by all users
     ///
     /// Creates the directory if necessary and, on Unix, sets its mode to 0777. The container image has no shell, so the
@@ -388,10 +417,13 @@ impl Command {
             Command::SeedReplace { address, force, seed } => {
                 change(seed, SeedChange::Replace { address, force })
             }
+            Command::Backup(command) => command.execute(),
+            Command::Upgrade(args) => block_on(upgrade(args)),
             Command::Share { directory } => share::run(&directory),
             Command::Completions { shell } => manual::completions(Cli::command(), shell),
             Command::Man { page } => manual::man(Cli::command(), page.as_deref()),
             Command::Bench(args) => coterie_bench::run(args),
+            Command::Sim(args) => Tool::SIMULATE.run(&args),
         };
         exit(name, result)
     }

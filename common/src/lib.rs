@@ -49,7 +49,7 @@ pub mod warnings;
 /// The earlier name of [`timeouts`].
 #[deprecated = "use `timeouts`"]
 pub mod patience {
-    pub use crate::timeouts::{RANGE, Timeouts as Patience};
+    pub use crate::timeouts::{DEFAULT, RANGE, Timeouts as Patience};
 }
 
 /// The earlier name of [`Timeouts`].

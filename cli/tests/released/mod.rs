@@ -5,6 +5,8 @@ mod events;
 mod http;
 mod log;
 mod metrics;
+mod migration;
 mod paths;
 mod stores;
+mod tools;
 mod up;

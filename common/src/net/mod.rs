@@ -56,6 +56,12 @@ pub mod journal {
     pub use super::event_log::{EventLogOptions as JournalOptions, Events, Format};
 }
 
+/// The earlier path of [`Failure`]. The rest of this module needs the feature `cli`.
+#[cfg(not(feature = "cli"))]
+pub mod process {
+    pub use super::Failure;
+}
+
 /// The earlier name of [`EventLogOptions`].
 #[deprecated = "use `EventLogOptions`"]
 pub type JournalOptions = EventLogOptions;

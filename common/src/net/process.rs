@@ -3,9 +3,10 @@
 use std::future::Future;
 use std::process::ExitCode;
 
+pub use super::Failure;
 use super::platform::descriptor_limit;
 pub use super::platform::{raise_descriptor_limit, stop_signal, survive_file_size_limit};
-use super::{Failure, diagnostics, subscriber};
+use super::{diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
 
 /// Flushes the diagnostics and returns the exit code. An error is printed to stderr as `name: cause: cause`.

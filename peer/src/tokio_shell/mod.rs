@@ -18,13 +18,6 @@ pub mod tap;
 #[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
 pub use node::{Handle, Options, PeerEvent, PeerStatus, start};
+pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
 pub use options::{PeerArgs, main, parse_tag};
-
-/// The earlier name of [`PeerEvent`].
-#[deprecated = "use `PeerEvent`"]
-pub type Happening = PeerEvent;
-
-/// The earlier name of [`PeerStatus`].
-#[deprecated = "use `PeerStatus`"]
-pub type Look = PeerStatus;

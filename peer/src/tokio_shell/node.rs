@@ -23,13 +23,13 @@ use coterie_common::net::{
     Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Timer, listener,
 };
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Wire, majority};
+use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, View, Wire, majority};
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
 
 use super::console;
-use crate::core::{Config, ConnectionId, Input, Peer, SeedSlot};
+use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
 pub use handle::{Handle, PeerEvent, PeerStatus};
 
@@ -50,7 +50,7 @@ const FLUSH_TIME_MAX: Duration = Duration::from_millis(300);
 const BATCH_MAX: usize = 256;
 
 /// The number of events that a subscriber may lag behind before it misses some.
-const SUBSCRIBER_LAG_MAX: usize = 1_024;
+pub(crate) const SUBSCRIBER_LAG_MAX: usize = 1_024;
 
 /// The options for starting a peer.
 #[derive(Clone, Debug)]
@@ -99,7 +99,20 @@ pub fn start(
     listener: Bound,
     options: Options,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
-    let (node, handle) = Node::new(listener, options)?;
+    start_observed(listener, options, None)
+}
+
+/// A function that the node's task calls after each step, with the step's effects and the resulting view.
+pub(crate) type StepObserver = Box<dyn FnMut(&[Effect], &View) + Send + Sync>;
+
+/// Starts a peer that reports each step to `observer`.
+pub(crate) fn start_observed(
+    listener: Bound,
+    options: Options,
+    observer: Option<StepObserver>,
+) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
+    let (mut node, handle) = Node::new(listener, options)?;
+    node.observer = observer;
     Ok((handle, tokio::spawn(node.run())))
 }
 
@@ -163,6 +176,7 @@ struct Node {
     inbox: Queue<(ConnectionKey, ConnectionEvent)>,
     node_events: Queue<NodeEvent>,
     exit_result: Option<Result<(), String>>,
+    observer: Option<StepObserver>,
 }
 
 impl Node {
@@ -219,6 +233,7 @@ impl Node {
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
             node_events,
             exit_result: None,
+            observer: None,
             options,
         };
         Ok((node, handle))
@@ -300,6 +315,9 @@ impl Node {
         let effects = self.core.step(now, input);
         #[cfg(coterie_simulated)]
         let effects = super::tap::step(&mut self.core, self.options.address, now, input);
+        if let Some(observer) = &mut self.observer {
+            observer(&effects, self.core.view());
+        }
         for effect in effects {
             self.perform(effect);
         }

@@ -10,6 +10,13 @@ fn released_arguments_are_accepted() {
     manifest::assert_accepts_released_arguments(env!("CARGO_BIN_EXE_simulate"), "simulate");
 }
 
+#[test]
+fn arguments_of_coterie_sim_are_accepted() {
+    for arguments in manifest::b7a2f8a_arguments("sim") {
+        manifest::assert_accepts(env!("CARGO_BIN_EXE_simulate"), &arguments);
+    }
+}
+
 /// Each value that `--plant` accepted in commit ca2e877 still selects the same bug.
 #[test]
 fn released_bug_names_are_accepted() {

@@ -132,12 +132,6 @@ impl Handle {
         status.await.ok()
     }
 
-    /// The earlier name of [`Handle::status`].
-    #[deprecated = "use `status`"]
-    pub async fn look(&self) -> Option<PeerStatus> {
-        self.status().await
-    }
-
     /// Returns the names of the current seeds, or `None` if the peer has stopped.
     pub async fn seeds(&self) -> Option<Vec<String>> {
         let (reply, seeds) = oneshot::channel();

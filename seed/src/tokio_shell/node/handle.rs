@@ -33,12 +33,6 @@ impl Handle {
         answer.await.ok()
     }
 
-    /// The earlier name of [`Handle::inspect`].
-    #[deprecated = "use `inspect`"]
-    pub async fn look(&self) -> Option<(Registry, Option<SeedId>, BTreeMap<&'static str, u64>)> {
-        self.inspect().await
-    }
-
     /// Triggers a snapshot of the registry.
     pub async fn snapshot(&self) {
         let _ = self.task_events.send(TaskEvent::TakeSnapshot).await;
