@@ -45,6 +45,14 @@ pub const LEASE_RANGE: std::ops::RangeInclusive<Duration> =
 /// The number of pings that a member sends per lease. The lease survives the loss of all but one.
 pub const PINGS_PER_LEASE: u32 = 4;
 
+/// How long the health check of a seed that has just started waits for the seed to grant a lease to every member. It
+/// exceeds a member's longest redial delay plus one ping interval.
+pub const STARTUP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The nonce of a health check's `Ping`. A seed answers it with the readiness that an operator needs, which is stricter
+/// than the readiness that other nodes need.
+pub const HEALTH_CHECK_NONCE: u64 = 1;
+
 /// The maximum number of members.
 ///
 /// Each takes up to 55 bytes in a whole view, which must fit in [`MESSAGE_BYTES_MAX`] with all tags and tombstones.
@@ -138,6 +146,13 @@ pub const PREDECESSORS_KEPT: usize = 16;
 /// How far the log index jumps at a recovery with `--force-new-cluster`. Any index that the lost seeds may have used is
 /// far lower.
 pub const SUCCESSOR_INDEX_GAP: u64 = 1_000_000;
+
+/// The highest epoch at which a new or restored cluster may start. It leaves 7 * 10^12 entries below 2^53, above which
+/// JSON readers lose precision.
+pub const FIRST_EPOCH_MAX: u64 = 9_000_000_000_000_000;
+
+/// The maximum size of a backup file, in bytes. It fits the largest registry, and is below `OUTBOX_BYTES_MAX`.
+pub const BACKUP_BYTES_MAX: usize = 24 << 20;
 
 /// The number of addresses for which the registry keeps the admitting token: twice the member limit. Beyond it, the
 /// registry drops the addresses of the token that expires first.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::{CONTENT_BYTES_MAX, TAG_BYTES_MAX};
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
@@ -12,6 +13,7 @@ use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
 use coterie_peer::tokio_shell::Handle;
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
+use tokio::task::JoinSet;
 
 use crate::changes::{Changes, ViewChange};
 use crate::error::Error;
@@ -112,9 +114,9 @@ impl LocalMember {
 
     /// Returns whether this member holds a lease, during which the seeds do not remove it.
     ///
-    /// The result is always `false` unless the seeds run with `--lease`, and is `false` for a moment after joining. The
-    /// call only reads a clock. It is not a fence: the process may pause right after the check. Make the resource
-    /// reject stale epochs.
+    /// The result is always `false` unless the seeds run with `--lease`, and is `false` for a few round trips after
+    /// joining. The call only reads a clock. It is not a fence: the process may pause right after the check. Make the
+    /// resource reject stale epochs.
     pub fn is_active(&self) -> bool {
         self.active_until().is_some()
     }
@@ -130,6 +132,39 @@ impl LocalMember {
         Some((MemberId { address: self.address, incarnation }, until))
     }
 
+    /// Waits until this member no longer holds a lease, so that [`is_active`](Self::is_active) is `false`.
+    ///
+    /// The call waits for as long as the seeds renew the lease. It completes when the lease expires, and earlier if the
+    /// member drops the lease, rejoins, leaves or stops. It completes at once if the member is not active, which is
+    /// always the case without `--lease` and after a leave.
+    ///
+    /// A timer on the member's thread marks the expiry, so completion can be late by a scheduling delay. A lease that
+    /// expires and is renewed within that delay goes unnoticed; the member was then not removed. Work that must end
+    /// before the expiry needs a margin from [`active_until`](Self::active_until).
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe.
+    pub async fn inactive(&self) {
+        let Some((holder, _)) = self.active_until() else { return };
+        loop {
+            // Subscribe before reading, so that no change is missed.
+            let changed = self.handle.active_until().changed();
+            let Some((_, until)) = self.active_until().filter(|(id, _)| *id == holder) else { return };
+            // The timer runs on the member's runtime, because the caller may not run on Tokio. Dropping the set cancels it.
+            let mut timer = JoinSet::new();
+            let expiry =
+                async move { tokio::time::sleep(until.saturating_sub(time_including_suspend())).await };
+            timer.spawn_on(expiry, &self.runtime);
+            tokio::select! {
+                biased;
+                () = changed => {}
+                // The timer fails only if the runtime shuts down, which also ends the lease.
+                Some(Ok(())) = timer.join_next() => {}
+            }
+        }
+    }
+
     /// Returns the latest view that this member has received.
     ///
     /// The view is an immutable snapshot, and the call only clones an `Arc`. The view may lag behind the seeds. Use
@@ -143,7 +178,7 @@ impl LocalMember {
     /// To miss no change, call this method before [`view`](Self::view). The first changes may then already be part of
     /// that view.
     pub fn changes(&self) -> Changes {
-        Changes::new(self.feeds.changes.subscribe())
+        Changes::new(self.view().cluster(), self.feeds.changes.subscribe())
     }
 
     /// Returns a stream of the messages that other members broadcast from now on.

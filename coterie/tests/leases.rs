@@ -68,6 +68,38 @@ async fn join_at_the_same_address_waits_for_the_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn inactive_completes_when_the_lease_expires() {
+    let mut cluster = TestCluster::start_with_leases(3, LEASE).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    fresh_lease(&member).await;
+    let mut inactive = std::pin::pin!(member.inactive());
+    assert!(tokio::time::timeout(LEASE, &mut inactive).await.is_err(), "the seeds renew the lease");
+    let (_, until) = member.active_until().unwrap();
+    cluster.seeds.truncate(1);
+    with_deadline("the expiry", inactive).await;
+    assert!(time_including_suspend() >= until && !member.is_active());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inactive_completes_on_a_leave() {
+    // The lease outlasts the test's deadlines, so only the leave can end it.
+    let cluster = TestCluster::start_with_leases(1, Duration::from_secs(60)).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    fresh_lease(&member).await;
+    let left = async { tokio::join!(member.inactive(), member.clone().leave()) };
+    with_deadline("the leave", left).await;
+    assert!(!member.is_active());
+    assert!(tokio::time::timeout(Duration::ZERO, member.inactive()).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inactive_completes_at_once_without_leases() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    assert!(tokio::time::timeout(Duration::ZERO, member.inactive()).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn revocation_waits_for_the_lease() {
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("seed.key");

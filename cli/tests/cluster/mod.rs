@@ -1,6 +1,7 @@
 //! Tests of whole clusters of real processes.
 
 mod access;
+mod leases;
 mod peers;
 mod quorum;
 mod secure;

@@ -2,6 +2,7 @@
 
 use super::request::request_node;
 use super::{Authenticator, Failure, Identity};
+use crate::limits::HEALTH_CHECK_NONCE;
 use crate::{Message, Role, Wire};
 
 /// Pings the node at `node`, an `IP:PORT`. Fails unless the node matches `expected`, has `role` and is ready.
@@ -11,6 +12,21 @@ pub async fn check(
     node: &str,
     expected: Identity<'_>,
 ) -> Result<(), Failure> {
+    ping(auth, role, node, expected, HEALTH_CHECK_NONCE).await
+}
+
+/// Returns whether `seed` has a working quorum. Unlike [`check`], this also holds for a seed that is still starting up.
+pub async fn has_quorum(auth: &Authenticator, seed: &str) -> bool {
+    ping(auth, Role::Seed, seed, Identity::Seed(seed), HEALTH_CHECK_NONCE + 1).await.is_ok()
+}
+
+async fn ping(
+    auth: &Authenticator,
+    role: Role,
+    node: &str,
+    expected: Identity<'_>,
+    nonce: u64,
+) -> Result<(), Failure> {
     // Only peers have run IDs or use JSON.
     let pong = |message| match message {
         Message::Pong { run_id, ready, .. } => {
@@ -19,7 +35,7 @@ pub async fn check(
         }
         _ => None,
     };
-    match request_node(auth, node, expected, &Message::Ping { nonce: 1 }, pong).await? {
+    match request_node(auth, node, expected, &Message::Ping { nonce }, pong).await? {
         (actual, _) if actual != role => {
             let actual = actual.lower();
             let role = role.lower();

@@ -19,6 +19,7 @@ impl Player {
                 }
             }
             "close" => Message::Close(close_reason(words.at(1))),
+            "versions" => Message::Versions(build(words.at(1))),
             "hello" if !words.at(1).contains('#') => Message::Link(LinkMessage::Hello {
                 address: address(words.at(1)),
                 run_id: words.key("as").map_or(RunId::NONE, run_id),
@@ -109,6 +110,8 @@ impl Player {
         Message::Session(match words.at(0) {
             "ping" => return Message::Ping { nonce: number(words.at(1)) },
             "close" => return Message::Close(close_reason(words.at(1))),
+            "versions" => return Message::Versions(build(words.at(1))),
+            "cluster-version" => SessionMessage::ClusterVersion(version(words.at(1))),
             "session-timeout" => SessionMessage::SilenceMax(duration(words.at(1))),
             "is-leader" => SessionMessage::Leads(words.at(1) == "true"),
             // `lease 500ms at 3s #5 by=0 voters=0,1,2`

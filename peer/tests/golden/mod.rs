@@ -9,6 +9,7 @@
 //!                                    handshake=100ms delays each handshake answer (default 0)
 //! at 3s | wait | stalled until 3s    advance to a time; to the next deadline; to a time, with the process stalled
 //! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          input on a seed's session
+//! s0 versions 1-2 | s0 cluster-version 2 | c1 versions 3-4       versions; the peer needs max-version=2 (default 1)
 //! c1 hello 6002#3 | c1 json gossip 6005 hello | c1 ended | ...   input on a connection
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
@@ -99,7 +100,7 @@ impl Player {
             ping_misses: 3,
             token: None,
             signs: false,
-            max_version: coterie_common::Version::FIRST,
+            max_version: version(words.key("max-version").unwrap_or("1")),
             patience: Timeouts::default(),
             join_timeout: words.key("join-timeout").map(duration),
             started: STARTED,

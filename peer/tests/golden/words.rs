@@ -17,8 +17,8 @@ use coterie_common::message::{
     Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnAction, Roster, TagUpdate,
 };
 use coterie_common::{
-    Address, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation, Member,
-    MemberId, RejectReason, Rejection, RunId, SecretKey, Tags, Wire,
+    Address, Build, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation, Member,
+    MemberId, RejectReason, Rejection, RunId, SecretKey, Tags, Version, VersionRange, Wire,
 };
 
 pub(crate) const HOST: &str = "127.0.0.1:";
@@ -321,6 +321,16 @@ pub(crate) fn close_reason(text: &str) -> CloseReason {
             other => panic!("{other:?} is not a close reason"),
         },
     }
+}
+
+pub(crate) fn version(text: &str) -> Version {
+    Version(text.parse().unwrap_or_else(|_| panic!("{text:?} is not a version")))
+}
+
+/// Parses a node's statement of its versions: `1-2`, or `1`.
+pub(crate) fn build(text: &str) -> Build {
+    let (min, max) = text.split_once('-').unwrap_or((text, text));
+    Build { versions: VersionRange { min: version(min), max: version(max) }, release: "0.0.0".to_owned() }
 }
 
 /// Parses a report: `6002#4 connection_lost votes=6001#3:dead,6003#5:alive undecided`.

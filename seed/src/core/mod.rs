@@ -67,6 +67,7 @@ use forwarding::Forwarding;
 use leader::Leader;
 use leadership::Leadership;
 use presence::Presence;
+use routes::Startup;
 use sessions::Sessions;
 use voter::Voter;
 
@@ -87,6 +88,8 @@ pub struct Seed {
     forwarding: Forwarding,
     sessions: Sessions,
     presence: Presence,
+    /// Whether the health check still waits for this seed to catch up and grant leases.
+    startup: Startup,
     /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
     /// Whether a disk write is stalled. The other seeds then commit without this one.
@@ -115,6 +118,7 @@ impl Seed {
             forwarding: Forwarding::starting_after(cx.config.requests_from),
             sessions: Sessions::new(&registry),
             presence: Presence::default(),
+            startup: Startup::WithoutQuorum,
             log_end: LogPosition::default(),
             is_disk_stalled: false,
             missed: Tally::default(),

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use coterie_common::clock::entropy;
 use coterie_common::message::ClusterId;
-use coterie_common::net::{Authenticator, Failure, Identity, check};
-use coterie_common::{EventLine, Role};
+use coterie_common::net::{Authenticator, Failure, check};
+use coterie_common::EventLine;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -86,13 +86,12 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     Ok(Some(name.clone()))
 }
 
-/// Returns one of `seeds` that reports itself ready within `time`, if any does.
+/// Returns one of `seeds` that reports a quorum within `time`, if any does.
 async fn find_ready_seed<'a>(auth: &Authenticator, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
     let first_ready = async {
         loop {
-            let check_seed = |seed: &'a str| check::check(auth, Role::Seed, seed, Identity::Seed(seed));
-            let checked = join_all(seeds.iter().map(|seed| check_seed(seed))).await;
-            if let Some(position) = checked.iter().position(Result::is_ok) {
+            let checked = join_all(seeds.iter().map(|seed| check::has_quorum(auth, seed))).await;
+            if let Some(position) = checked.iter().position(|has_quorum| *has_quorum) {
                 return seeds[position];
             }
             sleep(QUORUM_CHECK_INTERVAL).await;

@@ -6,7 +6,7 @@ use coterie_seed::core::bootstrap::Bootstrap;
 impl Player {
     /// Runs `seed 0 of 3 logged=4`, which starts a seed with an empty log.
     pub(super) fn start_empty(&mut self, words: Words<'_>) -> Vec<String> {
-        self.core = core(words.number("logged").unwrap_or(0), number(words.at(3)), Duration::ZERO);
+        self.core = core(number(words.at(3)), words);
         Vec::new()
     }
 
@@ -34,6 +34,10 @@ impl Player {
                     message: Message::Ping { nonce: number(rest.at(0)) },
                 };
             }
+            "versions" => {
+                return Input::Session { session: id, wire, message: Message::Versions(build(rest.at(0))) };
+            }
+            "upgrade" => SessionMessage::Upgrade(version(rest.at(0))),
             "cluster" => SessionMessage::Cluster(cluster(rest.at(0))),
             "register" => {
                 let wire_words: Vec<&str> =
@@ -126,6 +130,7 @@ impl Player {
                     cluster(rest.at(0)).unwrap_or_else(|| panic!("`committed-before` needs a cluster ID"));
                 return Input::CommittedBefore { cluster, index: number(rest.at(1)) };
             }
+            "versions" => return Input::SeedVersions { seed: from, versions: build(rest.at(0)).versions },
             "silent" => return Input::SeedSilent(from),
             "refuses" => return Input::SeedRefuses { seed: from, last: log_end(rest.number("log")) },
             "leader-gone" => {
@@ -212,7 +217,7 @@ impl Player {
     }
 
     /// Parses a commit: `10 p1`, `11 join 6001 run_id=7 replaces=3`, `12 deaths 6001#11 silent`,
-    /// `13 leave 6001#3`, `14 seeds 3`, `15 voters s0+s1|s0+s1007`, `16 bootstrap` or `17 blank`.
+    /// `13 leave 6001#3`, `14 seeds 3`, `15 voters s0+s1|s0+s1007`, `16 bootstrap`, `17 upgrade 2` or `18 blank`.
     pub(super) fn commit(&self, words: Words<'_>) -> Commit {
         let rest = words.from(2);
         let entry = match words.at(1) {
@@ -242,6 +247,7 @@ impl Player {
                     seeds: (0..3).map(record).collect(),
                 })
             }
+            "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
             "join" => self.join(candidate(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
             "leave" | "update" => Entry::new(Body::Own(own_request(words.from(1)))),
             "deaths" => {

@@ -9,7 +9,8 @@
 //! given leader members=6001#3,6005#5j sessions=1:6001#3 ...
 //!                                       s0 leads in term 1, and s1 and s2 are connected; s1 holds all members'
 //!                                       sessions unless `no-sessions`; the overlay is a ring unless `unlinked`;
-//!                                       `lease=500ms` enables leases
+//!                                       `lease=500ms` enables leases; `version=2` sets the cluster version (default 1);
+//!                                       `max-version=1` limits this seed, also after `seed`
 //! given follower members=...            the same, but s1 leads
 //! at 3s | wait                          advance to a time; to the next deadline
 //! 1 cluster abab | 1 register 6001 run_id=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...
@@ -23,6 +24,9 @@
 //! fail p1 | lose p1 | leader s1 term=2 | leader none term=2 | read 1 ready 12 | restore ... | voters-unchanged
 //!                                       other input from Raft
 //! probed 6001/7 alive | stop            the result of a probe; a shutdown
+//! 1 versions 1-2 | s1 versions 1-2      the versions that a client or a seed states
+//! 1 upgrade 2 | s1 request 4 upgrade 2  a request to raise the cluster version
+//! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
 //! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
 //!                                       changes of the seed set
@@ -83,7 +87,8 @@ struct Player {
     handshaken: BTreeSet<SessionId>,
 }
 
-fn core(printed: u64, seeds: u64, lease: Duration) -> Seed {
+/// Creates a core with the options in `words`.
+fn core(seeds: u64, words: Words<'_>) -> Seed {
     let config = Config {
         id: SeedId(0),
         address: address("5000"),
@@ -92,9 +97,9 @@ fn core(printed: u64, seeds: u64, lease: Duration) -> Seed {
         cluster: None,
         requests_from: 0,
         patience: Timeouts::default(),
-        lease,
-        printed,
-        max_version: Version::LATEST,
+        lease: words.key("lease").map(duration).unwrap_or_default(),
+        printed: words.number("logged").unwrap_or(0),
+        max_version: words.key("max-version").map_or(Version::LATEST, version),
         started: STARTED,
         keys: Keys::default(),
     };
@@ -130,7 +135,7 @@ const FOREIGN_BALLOT: BallotId = BallotId { term: 77, number: 1 };
 impl Player {
     fn new() -> Self {
         Player {
-            core: core(0, 3, Duration::ZERO),
+            core: core(3, Words(&[])),
             now: Instant::START,
             ballots: BTreeMap::new(),
             proposed: Vec::new(),
@@ -146,7 +151,7 @@ impl Player {
     fn given(&mut self, words: Words<'_>) -> Vec<String> {
         let members: Vec<_> = words.list("members").into_iter().map(member).collect();
         let lease = words.key("lease").map(duration);
-        self.core = core(words.number("logged").unwrap_or(0), 3, lease.unwrap_or_default());
+        self.core = core(3, words);
         let seeds = (0..3).map(SeedId).collect::<BTreeSet<_>>();
         let record = |n: u64| {
             (
@@ -156,9 +161,10 @@ impl Player {
         };
         let bootstrap =
             Body::Bootstrap { cluster: ClusterId([0xab; 16]), seeds: (0..3).map(record).collect() };
+        let version = words.key("version").map_or(Version::FIRST, version);
         let mut log = vec![
             Commit { index: 1, payload: Payload::Seeds(vec![seeds]) },
-            Commit { index: 2, payload: Payload::Entry(Entry::new(bootstrap)) },
+            Commit { index: 2, payload: Payload::Entry(Entry { version, ..Entry::new(bootstrap) }) },
         ];
         for member in &members {
             let plain = Candidate::new(member.id.address, member.life);
@@ -352,6 +358,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
         "register" => ForwardedRequest::Register(candidate(words.from(1))),
         "leave" | "update" => ForwardedRequest::Own(input::own_request(words)),
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
+        "upgrade" => ForwardedRequest::Upgrade(version(words.at(1))),
         "seeds" => ForwardedRequest::Seeds {
             change: seed_change(words.from(1)),
             seed_id: words.key("seed_id").map(seed),

@@ -4,7 +4,7 @@ use coterie_common::message::{
     Answer, Candidate, ForwardedRequest, Lease, MeshMessage, ProbeCapacity, Registration, SeedChange,
     SeedRecord, SessionMessage, Vote,
 };
-use coterie_common::{Address, MemberId, Message, Rejection, Wire};
+use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::{Body, DeathRecord};
 
@@ -14,6 +14,7 @@ use super::words::{show_change, show_cluster, show_ended, show_own_request, show
 pub(super) fn show_message(message: &Message) -> String {
     match message {
         Message::Pong { nonce, ready, .. } => format!("pong {nonce} ready={ready}"),
+        Message::Versions(build) => format!("versions {}", build.versions),
         Message::Session(message) => show_session(message),
         other => panic!("a seed must not send {other:?}"),
     }
@@ -80,6 +81,9 @@ fn show_session(message: &SessionMessage) -> String {
                 members.iter().map(|m| format!(" {}@{} health_score={}", m.address, m.epoch, m.health_score));
             format!("progress{}", members.collect::<String>())
         }
+        SessionMessage::ClusterVersion(version) => format!("cluster-version {version}"),
+        SessionMessage::Upgraded(Ok(version)) => format!("upgraded {version}"),
+        SessionMessage::Upgraded(Err(rejection)) => format!("not-upgraded {}", show_rejection(rejection)),
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(rejection)) => {
             format!("seeds-not-changed {}", show_rejection(rejection))
@@ -192,7 +196,8 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 |r: &SeedRecord| r.directory_id.map_or("unknown".to_owned(), |b| b.to_string());
             let seeds: Vec<String> =
                 seeds.iter().map(|(id, record)| format!("s{id}:{}", directory_id(record))).collect();
-            format!("bootstrap directories={}", seeds.join(","))
+            let version = (entry.version > Version::FIRST).then(|| format!(" version={}", entry.version));
+            format!("bootstrap directories={}{}", seeds.join(","), version.unwrap_or_default())
         }
         Body::SeedDirectory { seed, directory_id } => format!("directory s{seed} {directory_id}"),
         Body::SeedAdd { address, replaces, .. } => {

@@ -162,9 +162,10 @@ impl SeedSessions {
         }
     }
 
-    /// Forgets what was learned from the former history: the verified sessions, and the seed list.
+    /// Forgets what was learned from the former history: the verified sessions, the lease grants and the seed list.
     pub(crate) fn forget_history(&mut self) {
         self.slots.iter_mut().for_each(|slot| slot.is_verified = false);
+        self.leases.clear();
         self.slots.reset_to_initial_list();
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_common::knob::Knob;
 use coterie_common::limits::LEASE_RANGE;
 use coterie_common::message::{Lease, SeedId};
-use coterie_common::{EventLine, Incarnation, Instant, majority};
+use coterie_common::{EventLine, Incarnation, Instant, Version, majority};
 
 use crate::core::context::Context;
 use crate::core::effect::{Activity, Effect, SeedSlot};
@@ -17,7 +17,8 @@ const CLOCK_DRIFT_PERCENT: Knob<u32> = Knob::new("CLOCKS_DIFFER", 5).at_least(5)
 /// The lease grants that this peer holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseGrants {
-    /// The latest grant on each session.
+    /// The latest grant from each slot, so that one seed cannot supply a majority. A grant names its seed, so it stays
+    /// valid if another seed takes over the slot.
     held: BTreeMap<SeedSlot, Grant>,
     /// The period of this peer's lease, as last passed to the shell.
     published: Option<Activity>,
@@ -29,11 +30,23 @@ struct Grant {
     activity: Activity,
     /// The voter sets that the granting seed knows.
     voters: Vec<BTreeSet<SeedId>>,
+    /// Whether the grant stays valid after its session has ended.
+    outlasts_session: bool,
 }
 
 impl LeaseGrants {
     /// Records a grant. The lease runs from the send time of the ping, which the nonce encodes.
-    pub(super) fn record(&mut self, now: Instant, slot: SeedSlot, lease: Lease, own: Incarnation) {
+    ///
+    /// `cluster_version` is the version that the seed announced on this session. At the first version, the cluster may
+    /// have seeds that ignore their grants once the member's port refuses connections.
+    pub(super) fn record(
+        &mut self,
+        now: Instant,
+        slot: SeedSlot,
+        lease: Lease,
+        own: Incarnation,
+        cluster_version: Version,
+    ) {
         let ping_sent_at = Instant::from_nanos(lease.nonce);
         // Remote input: check the incarnation, the time and the length.
         if lease.granted != Some(own) || ping_sent_at > now || !LEASE_RANGE.contains(&lease.time) {
@@ -42,15 +55,23 @@ impl LeaseGrants {
         let time = lease.time * (100 - CLOCK_DRIFT_PERCENT.get()) / 100;
         assert!(time < lease.time, "the lease of {:?} was not shortened: {time:?}", lease.time);
         let activity = Activity { incarnation: own, ping_sent_at, until: ping_sent_at + time };
-        self.held.insert(slot, Grant { by: lease.by, activity, voters: lease.voters });
+        let outlasts_session = cluster_version >= Version::SECOND;
+        // A seed that has moved to another address may have left a grant in its former slot.
+        self.held.retain(|_, grant| grant.by != lease.by);
+        self.held.insert(slot, Grant { by: lease.by, activity, voters: lease.voters, outlasts_session });
     }
 
-    /// Drops the grant of an ended session.
-    pub(super) fn end(&mut self, slot: SeedSlot) {
+    /// Drops the grant of an ended session, unless it outlasts the session.
+    pub(super) fn handle_session_ended(&mut self, slot: SeedSlot) {
+        self.held.retain(|from, grant| *from != slot || grant.outlasts_session);
+    }
+
+    /// Drops the grant from a slot whose seed now belongs to another cluster.
+    pub(super) fn discard(&mut self, slot: SeedSlot) {
         self.held.remove(&slot);
     }
 
-    /// Drops all grants when this peer rejoins.
+    /// Drops all grants when this peer rejoins, changes its cluster or discards its view.
     pub(super) fn clear(&mut self) {
         self.held.clear();
     }
@@ -126,14 +147,25 @@ mod tests {
     }
 
     fn grant(grants: &mut LeaseGrants, seed: u64, ping_sent_at: u32, voters: &[&[u64]]) {
-        let lease = Lease {
+        let lease = lease(seed, ping_sent_at, voters);
+        grants.record(at(ping_sent_at + 1), SeedSlot(seed as usize), lease, OWN, Version::FIRST);
+    }
+
+    fn lease(seed: u64, ping_sent_at: u32, voters: &[&[u64]]) -> Lease {
+        Lease {
             nonce: at(ping_sent_at).as_nanos(),
             time: 500 * MS,
             granted: Some(OWN),
             by: SeedId(seed),
             voters: voters.iter().map(|seeds| set(seeds)).collect(),
-        };
-        grants.record(at(ping_sent_at + 1), SeedSlot(seed as usize), lease, OWN);
+        }
+    }
+
+    /// Records a grant of version 2 from one of three seeds, and ends its session.
+    fn keep_grant(grants: &mut LeaseGrants, slot: usize, seed: u64, ping_sent_at: u32) {
+        let lease = lease(seed, ping_sent_at, &[&[0, 1, 2]]);
+        grants.record(at(ping_sent_at + 1), SeedSlot(slot), lease, OWN, Version::SECOND);
+        grants.handle_session_ended(SeedSlot(slot));
     }
 
     fn until(grants: &LeaseGrants, now: u32) -> Option<Instant> {
@@ -149,9 +181,27 @@ mod tests {
         assert_eq!(until(&grants, 1_101), Some(at(1_475)));
         grant(&mut grants, 2, 1_200, &[&[0, 1, 2]]);
         assert_eq!(until(&grants, 1_201), Some(at(1_575)), "the oldest grant is no longer needed");
-        grants.end(SeedSlot(2));
+        grants.handle_session_ended(SeedSlot(2));
         assert_eq!(until(&grants, 1_474), Some(at(1_475)));
         assert_eq!(until(&grants, 1_475), None);
+    }
+
+    #[test]
+    fn seed_that_moves_to_another_slot_counts_once() {
+        let mut grants = LeaseGrants::default();
+        keep_grant(&mut grants, 0, 0, 1_000);
+        keep_grant(&mut grants, 3, 0, 1_100);
+        assert_eq!((until(&grants, 1_101), grants.count(at(1_101))), (None, 1));
+        keep_grant(&mut grants, 1, 1, 1_200);
+        assert_eq!(until(&grants, 1_201), Some(at(1_575)));
+    }
+
+    #[test]
+    fn reused_slot_holds_one_grant() {
+        let mut grants = LeaseGrants::default();
+        keep_grant(&mut grants, 0, 0, 1_000);
+        keep_grant(&mut grants, 0, 1, 1_100);
+        assert_eq!((until(&grants, 1_101), grants.count(at(1_101))), (None, 1));
     }
 
     #[test]
@@ -170,11 +220,11 @@ mod tests {
         let lease =
             |granted, nonce| Lease { nonce, time: 500 * MS, granted, by: SeedId(0), voters: vec![set(&[0])] };
         let early = at(1_000).as_nanos();
-        grants.record(at(1_001), SeedSlot(0), lease(None, early), OWN);
-        grants.record(at(1_001), SeedSlot(0), lease(Some(Incarnation(6)), early), OWN);
-        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), at(9_000).as_nanos()), OWN);
+        grants.record(at(1_001), SeedSlot(0), lease(None, early), OWN, Version::FIRST);
+        grants.record(at(1_001), SeedSlot(0), lease(Some(Incarnation(6)), early), OWN, Version::FIRST);
+        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), at(9_000).as_nanos()), OWN, Version::FIRST);
         assert_eq!(until(&grants, 1_001), None);
-        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), early), OWN);
+        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), early), OWN, Version::FIRST);
         assert_eq!(until(&grants, 1_001), Some(at(1_475)));
     }
 }

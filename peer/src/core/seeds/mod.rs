@@ -8,6 +8,7 @@
 //! interprets the seeds' messages.
 
 mod clusters;
+mod digests;
 mod history;
 mod lease;
 mod reasons;
@@ -24,6 +25,7 @@ use rand::{Rng, RngExt};
 
 use clusters::Clusters;
 pub(crate) use clusters::{ClusterSwitch, SeedCluster};
+use digests::DigestCache;
 pub(crate) use history::Comparison;
 use history::HistoryCheck;
 use lease::LeaseGrants;
@@ -46,6 +48,7 @@ pub(crate) struct SeedSessions {
     registration: RegistrationAttempt,
     leases: LeaseGrants,
     history: HistoryCheck,
+    digest: DigestCache,
 }
 
 impl SeedSessions {
@@ -59,6 +62,7 @@ impl SeedSessions {
             registration: RegistrationAttempt::new(),
             leases: LeaseGrants::default(),
             history: HistoryCheck::default(),
+            digest: DigestCache::default(),
         }
     }
 
@@ -80,7 +84,7 @@ impl SeedSessions {
     /// also all seeds if they grant leases, so that a majority of grants survives one failure.
     pub(crate) fn quorum(&self) -> usize {
         let in_use = self.slots.in_use().count();
-        let wants_all = self.clusters.are_several(self.identified()) || self.slots.leasing_count() > 0;
+        let wants_all = self.clusters.are_several(self.identified()) || self.slots.lease().is_some();
         if wants_all { in_use } else { majority(in_use) }
     }
 
@@ -99,10 +103,11 @@ impl SeedSessions {
         self.end_session(cx.now, seed);
     }
 
-    /// Ends the registration, the lease grant and the history check that depend on the session with `seed`.
+    /// Ends the registration and the history check that depend on the session with `seed`. Before cluster version 2,
+    /// the seed's lease grant ends too.
     fn end_session(&mut self, now: Instant, seed: SeedSlot) {
         self.registration.end_at(seed);
-        self.leases.end(seed);
+        self.leases.handle_session_ended(seed);
         self.history.handle_session_ended(now, seed);
     }
 
@@ -138,7 +143,8 @@ impl SeedSessions {
     /// Handles a session that broke or failed to open. Any registration on it ends.
     pub(crate) fn handle_lost(&mut self, cx: &mut Context, seed: SeedSlot, reason: String) {
         self.reasons.record(seed, reason);
-        self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random());
+        let lease = self.slots.lease();
+        self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random(), lease);
         self.end_session(cx.now, seed);
         if self.identified().next().is_none() {
             self.clusters.reset_majority_wait();
@@ -292,7 +298,7 @@ impl SeedSessions {
     ) {
         self.slots.get_mut(seed).lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
         if let Some(own) = own {
-            self.leases.record(now, seed, lease, own);
+            self.leases.record(now, seed, lease, own, self.slots.get(seed).cluster_version);
         }
     }
 
@@ -385,6 +391,7 @@ impl SeedSessions {
         }
         self.clusters.record_claim(cx.now, seed, cluster, own.filter(|own| is_successor && *own != cluster));
         let Some(own) = own.filter(|own| *own != cluster) else { return false };
+        self.leases.discard(seed);
         if self.clusters.mark_reported(seed, cluster) {
             cx.warn(clusters::other_cluster_warning(self.name_of(seed), own, named));
         }
@@ -434,14 +441,15 @@ impl SeedSessions {
         by(&current).or_else(|| by(&self.slots.listed()))
     }
 
-    /// Closes all sessions and returns to the initial seed list after a change of cluster. New sessions ensure that no
-    /// message about the old cluster arrives later.
+    /// Closes all sessions, drops the lease grants and returns to the initial seed list after a change of cluster. New
+    /// sessions ensure that no message about the old cluster arrives later.
     pub(crate) fn restart_sessions(&mut self, cx: &mut Context) {
         // The seeds that may still answer need no handling, because all sessions close below.
         self.registration.end();
         for seed in self.open().collect::<Vec<_>>() {
             self.close_gracefully(cx, seed);
         }
+        self.leases.clear();
         self.slots.reset_to_initial_list();
         self.clusters.record_own_quorum(cx.now);
     }

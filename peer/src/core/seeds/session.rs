@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
+use coterie_common::limits::PINGS_PER_LEASE;
 use coterie_common::message::ClusterId;
 use coterie_common::{Backoff, Instant, LocalHealth, Version};
+
+use super::digests::DigestProgress;
 
 /// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
 /// little (a guess).
@@ -68,6 +71,8 @@ pub(super) struct Slot {
     pub(super) is_leader: bool,
     /// The last health score sent on this session. It starts as healthy.
     pub(super) sent_health_score: u32,
+    /// The progress of digest reports on this session.
+    pub(super) digests: DigestProgress,
     /// Whether the seed's last `PONG` on this session was ready.
     pub(super) is_ready: bool,
     /// Whether the seed is known, on this session, to have the history of this peer's view.
@@ -93,6 +98,7 @@ impl Slot {
             lease: Duration::ZERO,
             is_leader: false,
             sent_health_score: LocalHealth::HEALTHY,
+            digests: DigestProgress::default(),
             is_ready: false,
             is_verified: false,
             names_unverified_incarnation: false,
@@ -141,6 +147,7 @@ impl Slot {
         self.lease = Duration::ZERO;
         self.is_leader = false;
         self.sent_health_score = LocalHealth::HEALTHY;
+        self.digests = DigestProgress::default();
         self.is_ready = false;
         self.is_verified = false;
         self.names_unverified_incarnation = false;
@@ -156,16 +163,19 @@ impl Slot {
 
     /// Marks the session as failed and schedules a redial. `jitter`, from 0 to 1, keeps the peers of a restarted seed
     /// from reconnecting together.
-    pub(super) fn handle_lost(&mut self, now: Instant, jitter: f64) {
+    ///
+    /// If the cluster uses a `lease`, the peer redials about as often as it would ping, because it needs the grant.
+    pub(super) fn handle_lost(&mut self, now: Instant, jitter: f64, lease: Option<Duration>) {
         self.state = SessionState::Down;
         self.is_unanswered = true;
-        self.not_before = now + self.backoff.next_delay_with_jitter(jitter);
+        let max = lease.map_or(Duration::MAX, |lease| (lease / PINGS_PER_LEASE).max(REDIAL.get().0));
+        self.not_before = now + self.backoff.next_delay().min(max).mul_f64(0.5 + jitter / 2.0);
     }
 
     /// Marks the session as closed by this peer, without counting it as unanswered.
     pub(super) fn handle_closed(&mut self, now: Instant, jitter: f64) {
         let was_unanswered = self.is_unanswered;
-        self.handle_lost(now, jitter);
+        self.handle_lost(now, jitter, None);
         self.is_unanswered = was_unanswered;
     }
 

@@ -114,6 +114,11 @@ impl SeedSlots {
         self.slots.iter().filter(|slot| slot.is_up() && !slot.lease.is_zero()).count()
     }
 
+    /// Returns the shortest lease that a current seed announced on its latest session, even if that session has ended.
+    pub(super) fn lease(&self) -> Option<Duration> {
+        self.slots.iter().filter(|slot| slot.is_in_use && !slot.lease.is_zero()).map(|slot| slot.lease).min()
+    }
+
     /// Returns the keep-alive interval for a seed. Three pings fit into the shorter of the two ends' timeouts.
     fn ping_interval(&self, slot: &Slot) -> Duration {
         let interval = self.session_timeout.min(slot.session_timeout) / 3;

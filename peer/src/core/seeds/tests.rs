@@ -10,7 +10,8 @@ fn at(ms: u64) -> Instant {
 /// Returns five unconnected seeds and a context at the start time.
 fn five_seeds() -> (SeedSessions, Context) {
     let seeds = (1..=5).map(|n| format!("10.0.0.{n}:1")).collect();
-    let config = Config { seeds, ..Config::default() };
+    // At the first version, opening a session sends no frame.
+    let config = Config { seeds, max_version: Version::FIRST, ..Config::default() };
     let mut cx = Context::new(Address::new([127, 0, 0, 1].into(), 1), config.clone(), [1; 32]);
     let sessions = SeedSessions::new(&config, &mut cx.rng);
     (sessions, cx)

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use coterie_common::clock::{Clock, time_including_suspend};
 use coterie_common::{Incarnation, Instant};
+use tokio::sync::Notify;
 
 use crate::core::Activity;
 
@@ -25,6 +26,8 @@ struct SharedActivity {
     until: AtomicU64,
     /// The active incarnation. It changes only while `until` is 0.
     incarnation: AtomicU64,
+    /// Wakes the waiting readers after each write.
+    written: Notify,
 }
 
 impl ActiveUntil {
@@ -38,16 +41,24 @@ impl ActiveUntil {
         (is_same && time_including_suspend() < until).then_some((Incarnation(incarnation), until))
     }
 
+    /// Returns a future that completes when the peer next renews or drops its lease, counted from this call. It does
+    /// not complete merely because the expiry passes.
+    pub fn changed(&self) -> impl Future<Output = ()> + '_ {
+        self.0.written.notified()
+    }
+
     fn set(&self, incarnation: Incarnation, until: Duration) {
         if self.0.incarnation.load(Ordering::Acquire) != incarnation.0 {
             self.0.until.store(0, Ordering::Release);
             self.0.incarnation.store(incarnation.0, Ordering::Release);
         }
         self.0.until.store(u64::try_from(until.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
+        self.0.written.notify_waiters();
     }
 
     fn end(&self) {
         self.0.until.store(0, Ordering::Release);
+        self.0.written.notify_waiters();
     }
 }
 
@@ -78,6 +89,13 @@ impl ActivityClock {
         if ping_sent_at >= self.since {
             self.shared.set(incarnation, offset + until.since(Instant::START));
         }
+    }
+}
+
+impl Drop for ActivityClock {
+    /// A peer that has stopped is inactive, however it stopped.
+    fn drop(&mut self) {
+        self.shared.end();
     }
 }
 

@@ -4,8 +4,9 @@
 //! member                      seed                                       leader
 //!   | Ping -------------------> | VotePending: can my vote remove it? ---> | no ballot or entry that removes it
 //!   | <-- Pong, Lease(none)     | <------------------------- NoVotePending |
+//!   | <-- Lease(granted)        | supports no removal of the member until the grant ends
 //!   | Ping -------------------> |
-//!   | <-- Pong, Lease(granted)  | supports no removal of the member until the grant ends
+//!   | <-- Pong, Lease(granted)  |
 //! ```
 //!
 //! Three things remove a member that did not ask to leave: its death, a join at its address, and a revocation. Each
@@ -20,7 +21,7 @@ use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
 use coterie_common::message::{
     Cause, Lease, MeshMessage, Revoked, SeedId, SessionMessage, Subject, VoteReply,
 };
-use coterie_common::{Address, MemberId, RejectReason, Rejection, Wire};
+use coterie_common::{Address, Incarnation, MemberId, RejectReason, Rejection, Wire};
 
 use crate::core::Counter;
 use crate::core::Seed;
@@ -42,16 +43,63 @@ impl Seed {
     /// Sends a lease message in response to a ping, if leases are enabled. It contains a grant if this seed may give
     /// one.
     pub(super) fn send_lease(&mut self, to: SessionId, wire: Wire, nonce: u64) {
-        let time = self.lease();
-        let me = self.leadership.me();
-        if time.is_zero() || wire != Wire::Native {
+        if wire != Wire::Native {
             return;
         }
-        let member = self.sessions.member_on(to).filter(|member| self.can_hold_lease(*member));
-        let granted = member.filter(|member| self.registry.is_voter(me) && self.try_grant(*member, time));
+        self.sessions.set_ungranted_ping(to, Some(nonce));
+        if !self.grant_for_last_ping(to) && !self.lease().is_zero() {
+            self.emit_lease(to, nonce, None);
+        }
+    }
+
+    /// Grants a lease for the last ping on a session, if that ping has none yet and this seed may give one. Returns
+    /// whether it did. A late grant is safe, because the seed counts from the grant and the member from the ping.
+    pub(super) fn grant_for_last_ping(&mut self, to: SessionId) -> bool {
+        let time = self.lease();
+        let (Some(nonce), Some(member)) = (self.sessions.ungranted_ping(to), self.sessions.member_on(to))
+        else {
+            return false;
+        };
+        let may_grant = !time.is_zero() && self.registry.is_voter(self.leadership.me());
+        let is_granted = may_grant && self.can_hold_lease(member) && self.try_grant(member, time);
+        if is_granted {
+            self.sessions.set_ungranted_ping(to, None);
+            // The cluster version decides whether the grant outlasts the session, and may have risen since the ping.
+            self.sessions.send_cluster_version(&mut self.cx, &self.registry, to);
+            self.emit_lease(to, nonce, Some(member.incarnation));
+        }
+        is_granted
+    }
+
+    /// Grants the leases that waited for the registry to advance. It repeats no query to the leader.
+    pub(super) fn grant_after_apply(&mut self) {
+        if self.lease().is_zero() {
+            return;
+        }
+        for (session, member) in self.sessions.with_ungranted_ping().collect::<Vec<_>>() {
+            if !self.voter.has_lease_query(member) {
+                self.grant_for_last_ping(session);
+            }
+        }
+    }
+
+    /// Repeats the queries for all waiting grants, once a leader is reachable.
+    pub(super) fn resend_lease_queries(&mut self) {
+        for (session, _) in self.sessions.with_ungranted_ping().collect::<Vec<_>>() {
+            self.grant_for_last_ping(session);
+        }
+    }
+
+    fn emit_lease(&mut self, to: SessionId, nonce: u64, granted: Option<Incarnation>) {
         let voters = self.registry.voter_sets().to_vec();
-        let lease = Lease { nonce, time, granted: granted.map(|member| member.incarnation), by: me, voters };
+        let lease = Lease { nonce, time: self.lease(), granted, by: self.leadership.me(), voters };
         self.cx.emit(Effect::Grant { to, lease });
+    }
+
+    /// Returns whether this process has granted a lease to every member that can hold one. True without leases.
+    pub(super) fn has_granted_to_all(&self) -> bool {
+        let mut native = self.registry.members().filter(|member| member.wire == Wire::Native);
+        self.lease().is_zero() || native.all(|member| self.voter.has_ever_granted(member.id))
     }
 
     /// Returns the longest lease that this seed may have granted, also in an earlier run with other options.
@@ -112,6 +160,17 @@ impl Seed {
         let is_latest = self.leadership.leader() == Some(from) && self.leadership.term() == term;
         if is_latest && self.registry.member(member).is_some() {
             self.voter.allow_grant(self.cx.now, member, number, term);
+            self.grant_after_answer(member);
+        }
+    }
+
+    /// Grants the lease that the leader has just allowed. Does nothing if the answer was out of date, because the
+    /// member's next ping repeats the query.
+    fn grant_after_answer(&mut self, member: MemberId) {
+        if self.voter.may_renew_lease(member) {
+            for session in self.sessions.of(member) {
+                self.grant_for_last_ping(session);
+            }
         }
     }
 

@@ -37,6 +37,7 @@ impl Seed {
         for (leader, proposal) in self.voter.take_ahead() {
             self.vote_on_proposal(leader, proposal);
         }
+        self.grant_after_apply();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
     }
 
@@ -330,6 +331,7 @@ impl Seed {
         self.cx.log(EventLine::new("LEADER").with("leader", name).with("term", term));
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
         self.resend_requests();
+        self.resend_lease_queries();
     }
 
     /// Handles a new connection to another seed. Messages on the old one may be lost, so this resends votes and
@@ -354,6 +356,7 @@ impl Seed {
         if self.leadership.leader() == Some(seed) {
             self.presence.schedule_full_report();
             self.resend_requests();
+            self.resend_lease_queries();
         }
         // The seed may be the leader, even if this seed does not know that yet.
         self.resend_votes(seed);

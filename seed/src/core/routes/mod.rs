@@ -11,11 +11,14 @@ mod log;
 mod queries;
 mod seed_set;
 mod session;
+mod startup;
 mod upkeep;
 mod versions;
 
 use coterie_common::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
+
+pub(super) use startup::Startup;
 
 use super::Seed;
 use super::effect::Input;

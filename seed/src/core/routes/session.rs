@@ -4,7 +4,7 @@
 //! the content. A request over a rate limit is rejected if the client waits for an answer, and is counted and dropped
 //! if the client retries by itself.
 
-use coterie_common::limits::{JURY_MAX, LINKS_MAX, TAG_BYTES_MAX};
+use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{
     Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, OwnAction, OwnRequest,
     Registration, SessionMessage,
@@ -30,7 +30,8 @@ impl Seed {
                 self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
                 let leads = self.leadership.leads();
                 self.sessions.handle_ping(&mut self.cx, &self.registry, &self.presence, id, leads);
-                self.cx.emit(Effect::Send { to: id, message: self.pong(nonce) });
+                let pong = self.pong(id, nonce);
+                self.cx.emit(Effect::Send { to: id, message: pong });
                 self.send_lease(id, wire, nonce);
             }
             Message::Pong { .. } => {}
@@ -51,9 +52,14 @@ impl Seed {
     }
 
     /// Builds a pong. Its `ready` flag means that this seed can get a decision, not merely that it listens.
-    fn pong(&self, nonce: u64) -> Message {
+    ///
+    /// A health check also requires that the seed has finished its startup. Peers must not wait for that, because they
+    /// detect a quorum by the flag.
+    fn pong(&mut self, id: SessionId, nonce: u64) -> Message {
+        let is_health_check = nonce == HEALTH_CHECK_NONCE && !self.sessions.has_handshake(id);
+        let ready = self.is_ready() && (!is_health_check || self.poll_startup());
         let address = self.cx.config.address;
-        Message::Pong { nonce, address, run_id: None, incarnation: None, ready: self.is_ready() }
+        Message::Pong { nonce, address, run_id: None, incarnation: None, ready }
     }
 
     /// Applies the rate limits to a request for a list or a view, which is expensive. Returns the reason if a limit is
@@ -191,6 +197,7 @@ impl Seed {
     fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
         if self.sessions.check_open(&mut self.cx, &self.registry, id, member, run_id) {
             self.sessions.handle_open(&mut self.cx, &self.registry, &self.presence, id, member, epoch);
+            self.grant_for_last_ping(id);
         }
     }
 
@@ -351,6 +358,7 @@ impl Seed {
             return self.sessions.send(&mut self.cx, id, ended);
         }
         self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, id, member);
+        self.grant_for_last_ping(id);
     }
 
     /// Orders `member` to dial `target`, to repair the overlay. Does nothing if the member has no session here.

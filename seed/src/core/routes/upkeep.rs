@@ -34,6 +34,7 @@ impl Seed {
         self.upkeep_next = self.cx.now + UPKEEP_INTERVAL.get();
         self.leadership.poll_progress(self.cx.now, &self.registry);
         self.leadership.poll_readiness(self.cx.now, &self.registry);
+        self.poll_startup();
         self.leadership.poll_quorum(&mut self.cx, &self.registry);
         self.leadership.poll_warnings(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);

@@ -7,6 +7,7 @@
 //! reads. It reads the context, the registry and `presence`, which supplies the degrees in rosters. It decides nothing:
 //! `routes` dispatches each request, and the answer follows the commit.
 
+mod backup;
 mod member_index;
 mod pings;
 mod push;
@@ -28,6 +29,7 @@ use rand::RngExt;
 
 use member_index::MemberIndex;
 use rate::RateLimiter;
+pub(crate) use reads::Query;
 use reads::Reads;
 use recent_changes::RecentChanges;
 use rosters::RosterCache;
@@ -149,9 +151,12 @@ impl Sessions {
 
     /// Binds a session to `member`, releasing any earlier binding.
     fn bind(&mut self, id: SessionId, member: MemberId) {
+        let is_rejoin = self.session(id).member.is_some_and(|earlier| earlier != member);
         self.release(id);
         let session = self.session(id);
         session.member = Some(member);
+        // The earlier member's view may come from another history of the log.
+        session.digest.take_if(|_| is_rejoin);
         session.seems_gone = false;
         self.by_member.bind(member, id);
     }
@@ -231,6 +236,28 @@ impl Sessions {
         self.session(id).health_score = score.clamp(LocalHealth::HEALTHY, LocalHealth::WORST);
     }
 
+    /// Returns whether the other end has named its cluster or said that it has none, as every peer does first.
+    pub(crate) fn has_handshake(&self, id: SessionId) -> bool {
+        self.all.get(&id).is_some_and(|session| session.cluster.is_some())
+    }
+
+    // ---- pings that wait for a lease ----
+
+    /// Records the nonce of a ping that has no grant yet, or `None` once it has one.
+    pub(crate) fn set_ungranted_ping(&mut self, id: SessionId, nonce: Option<u64>) {
+        self.session(id).ungranted_ping = nonce;
+    }
+
+    /// Returns the nonce of a session's last ping, if it has no grant yet.
+    pub(crate) fn ungranted_ping(&self, id: SessionId) -> Option<u64> {
+        self.all.get(&id)?.ungranted_ping
+    }
+
+    /// Returns the members' sessions whose last ping has no grant yet.
+    pub(crate) fn with_ungranted_ping(&self) -> impl Iterator<Item = (SessionId, MemberId)> {
+        self.all.iter().filter_map(|(id, session)| Some((*id, session.ungranted_ping.and(session.member)?)))
+    }
+
     // ---- rate limits ----
 
     /// Counts a registration and returns whether it is within the session's limit.
@@ -292,9 +319,9 @@ impl Sessions {
 
     // ---- reads ----
 
-    /// Begins a linearizable read of one member, or of the whole view if `about` is `None`.
-    pub(crate) fn begin_read(&mut self, cx: &mut Context, id: SessionId, about: Option<MemberId>) {
-        let read = self.reads.begin(cx.now, id, about);
+    /// Begins a linearizable read.
+    pub(crate) fn begin_read(&mut self, cx: &mut Context, id: SessionId, query: Query) {
+        let read = self.reads.begin(cx.now, id, query);
         cx.emit(Effect::ReadIndex(read));
     }
 
@@ -330,12 +357,13 @@ impl Sessions {
 
     /// Answers the reads whose index is applied.
     pub(crate) fn answer_reads(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
-        for (id, about) in self.reads.take_due(registry.applied()) {
-            match about {
+        for (id, query) in self.reads.take_due(registry.applied()) {
+            match query {
                 // The session may have closed meanwhile.
                 _ if !self.contains(id) => {}
-                None => self.send_whole(cx, registry, presence, id),
-                Some(member) => {
+                Query::View => self.send_whole(cx, registry, presence, id),
+                Query::Backup => self.send_backup(cx, registry, id),
+                Query::Member(member) => {
                     let epoch = registry.epoch();
                     let is_member = registry.member(member).is_some();
                     self.send(cx, id, SessionMessage::Confirmed { member, epoch, is_member });

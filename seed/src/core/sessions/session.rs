@@ -36,6 +36,8 @@ pub(super) struct Session {
     pub(super) last_frame_at: Instant,
     /// The minimum ping interval that was sent to the peer, or zero for no limit.
     pub(super) ping_every: Duration,
+    /// The nonce of the last ping, if no lease has been granted for it yet.
+    pub(super) ungranted_ping: Option<u64>,
     /// The last value of `SessionMessage::Leads` that was sent.
     pub(super) leads: bool,
     /// The time at which a quiet JSON member was last probed.
@@ -78,6 +80,7 @@ impl Session {
             in_flight: false,
             last_frame_at: now,
             ping_every: Duration::ZERO,
+            ungranted_ping: None,
             leads: false,
             probed_at: now,
             seems_gone: false,

@@ -82,6 +82,21 @@ impl Leases {
         }
     }
 
+    /// Returns whether this seed may grant `member` a lease without asking the leader.
+    pub(super) fn may_renew(&self, member: MemberId) -> bool {
+        self.grants.get(&member).is_some_and(|grant| grant.may_renew)
+    }
+
+    /// Returns whether a query about `member` waits for the leader's answer.
+    pub(super) fn has_query(&self, member: MemberId) -> bool {
+        self.queries.contains_key(&member)
+    }
+
+    /// Returns whether this process has granted `member` a lease at any time.
+    pub(super) fn has_ever_granted(&self, member: MemberId) -> bool {
+        self.grants.get(&member).is_some_and(|grant| grant.until > Instant::START)
+    }
+
     /// Returns the members that have not renewed their grant for `time`, each once per grant.
     pub(super) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
         assert!(!time.is_zero(), "a zero lapse time makes every grant lapse");

@@ -422,6 +422,21 @@ impl Voter {
         self.leases.has_granted(now, member, longest)
     }
 
+    /// Returns whether this process has granted `member` a lease at any time.
+    pub(crate) fn has_ever_granted(&self, member: MemberId) -> bool {
+        self.leases.has_ever_granted(member)
+    }
+
+    /// Returns whether this seed may grant `member` a lease without asking the leader.
+    pub(crate) fn may_renew_lease(&self, member: MemberId) -> bool {
+        self.leases.may_renew(member)
+    }
+
+    /// Returns whether a grant to `member` waits for the leader's answer.
+    pub(crate) fn has_lease_query(&self, member: MemberId) -> bool {
+        self.leases.has_query(member)
+    }
+
     /// Returns the members that have not renewed their grant for `time`, each once per grant.
     pub(crate) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
         self.leases.poll_lapsing(now, time)
