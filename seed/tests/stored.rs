@@ -238,7 +238,10 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), None);
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has no format version, so it predates the first release")
+        Some(
+            "the store has no format version, and cannot be migrated as one of release b7a2f8a: it has the \
+             unknown row \"run\"; the store is unchanged"
+        )
     );
     set_format(directory.path(), Some(&to_bytes(&5_u32)));
     assert_eq!(open_error(), None, "the rejected opens left the store intact");

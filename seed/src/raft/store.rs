@@ -12,6 +12,8 @@
 mod directory;
 mod file;
 mod format;
+mod migration;
+mod initial;
 mod successor;
 mod traits;
 mod writer;
@@ -130,7 +132,9 @@ pub(super) fn invalid(reason: String) -> io::Error {
 
 impl Store {
     /// Opens the store in `directory`, creating it if necessary. Rejects a damaged file; see [`is_damaged`].
+    /// Migrates a store of release b7a2f8a first.
     pub fn open(directory: &Path) -> io::Result<Self> {
+        migration::run(directory)?;
         Self::start(file::open(directory)?)
     }
 

@@ -63,7 +63,7 @@ pub(super) fn open_on(backend: impl StorageBackend) -> io::Result<Database> {
 }
 
 /// Opens a database and verifies the checksum of every page in use.
-fn verified(open: impl FnOnce(&Builder) -> Result<Database, DatabaseError>) -> io::Result<Database> {
+pub(super) fn verified(open: impl FnOnce(&Builder) -> Result<Database, DatabaseError>) -> io::Result<Database> {
     let mut builder = Database::builder();
     builder.set_check_integrity_on_open(true);
     // Some header fields have no checksum, and redb checks them with assertions.
@@ -90,7 +90,7 @@ fn rewrite(backend: &impl StorageBackend) -> io::Result<()> {
     backend.sync_data()
 }
 
-fn open_error(error: DatabaseError) -> io::Error {
+pub(super) fn open_error(error: DatabaseError) -> io::Error {
     match error {
         DatabaseError::DatabaseAlreadyOpen => io::Error::other("in use by another process"),
         DatabaseError::Storage(StorageError::Corrupted(cause)) => damaged(cause),
@@ -132,7 +132,7 @@ fn create_directory(directory: &Path) -> io::Result<()> {
     missing.into_iter().filter_map(Path::parent).try_for_each(sync_directory)
 }
 
-fn sync_directory(directory: &Path) -> io::Result<()> {
+pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
     // Other systems cannot open a directory as a file.
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
