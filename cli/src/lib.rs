@@ -2,6 +2,7 @@
 //!
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
+pub mod backup;
 pub mod command;
 pub mod doctor;
 mod evidence;
@@ -20,4 +21,5 @@ pub mod token;
 pub mod top;
 mod traces;
 pub mod up;
+pub mod versions;
 pub mod watch;

@@ -2,17 +2,21 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
+mod backup;
 mod cli;
 mod cluster;
 mod common;
 mod directories;
+mod first_epoch;
 mod http;
 mod json_neighbour;
 mod library;
+mod negotiation;
 mod observed;
 mod recovery;
 mod released;
 mod restore;
 mod run_benchmark;
 mod seed_changes;
+mod upgrade;
 mod wire_abuse;

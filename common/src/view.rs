@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::binary::to_bytes;
 use crate::limits::SUCCESSOR_INDEX_GAP;
 use crate::log_event::hex;
+use crate::message::ClusterId;
 use crate::{Address, Certainty, Epoch, EventLine, Member, MemberId, Tags, Timestamp};
 
 /// A change to one member.
@@ -94,17 +95,41 @@ pub struct Tally {
 /// The list of a cluster's members at one epoch.
 ///
 /// All nodes that have the same epoch have the same members and tags. Seeds are not members and do not appear.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
 pub struct View {
     /// The version number of this view: the index of the Raft log entry that produced it.
     pub epoch: Epoch,
     members: BTreeMap<Address, Arc<Member>>,
+    /// A label for applications, which the shells add. The cores leave it empty.
+    #[serde(skip)]
+    cluster: Option<ClusterId>,
+}
+
+impl PartialEq for View {
+    /// Compares the epochs and the members, but not the cluster IDs.
+    fn eq(&self, other: &Self) -> bool {
+        self.epoch == other.epoch && self.members == other.members
+    }
 }
 
 impl View {
     /// Creates a view of `members` at `epoch`.
     pub fn new(epoch: Epoch, members: impl IntoIterator<Item = Arc<Member>>) -> Self {
-        View { epoch, members: members.into_iter().map(|m| (m.id.address, m)).collect() }
+        View { epoch, members: members.into_iter().map(|m| (m.id.address, m)).collect(), cluster: None }
+    }
+
+    /// Returns the ID of the cluster that this view belongs to. Every view of a running member has one.
+    ///
+    /// The ID changes when the seeds bootstrap again, or when an operator recovers or restores the cluster. It is not
+    /// serialized, and `==` ignores it.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.cluster
+    }
+
+    /// Sets the ID that [`cluster`](Self::cluster) returns.
+    #[must_use]
+    pub fn with_cluster(self, cluster: Option<ClusterId>) -> Self {
+        View { cluster, ..self }
     }
 
     /// Returns the member at `address`, whatever its incarnation.
@@ -173,8 +198,8 @@ impl View {
     /// Returns whether one history of the Raft log can have produced both views.
     ///
     /// `ended` lists the departures that came with the newer view, if any. Two views of one cluster contradict each
-    /// other only if its seeds were restored from a backup. Views from before and after `--force-new-cluster` always
-    /// count as consistent, because the lost seeds may have committed more entries.
+    /// other only if its seeds were rolled back to older copies. Views from before and after `--force-new-cluster` or
+    /// `backup restore` always count as consistent, because the lost seeds may have committed more entries.
     pub fn is_consistent_with(&self, other: &View, ended: &[Ended]) -> bool {
         let (older, newer) = if self.epoch <= other.epoch { (self, other) } else { (other, self) };
         if newer.epoch.0 - older.epoch.0 >= SUCCESSOR_INDEX_GAP / 2 {

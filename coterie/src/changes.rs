@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use coterie_common::message::ClusterId;
 use coterie_common::{Certainty, Epoch, Event, Member, MemberId, View};
 use futures_core::Stream;
 
@@ -53,13 +54,23 @@ pub enum ViewEvent {
     /// Some changes were skipped. Rebuild any derived state from [`ViewChange::view`].
     ///
     /// Either the reader was too slow, or the member was disconnected for too long, or the previous event was
-    /// [`EpochsReset`](Self::EpochsReset).
+    /// [`EpochsReset`](Self::EpochsReset) or [`ClusterChanged`](Self::ClusterChanged).
     Missed,
-    /// Epochs went back, because the seeds were restored from a backup or lost their data and bootstrapped again.
+    /// Epochs may have gone back, because the seeds were rolled back to older copies or bootstrapped again.
     ///
     /// This member has rejoined, and the view is the new one. Epochs and incarnations may repeat earlier values, so do
     /// not compare them with fencing tokens from before the reset. The next event is [`Missed`](Self::Missed).
     EpochsReset,
+    /// The member has moved to a cluster with another ID. See [`View::cluster`].
+    ///
+    /// The next event is [`Missed`](Self::Missed) if an operator recovered or restored the former cluster, so that
+    /// epochs still increase. Otherwise it is [`EpochsReset`](Self::EpochsReset).
+    ClusterChanged {
+        /// The ID of the former cluster.
+        from: ClusterId,
+        /// The ID of the present cluster.
+        to: ClusterId,
+    },
 }
 
 /// A stream of membership changes, returned by [`LocalMember::changes`](crate::LocalMember::changes).
@@ -71,11 +82,15 @@ pub struct Changes {
     feed: FeedReader<ViewChange>,
     /// The `Missed` that follows an `EpochsReset`. Programs that ignore `EpochsReset` resynchronize on `Missed`.
     missed: Option<ViewChange>,
+    /// The change that follows a `ClusterChanged`.
+    deferred: Option<ViewChange>,
+    /// The cluster of the last view that the reader knows.
+    cluster: Option<ClusterId>,
 }
 
 impl Changes {
-    pub(crate) fn new(feed: FeedReader<ViewChange>) -> Self {
-        Changes { feed, missed: None }
+    pub(crate) fn new(cluster: Option<ClusterId>, feed: FeedReader<ViewChange>) -> Self {
+        Changes { feed, missed: None, deferred: None, cluster }
     }
 
     /// Waits for the next change, without a time limit. Returns `None` once the member has stopped.
@@ -91,7 +106,19 @@ impl Changes {
         if self.missed.is_some() {
             return Poll::Ready(self.missed.take());
         }
-        let next = std::task::ready!(self.feed.poll_next(cx));
+        let next = match self.deferred.take() {
+            Some(deferred) => Some(deferred),
+            None => std::task::ready!(self.feed.poll_next(cx)),
+        };
+        // Each reader compares the IDs itself, so that a slow one cannot lose the event.
+        if let Some(change) = &next
+            && let Some(to) = change.view.cluster()
+            && let Some(from) = self.cluster.replace(to).filter(|from| *from != to)
+        {
+            let moved = ViewChange { event: ViewEvent::ClusterChanged { from, to }, ..change.clone() };
+            self.deferred = next;
+            return Poll::Ready(Some(moved));
+        }
         let reset = next.as_ref().filter(|change| change.event == ViewEvent::EpochsReset);
         self.missed = reset.map(|reset| ViewChange { event: ViewEvent::Missed, ..reset.clone() });
         Poll::Ready(next)
@@ -148,6 +175,9 @@ impl fmt::Display for ViewChange {
             ViewEvent::Updated(member) => write!(f, "{} changed its tags", member.id.address),
             ViewEvent::Missed => f.write_str("changes were missed"),
             ViewEvent::EpochsReset => f.write_str("epochs were reset"),
+            ViewEvent::ClusterChanged { from, to } => {
+                write!(f, "cluster {from} was replaced by cluster {to}")
+            }
         }?;
         let members = self.view.len();
         write!(f, "; {members} member{}", if members == 1 { "" } else { "s" })
@@ -180,7 +210,7 @@ mod tests {
     #[test]
     fn slow_reader_gets_one_missed_event() {
         let feed = Feed::new();
-        let mut changes = Changes::new(feed.subscribe());
+        let mut changes = Changes::new(None, feed.subscribe());
         (1..=3).for_each(|epoch| feed.publish(&change(epoch)));
         assert_eq!(read(&mut changes), [1, 2, 3].map(|epoch| (Epoch(epoch), false)));
         let many = QUEUED_CHANGES_MAX as u64 + 7;
@@ -191,9 +221,24 @@ mod tests {
     }
 
     #[test]
+    fn slow_reader_still_sees_a_cluster_change() {
+        let [from, to] = [1, 2].map(|byte| ClusterId([byte; 16]));
+        let feed = Feed::new();
+        let mut changes = Changes::new(Some(from), feed.subscribe());
+        let view = Arc::new(View::default().with_cluster(Some(to)));
+        let change = |epoch| ViewChange { view: Arc::clone(&view), ..change(epoch) };
+        feed.publish(&ViewChange { event: ViewEvent::EpochsReset, ..change(1) });
+        (2..QUEUED_CHANGES_MAX as u64 + 9).for_each(|epoch| feed.publish(&change(epoch)));
+        let cx = Context::from_waker(std::task::Waker::noop());
+        let events = [(); 3].map(|()| changes.poll(&cx).map(|change| change.unwrap().event));
+        let expected = [ViewEvent::ClusterChanged { from, to }, ViewEvent::EpochsReset, ViewEvent::Missed];
+        assert_eq!(events, expected.map(Poll::Ready));
+    }
+
+    #[test]
     fn slow_reader_still_sees_a_reset_and_then_missed() {
         let feed = Feed::new();
-        let mut changes = Changes::new(feed.subscribe());
+        let mut changes = Changes::new(None, feed.subscribe());
         feed.publish(&ViewChange { event: ViewEvent::EpochsReset, ..change(1) });
         (2..QUEUED_CHANGES_MAX as u64 + 9).for_each(|epoch| feed.publish(&change(epoch)));
         let cx = Context::from_waker(std::task::Waker::noop());
@@ -212,7 +257,7 @@ mod tests {
         let members: Vec<Arc<Member>> = (1..=1_000).map(member).collect();
         let view = |epoch| Arc::new(View::new(Epoch(epoch), members.iter().cloned()));
         let feed = Feed::new();
-        let mut changes = Changes::new(feed.subscribe());
+        let mut changes = Changes::new(None, feed.subscribe());
         let shared = view(2_000);
         (1..=2_000)
             .for_each(|epoch| feed.publish(&ViewChange { view: Arc::clone(&shared), ..change(epoch) }));

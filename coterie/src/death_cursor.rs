@@ -56,6 +56,10 @@ impl DeathCursor {
 
     /// Advances past an ordinary change, and queues it if it is a new death.
     pub(crate) fn handle_change(&mut self, change: &ViewChange) {
+        if matches!(change.event, ViewEvent::ClusterChanged { .. }) {
+            // The next change has the same view, and catches up.
+            return;
+        }
         self.view = Arc::clone(&change.view);
         let previous = Epoch(change.epoch.0.saturating_sub(1));
         if previous > self.through {

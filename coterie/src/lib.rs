@@ -21,6 +21,7 @@ mod thread;
 pub use changes::{Changes, ViewChange, ViewEvent};
 /// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
 pub use coterie_common::RunId as Life;
+pub use coterie_common::message::ClusterId;
 pub use coterie_common::network::NetworkKind;
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
 pub use deaths::{DeathEvent, Deaths};

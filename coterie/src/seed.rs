@@ -6,11 +6,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Address;
-use coterie_common::Version;
-use coterie_common::limits::LEASE_RANGE;
+use coterie_common::limits::{FIRST_EPOCH_MAX, LEASE_RANGE};
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::network::NetworkKind;
+use coterie_common::{Address, Epoch, Version};
 use coterie_seed::raft;
 use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
 use tokio::sync::{oneshot, watch};
@@ -31,6 +30,7 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
         data: None,
         key_file: None,
         lease: Duration::ZERO,
+        first_epoch: None,
         network: NetworkKind::Default,
     }
 }
@@ -42,8 +42,8 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
 ///
 /// # Errors
 ///
-/// - [`Error::Usage`] if the address, the seed list, the lease duration or the key file is invalid, or if the seed list
-///   has keys and the `tls` feature is off.
+/// - [`Error::Usage`] if the address, the seed list, the lease duration, the first epoch or the key file is invalid, or
+///   if the seed list has keys and the `tls` feature is off.
 /// - [`Error::System`] if the port cannot be bound, the data directory cannot be used, the address is not in the seed
 ///   list, or the seed's thread or log file cannot be created.
 /// - [`Error::Ended`] if the seed's thread stops unexpectedly.
@@ -58,6 +58,7 @@ pub struct StartSeed {
     data: Option<PathBuf>,
     key_file: Option<PathBuf>,
     lease: Duration,
+    first_epoch: Option<Epoch>,
     network: NetworkKind,
 }
 
@@ -108,6 +109,15 @@ impl StartSeed {
         self
     }
 
+    /// Makes the epochs and incarnations of a new cluster start above `epoch`, which may be at most 9 * 10^15.
+    ///
+    /// Use it after all data directories are lost, so that fencing by epoch stays correct. Seeds with different values
+    /// do not bootstrap together. It has no effect on a data directory that holds a log.
+    pub fn first_epoch(mut self, epoch: Epoch) -> Self {
+        self.first_epoch = Some(epoch);
+        self
+    }
+
     /// Selects the preset of timeouts for the cluster's network. Use the same preset on all nodes.
     pub fn network(mut self, kind: NetworkKind) -> Self {
         self.network = kind;
@@ -134,6 +144,11 @@ impl StartSeed {
                     self.lease
                 )));
             }
+            if let Some(epoch) = self.first_epoch.filter(|epoch| epoch.0 > FIRST_EPOCH_MAX) {
+                return Err(Error::Usage(format!(
+                    "invalid first epoch {epoch}: use at most {FIRST_EPOCH_MAX}"
+                )));
+            }
             let key_file = self.key_file.unwrap_or_else(|| key_file_of(SEED_KEY_FILE, &own.host, own.port));
             let key = own_key(&key_file, &own).map_err(|failure| Error::Usage(failure.to_string()))?;
             if let Some(key) = &key {
@@ -153,7 +168,7 @@ impl StartSeed {
                 raft: raft::Options::from_timeouts(self.network.patience()),
                 probe_mode: ProbeMode::Sockets,
                 max_version: Version::LATEST,
-                first_epoch: None,
+                first_epoch: self.first_epoch,
                 bootstrap_without: Vec::new(),
                 directories: Vec::new(),
                 force_new_cluster: None,

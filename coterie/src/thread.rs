@@ -144,6 +144,8 @@ impl EventForwarder {
 
     async fn handle_event(&mut self, event: Result<PeerEvent, RecvError>) {
         match event {
+            // The first view comes from the status, because only that names the cluster.
+            Ok(PeerEvent::Changed { .. }) if self.view.borrow().cluster().is_none() => self.catch_up().await,
             Ok(PeerEvent::Changed { epoch, changes, .. }) => self.apply_changes(epoch, &changes),
             Ok(PeerEvent::Reset) => self.catch_up().await,
             Ok(PeerEvent::Skipped) => self.has_skipped = true,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
-use coterie::{DeathEvent, Error, LocalSeed, ViewEvent};
+use coterie::{DeathEvent, Epoch, Error, LocalSeed, ViewEvent};
 use coterie_common::net::ports;
 
 use crate::member::{id, wait_for_change, with_deadline};
@@ -87,4 +87,28 @@ async fn restore_resets_epochs_and_later_deaths_are_delivered() {
     assert!(victim.incarnation.0 < before.0, "the epoch is reused");
     let death = with_deadline("the death", deaths.next()).await;
     assert!(matches!(death, Some(DeathEvent::Died { member, .. }) if member == victim), "{death:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_epoch_keeps_epochs_rising_and_member_sees_the_new_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
+    let empty_seed = |epoch| {
+        let data = directory.path().join("empty");
+        coterie::seed(&address).seeds([&address]).data_dir(data).first_epoch(Epoch(epoch))
+    };
+    let too_high = empty_seed(coterie_common::limits::FIRST_EPOCH_MAX + 1).await;
+    assert!(matches!(&too_high, Err(Error::Usage(text)) if text.contains("first epoch")), "{too_high:?}");
+    let seed = start_seed(&address, &directory.path().join("lost")).await;
+    let member =
+        with_deadline("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future()).await.unwrap();
+    let from = member.view().cluster().unwrap();
+    let mut changes = member.changes();
+    seed.stop().await;
+    let _seed = with_deadline("the seed to start", empty_seed(1_000).into_future()).await.unwrap();
+    let moved = with_deadline("the move", changes.next()).await.unwrap();
+    let to = member.view().cluster().unwrap();
+    assert_eq!(moved.event, ViewEvent::ClusterChanged { from, to });
+    assert!(moved.view.epoch > Epoch(1_000) && id(&member).incarnation.0 > 1_000, "{moved}");
+    assert_eq!(changes.next().await.unwrap().event, ViewEvent::EpochsReset);
 }

@@ -34,14 +34,16 @@ async fn follow_session(
 ) -> Result<Infallible, Failure> {
     session.send(SessionMessage::Cluster(None));
     session.send(SessionMessage::Observe { linearizable: false });
+    let mut cluster = None;
     loop {
         let Ok(message) = timeout(PING_EVERY, session.next()).await else {
             session.ping()?;
             continue;
         };
         match message? {
+            SessionMessage::Cluster(id) => cluster = id,
             SessionMessage::Whole { roster, .. } => {
-                known.send_modify(|known| known.reset(roster.view()));
+                known.send_modify(|known| known.reset(roster.view().with_cluster(cluster)));
             }
             SessionMessage::Changes { previous, epoch, changes } => {
                 let known_epoch = known.borrow().view().epoch;

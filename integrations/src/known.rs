@@ -52,7 +52,7 @@ impl KnownMembers {
     pub fn reset(&mut self, view: View) {
         self.is_loaded = true;
         // If the view is unchanged, keep the readers' cursors valid.
-        if *self.view == view {
+        if *self.view == view && self.view.cluster() == view.cluster() {
             return;
         }
         let random_bytes = entropy();
@@ -70,7 +70,7 @@ impl KnownMembers {
     pub fn apply(&mut self, epoch: Epoch, changes: &[Change]) {
         if self.view.epoch == Epoch(0) {
             // This is the first view. Reset, so that a reader with an earlier process's cursor gets the whole view.
-            let mut view = View::default();
+            let mut view = View::default().with_cluster(self.view.cluster());
             view.apply(epoch, changes.to_vec());
             return self.reset(view);
         }

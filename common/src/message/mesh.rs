@@ -65,6 +65,11 @@ impl ClusterId {
         let digest = Sha256::new().chain_update(former.0).chain_update(directory_id.to_be_bytes()).finalize();
         ClusterId(std::array::from_fn(|index| digest[index]))
     }
+
+    /// Returns the whole ID as 32 hexadecimal digits. `Display` shows only the first four.
+    pub fn to_hex(self) -> String {
+        hex(&self.0)
+    }
 }
 
 impl fmt::Display for ClusterId {

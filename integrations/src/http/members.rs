@@ -9,6 +9,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::header::{ETAG, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use coterie_common::message::ClusterId;
 use coterie_common::{Address, Epoch, Member, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -48,11 +49,17 @@ pub(crate) struct ViewJson<'a> {
     epoch: u64,
     /// The members at that epoch.
     members: Vec<MemberJson<'a>>,
+    /// The cluster ID, as 32 hexadecimal digits. It changes after a new bootstrap, a recovery or a restore.
+    cluster_id: Option<String>,
 }
 
 impl<'a> From<&'a View> for ViewJson<'a> {
     fn from(view: &'a View) -> Self {
-        ViewJson { epoch: view.epoch.0, members: view.members().map(|member| (&**member).into()).collect() }
+        ViewJson {
+            epoch: view.epoch.0,
+            members: view.members().map(|member| (&**member).into()).collect(),
+            cluster_id: view.cluster().map(ClusterId::to_hex),
+        }
     }
 }
 

@@ -6,20 +6,23 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use coterie_common::message::SeedStatus;
-use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
+use coterie_common::net::{Authenticator, Failure};
 use futures_util::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
+use crate::versions::{BuildJson, NodeBuild};
 
 /// The seeds of the cluster and their status.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct SeedsJson {
-    /// The cluster ID, generated at bootstrap. Null if the queried seed is not in a cluster.
+    /// The first four digits of `cluster_id`, as logs and commands show them.
     cluster: Option<String>,
+    /// The cluster ID, as 32 hexadecimal digits. Null if the queried seed is not in a cluster.
+    cluster_id: Option<String>,
     /// The leader according to the queried seed. Null if that seed knows no leader or is not ready.
     leader: Option<String>,
     /// The addresses of the suspected members that the seeds are probing or voting on.
@@ -76,6 +79,10 @@ struct SeedStatusJson {
     /// Deprecated alias of `health_warnings`.
     #[schema(deprecated)]
     troubles: Vec<HealthWarningJson>,
+    /// The cluster version in this seed's log. Null if the seed is not in a cluster.
+    cluster_version: Option<u8>,
+    /// The seed's release and supported versions.
+    build: BuildJson,
 }
 
 /// A health warning of a seed.
@@ -88,8 +95,9 @@ struct HealthWarningJson {
     seconds: f64,
 }
 
-impl From<SeedStatus> for SeedStatusJson {
-    fn from(status: SeedStatus) -> Self {
+impl SeedStatusJson {
+    /// Converts a status that arrived on `session`.
+    fn new(status: SeedStatus, session: &Observer) -> Self {
         let warning = |(what, duration): (String, Duration)| HealthWarningJson {
             what,
             seconds: duration.as_secs_f64(),
@@ -108,40 +116,49 @@ impl From<SeedStatus> for SeedStatusJson {
             behind_seconds: status.stale_for.unwrap_or_default().as_secs_f64(),
             health_warnings: warnings.clone(),
             troubles: warnings,
+            cluster_version: status.cluster.map(|_| session.cluster_version().0),
+            build: (&NodeBuild::of(session.build())).into(),
         }
     }
+}
+
+async fn fetch_status(auth: &Authenticator, seed: &str) -> Result<(SeedStatus, Observer), Failure> {
+    let mut session = Observer::open(auth, seed).await?;
+    Ok((session.status().await?, session))
 }
 
 /// List the seeds and their status
 #[utoipa::path(get, path = "/v1/seeds", responses((status = 200, description = "The seeds and the status of each", body = SeedsJson), Problem))]
 pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJson>, Problem> {
-    let first = shared.seeds().any_status().await?;
+    let (first, session) = shared.seeds().any_status_with_session().await?;
     let cluster = first.cluster;
     let leader = first.leader.clone();
     let seeds = first.seeds.clone();
     let waiting = seeds.is_empty().then(|| {
         let seed = first.seed.clone();
-        SeedJson { seed, votes: false, status: Some(first.into()), error: None }
+        SeedJson { seed, votes: false, status: Some(SeedStatusJson::new(first, &session)), error: None }
     });
+    drop(session);
     let auth = &shared.options.auth;
     let queries = seeds.into_iter().map(|(seed, votes)| async move {
-        let status = async { Observer::open(auth, &seed).await?.status().await }.await;
+        let status = fetch_status(auth, &seed).await;
         (seed, votes, status)
     });
     let mut suspected = BTreeSet::new();
     let seeds = join_all(queries).await.into_iter().map(|(seed, votes, status)| {
         let (status, error) = match status {
-            Ok(status) => {
+            Ok((status, session)) => {
                 suspected.extend(status.suspected.iter().map(ToString::to_string));
-                (Some(status.into()), None)
+                (Some(SeedStatusJson::new(status, &session)), None)
             }
-            Err::<SeedStatus, Failure>(failure) => (None, Some(failure.to_string())),
+            Err(failure) => (None, Some(failure.to_string())),
         };
         SeedJson { seed, votes, status, error }
     });
     let seeds = seeds.collect();
     Ok(Json(SeedsJson {
         cluster: cluster.map(|cluster| cluster.to_string()),
+        cluster_id: cluster.map(coterie_common::message::ClusterId::to_hex),
         leader,
         suspected: suspected.clone(),
         doubted: suspected,

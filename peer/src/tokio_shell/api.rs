@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coterie_common::Epoch;
 use coterie_integrations::{KnownMembers, Metric, NodeFuture};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -22,11 +23,13 @@ impl coterie_integrations::NodeApi for PeerApi {
             // Read the whole view at the start, and again after a reset or after missing events.
             while let Some(status) = handle.status().await {
                 // A peer without a view has not joined yet, or is rejoining.
-                if !status.view.is_empty() {
+                if status.view.epoch != Epoch(0) {
                     known.send_modify(|known| known.reset(status.view));
                 }
                 loop {
                     match events.recv().await {
+                        // Only the status names the cluster.
+                        Ok(PeerEvent::Changed { .. }) if known.borrow().view().cluster().is_none() => break,
                         Ok(PeerEvent::Changed { epoch, changes, .. }) => {
                             known.send_modify(|known| known.apply(epoch, &changes));
                         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::codec::VERSION;
 use coterie_common::message::{CloseReason, History, SeedHello, SeedId};
-use coterie_common::{PublicKey, VersionRange};
+use coterie_common::{Epoch, PublicKey, VersionRange};
 
 use super::registry::Registry;
 
@@ -100,6 +100,22 @@ fn was_removed(registry: &Registry, other: &SeedHello) -> bool {
 /// A seed list as a hello carries it: addresses and optional keys.
 type SeedKeys = BTreeMap<String, Option<PublicKey>>;
 
+/// The prefix of the entry by which a hello's seed list states `--first-epoch`. No address begins with it.
+const FIRST_EPOCH_PREFIX: &str = "first-epoch=";
+
+/// Returns the entry that states `epoch` in a hello's seed list.
+///
+/// Seeds that bootstrap together must agree on the first epoch, or their logs would conflict. Every release compares
+/// the lists of such seeds, so even one that does not know the option rejects a mismatch.
+pub fn first_epoch_entry(epoch: Epoch) -> (String, Option<PublicKey>) {
+    (format!("{FIRST_EPOCH_PREFIX}{epoch}"), None)
+}
+
+/// Returns the first epoch that a hello states, for comparisons and messages.
+fn first_epoch(hello: &SeedHello) -> &str {
+    hello.list.keys().find_map(|entry| entry.strip_prefix(FIRST_EPOCH_PREFIX)).unwrap_or("none")
+}
+
 /// Checks that two hellos agree on the protocol version and on the cluster or seed list, and have distinct seed IDs.
 fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
     if other.version != VERSION {
@@ -133,6 +149,15 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
                      directories"
                 )
             });
+        }
+        (None, None) if first_epoch(own) != first_epoch(other) => {
+            return Err(format!(
+                "--first-epoch differs: {} at {}, {} at {}; give every seed the same value",
+                first_epoch(own),
+                own.address,
+                first_epoch(other),
+                other.address
+            ));
         }
         (None, None) if own.list != other.list => {
             let only = |a: &SeedKeys, b: &SeedKeys| {
@@ -316,6 +341,22 @@ mod tests {
             outcome(&hello(0, None), other),
             rejected("the seed list of s1:1 has different keys; give every seed the same list")
         );
+    }
+
+    #[test]
+    fn first_epoch_must_match_only_before_bootstrap() {
+        let with = |mut hello: SeedHello, epoch| {
+            hello.list.extend([first_epoch_entry(Epoch(epoch))]);
+            hello
+        };
+        let own = with(hello(0, None), 7);
+        assert_eq!(outcome(&own, with(hello(1, None), 7)), Ok(1));
+        assert_eq!(outcome(&own, hello(1, Some(1))), Ok(1));
+        for (other, value) in [(with(hello(1, None), 8), "8"), (hello(1, None), "none")] {
+            let text =
+                format!("--first-epoch differs: 7 at s0:1, {value} at s1:1; give every seed the same value");
+            assert_eq!(outcome(&own, other), rejected(&text));
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! One task owns the core. It waits for an input or the core's deadline, steps the core and starts the resulting
 //! effects. It never blocks on the network or the terminal. It blocks on the disk in two cases: a new seed stores its
-//! ID before Raft starts, and a rejected seed marks its directory as a copy before it exits.
+//! ID and its first epoch before Raft starts, and a rejected seed marks its directory as a copy before it exits.
 //!
 //! - `node` is that task.
 //! - `mesh` holds the connections to the other seeds, and `replication` holds Raft's connections. Both use `dial`.

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 use coterie_common::address::file_name_part;
+use coterie_common::limits::FIRST_EPOCH_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::{Authenticator, Identity, check, resolve, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
-use coterie_common::{Address, Role, Version, Wire, majority};
+use coterie_common::{Address, Epoch, Role, Version, Wire, majority};
 use coterie_integrations::IntegrationArgs;
 
 use super::api::SeedApi;
@@ -100,6 +101,19 @@ pub struct SeedArgs {
         help_heading = "Recovery"
     )]
     force_new_cluster: Option<String>,
+
+    /// Start the epochs and incarnations of a new cluster above this number
+    ///
+    /// Use it after all data directories are lost, so that fencing by epoch stays correct. Give every seed the same
+    /// value. It has no effect on a data directory that holds a log. See docs/operate/recovery.md [example: 5000000]
+    #[arg(
+        long,
+        value_name = "EPOCH",
+        env = "COTERIE_FIRST_EPOCH",
+        value_parser = clap::value_parser!(u64).range(..=FIRST_EPOCH_MAX),
+        help_heading = "Recovery"
+    )]
+    first_epoch: Option<u64>,
 
     /// Start although another seed has reported this data directory as a copy
     ///
@@ -242,7 +256,7 @@ impl SeedArgs {
             raft: raft::Options::from_timeouts(timeouts),
             probe_mode: ProbeMode::Sockets,
             max_version: self.max_cluster_version.map_or(Version::LATEST, Version),
-            first_epoch: None,
+            first_epoch: self.first_epoch.map(Epoch),
             bootstrap_without,
             directories: self.directories,
             force_new_cluster: self.force_new_cluster,
@@ -254,8 +268,9 @@ impl SeedArgs {
         if let Some(run) = self.clear_copy_mark {
             clear_copy_mark(&options, run)?;
         }
+        let max_version = options.max_version;
         run(listener, options, stop_signal(), |handle| {
-            let requested = SeedApi { handle: handle.clone(), local, auth: auth.clone() };
+            let requested = SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version };
             integrations.start(Role::Seed, local, auth, Arc::new(requested))
         })
         .await

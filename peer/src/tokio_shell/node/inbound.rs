@@ -37,7 +37,7 @@ impl Node {
             NodeEvent::JurorAnswered(juror, message) => self.step(Input::JurorAnswered { juror, message }),
             NodeEvent::Status(reply) => {
                 let _ = reply.send(PeerStatus {
-                    view: self.core.view().clone(),
+                    view: self.core.view().clone().with_cluster(self.core.cluster()),
                     epoch_resets: self.app.epoch_resets,
                     incarnation: self.core.incarnation(),
                     neighbours: self.core.neighbours().collect(),

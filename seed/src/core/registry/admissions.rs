@@ -129,6 +129,11 @@ impl Admissions {
         }
     }
 
+    /// Returns the number of recorded tokens, and the number of revoked ones.
+    pub(super) fn token_counts(&self) -> (usize, usize) {
+        (self.tokens.len(), self.tokens.values().filter(|used| used.is_revoked).count())
+    }
+
     /// Checks that the stored count is correct and within the limit.
     pub(super) fn check_count(&self) -> Result<(), String> {
         let count: usize = self.tokens.values().map(UsedToken::count).sum();

@@ -36,7 +36,7 @@ use coterie_common::{
 use serde::{Deserialize, Serialize};
 
 pub(super) use seed_set::SeedSet;
-pub use succession::successor_of;
+pub use succession::{restored_from, successor_of};
 
 use admissions::Admissions;
 use header::Header;
@@ -398,6 +398,11 @@ impl Registry {
                 Err(Rejection::new(RejectReason::NotAllowed, "the client is not a member and has no token"))
             }
         }
+    }
+
+    /// Returns how many tokens the registry records as used or revoked, and how many of them are revoked.
+    pub fn token_counts(&self) -> (usize, usize) {
+        self.admissions.token_counts()
     }
 
     /// Returns whether `seed` supports a revocation of `revoked` that still lacks a majority.

@@ -1,13 +1,15 @@
-//! Recovery of a cluster that has permanently lost a majority of its seeds. An operator continues it under a new ID.
+//! Recovery of a cluster that has permanently lost a majority of its seeds. An operator continues it under a new ID,
+//! from a surviving seed or from a backup.
 
 use std::collections::BTreeSet;
 
-use coterie_common::Epoch;
 use coterie_common::limits::PREDECESSORS_KEPT;
 use coterie_common::message::{ClusterId, SeedRecord};
+use coterie_common::{Ending, Epoch, Timestamp};
 
 use super::Registry;
 use super::seed_set::added_seed;
+use super::tombstones::Tombstones;
 
 /// Returns the registry of the successor cluster, which has the same members and `seed` as its only seed.
 ///
@@ -36,6 +38,27 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
     registry.applied = index;
     registry.voters.changed_at = index;
     registry.epoch = Epoch(index);
+    registry.verify();
+    registry
+}
+
+/// Returns the registry of a cluster that is restored from `backup` at time `now`. It is a successor without members.
+///
+/// The members of the backup leave at `index`. Otherwise the seeds would find some of them dead, and `--on-death` would
+/// fence whoever has their addresses now. Earlier departures are dropped, because the hook would repeat them under the
+/// new cluster ID.
+///
+/// # Panics
+/// As [`successor_of`].
+#[must_use]
+pub fn restored_from(backup: Registry, seed: SeedRecord, index: u64, now: Timestamp) -> Registry {
+    let mut registry = successor_of(backup, seed, index);
+    registry.ended = Tombstones::default();
+    registry.deaths.clear();
+    registry.epoch_times = [(Epoch(index), now)].into();
+    for address in registry.members.keys().copied().collect::<Vec<_>>() {
+        registry.remove_member(address, Epoch(index), Ending::Left);
+    }
     registry.verify();
     registry
 }

@@ -240,6 +240,9 @@ impl Seed {
     }
 
     pub(super) fn open_registration(&mut self, joiner: Candidate, requests: Vec<RequestId>) {
+        if let Some(rejection) = self.former_leases_delay_join(joiner.address) {
+            return self.reply_to_all(requests, &Answer::Rejected(rejection));
+        }
         let Leader { registrations, numbers, .. } = &mut self.leader;
         let opened = registrations.open(&self.cx, numbers, &self.registry, joiner, requests);
         self.handle_registration_start(opened);

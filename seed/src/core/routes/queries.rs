@@ -19,6 +19,7 @@ use crate::core::effect::SessionId;
 use crate::core::entry::DeathRecord;
 use crate::core::forwarding::Caller;
 use crate::core::leader::check_seed_change;
+use crate::core::sessions::Query;
 
 /// The number of members per message. It keeps a message within the size limit even if every member has the maximum
 /// number of links.
@@ -48,24 +49,24 @@ impl Seed {
         if !linearizable {
             return self.sessions.send_whole(&mut self.cx, &self.registry, &self.presence, id);
         }
-        self.begin_read(id, None);
+        self.begin_read(id, Query::View);
     }
 
     /// Starts a linearizable read of whether `member` is still a member.
     pub(super) fn handle_confirm(&mut self, id: SessionId, member: MemberId) {
         match self.unavailable_reason() {
             Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
-            None => self.begin_read(id, Some(member)),
+            None => self.begin_read(id, Query::Member(member)),
         }
     }
 
-    fn begin_read(&mut self, id: SessionId, about: Option<MemberId>) {
+    pub(super) fn begin_read(&mut self, id: SessionId, query: Query) {
         if !self.try_acquire_request(id) {
             let detail =
                 format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} linearizable reads per second");
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(detail));
         }
-        self.sessions.begin_read(&mut self.cx, id, about);
+        self.sessions.begin_read(&mut self.cx, id, query);
     }
 
     pub(super) fn handle_list_request(&mut self, id: SessionId, requester: Option<Address>) {

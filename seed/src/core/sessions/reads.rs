@@ -11,6 +11,17 @@ use coterie_common::{Instant, MemberId};
 
 use crate::core::effect::SessionId;
 
+/// The subject of a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Query {
+    /// The whole view.
+    View,
+    /// Whether this is still a member.
+    Member(MemberId),
+    /// The whole registry.
+    Backup,
+}
+
 /// The reads that are not answered yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
@@ -22,8 +33,7 @@ pub(super) struct Reads {
 #[derive(Clone, Copy, Debug)]
 struct Read {
     session: SessionId,
-    /// The member that the read is about, or `None` for the whole view.
-    about: Option<MemberId>,
+    query: Query,
     /// The index to wait for, once Raft has returned it.
     index: Option<u64>,
     /// The deadline. A read needs one because a seed with a hung disk applies nothing.
@@ -31,11 +41,11 @@ struct Read {
 }
 
 impl Reads {
-    /// Adds a read of one member or of the whole view, and returns its ID.
-    pub(super) fn begin(&mut self, now: Instant, session: SessionId, about: Option<MemberId>) -> u64 {
+    /// Adds a read, and returns its ID.
+    pub(super) fn begin(&mut self, now: Instant, session: SessionId, query: Query) -> u64 {
         self.last_id += 1;
         let deadline = now + REGISTRATION_TIME_MAX.get();
-        self.pending.insert(self.last_id, Read { session, about, index: None, deadline });
+        self.pending.insert(self.last_id, Read { session, query, index: None, deadline });
         self.last_id
     }
 
@@ -58,9 +68,9 @@ impl Reads {
 
     /// Removes and returns the reads whose index is at most `applied`. The caller must check that each session is still
     /// open.
-    pub(super) fn take_due(&mut self, applied: u64) -> Vec<(SessionId, Option<MemberId>)> {
+    pub(super) fn take_due(&mut self, applied: u64) -> Vec<(SessionId, Query)> {
         let due = self.pending.extract_if(.., |_, read| read.index.is_some_and(|index| index <= applied));
-        due.map(|(_, read)| (read.session, read.about)).collect()
+        due.map(|(_, read)| (read.session, read.query)).collect()
     }
 
     /// Checks the invariants that hold between steps.

@@ -9,7 +9,7 @@ use coterie_common::message::{ClusterId, SeedRecord};
 use openraft::Membership;
 use redb::Database;
 
-use super::{Identity, LOG, META, Store, disk_error, load, lock};
+use super::{Identity, LOG, META, Memory, Store, disk_error, load, lock};
 use crate::core::Payload;
 use crate::core::registry::{Registry, successor_of};
 use crate::raft::machine::commit;
@@ -38,29 +38,54 @@ impl Store {
         let index = registry.applied() + SUCCESSOR_INDEX_GAP;
         let key = registry.seed_at(address).and_then(|id| registry.seeds().get(&id)?.key);
         let record = SeedRecord { address: address.to_owned(), directory_id: Some(directory_id), key };
-        let registry = successor_of(registry, record, index);
-        let (Some(cluster), Some((id, _))) = (registry.cluster(), registry.seeds().first_key_value()) else {
-            unreachable!("a successor has a cluster ID and one seed")
+        self.write_successor(&successor_of(registry, record, index), term + 1)
+    }
+
+    /// Replaces the contents of this store with the successor cluster in `registry`, which has one seed. Returns the
+    /// cluster ID.
+    pub(super) fn write_successor(&self, registry: &Registry, term: u64) -> io::Result<ClusterId> {
+        let (Some(cluster), Some((&id, &SeedRecord { directory_id: Some(directory_id), .. }))) =
+            (registry.cluster(), registry.seeds().first_key_value())
+        else {
+            unreachable!("a successor has a cluster ID and one seed with a directory ID")
         };
-        let last = LogId::new_term_index(term + 1, index);
-        let voters = Membership::new_with_defaults(vec![BTreeSet::from([id.0])], []);
+        let rows = vec![
+            ("identity", to_bytes(&Identity { id, directory_id })),
+            ("vote", to_bytes(&Vote::new(term, id.0))),
+        ];
+        self.replace_log(registry, term, rows)?;
+        Ok(cluster)
+    }
+
+    /// Replaces the log with a committed snapshot of `registry` in `term`. Writes the further metadata `rows` in the
+    /// same commit. Raft must not be running.
+    pub(super) fn replace_log(
+        &self,
+        registry: &Registry,
+        term: u64,
+        mut rows: Vec<(&str, Vec<u8>)>,
+    ) -> io::Result<()> {
+        let last = LogId::new_term_index(term, registry.applied());
+        let voters: BTreeSet<u64> = registry.voters().iter().map(|id| id.0).collect();
+        let voters = Membership::new_with_defaults(vec![voters], []);
         let snapshot_meta = SnapshotMeta {
             last_log_id: Some(last),
             last_membership: super::super::Membership::new(Some(last), voters),
         };
-        let identity = Identity { id: *id, directory_id };
-        let rows = [
-            ("identity", to_bytes(&identity)),
-            ("vote", to_bytes(&Vote::new(term + 1, id.0))),
+        rows.extend([
             ("committed", to_bytes(&last)),
             ("purged", to_bytes(&last)),
             ("snapshot_meta", to_bytes(&snapshot_meta)),
-            ("snapshot", to_bytes(&registry)),
-        ];
+            ("snapshot", to_bytes(registry)),
+        ]);
         replace(&self.shared.database, &rows).map_err(disk_error)?;
-        *lock(&self.shared.memory) = load(&self.shared.database)?;
-        self.refresh_history()?;
-        Ok(cluster)
+        let loaded = load(&self.shared.database)?;
+        {
+            // The writer thread may be counting a commit of other metadata.
+            let mut memory = lock(&self.shared.memory);
+            *memory = Memory { commits: memory.commits, ..loaded };
+        }
+        self.refresh_history()
     }
 }
 

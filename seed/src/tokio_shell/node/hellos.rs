@@ -15,7 +15,7 @@ use super::directories::OlderRun;
 use super::handshakes::keys_of;
 use crate::core::Counter;
 use crate::core::Input;
-use crate::core::hello::{check_versions, validate_hello};
+use crate::core::hello::{check_versions, first_epoch_entry, validate_hello};
 use crate::raft::store::Identity;
 use crate::tokio_shell::replication::RaftEndpoint;
 
@@ -23,13 +23,15 @@ impl Node {
     /// Builds this seed's hello.
     fn hello(&self) -> SeedHello {
         let list = self.handshakes.listed.values().map(|seed| (seed.to_string(), seed.key));
+        let history = self.log.store.history();
+        let first_epoch = self.log.store.first_epoch(self.options.first_epoch).filter(|_| history.is_none());
         SeedHello {
             version: VERSION,
             id: self.identity.id,
             directory_id: self.identity.directory_id,
             address: self.options.own.to_string(),
-            list: list.collect(),
-            history: self.log.store.history(),
+            list: list.chain(first_epoch.map(first_epoch_entry)).collect(),
+            history,
             directory: self.directories.own(),
             key_changes: self.options.key.as_ref().map(|key| key.changes.clone()).unwrap_or_default(),
         }

@@ -17,9 +17,9 @@ use super::data_directory::{data_directory_failure, lost_directory_failure};
 use super::events::TaskEvent;
 use super::handshakes::{entries, keys_of};
 use super::shutdown::Reason;
-use crate::core::Input;
 use crate::core::bootstrap::{Bootstrap, Decision, decide};
 use crate::core::hello::removal_reason;
+use crate::core::{Commit, Input, Payload};
 use crate::tokio_shell::dial;
 
 /// The subject of the health warning for a seed that has not joined a cluster yet.
@@ -68,6 +68,7 @@ impl Node {
             }
             Decision::Bootstrap(bootstrap) => {
                 self.handshakes.warn_of_excluded_seeds(self.identity.id, &seeds);
+                self.begin_log_at_first_epoch(&seeds)?;
                 self.step(Input::Bootstrap(bootstrap));
                 Some(seeds)
             }
@@ -88,6 +89,19 @@ impl Node {
         };
         self.core.set_warning(WAITING, None);
         self.log.start(self.identity.id, self.options.raft.clone(), Arc::clone(&self.mesh), initial_voters);
+        Ok(())
+    }
+
+    /// Performs `--first-epoch` if the log is empty. Raft then finds the log initialised, and writes no initial entry.
+    fn begin_log_at_first_epoch(&mut self, seeds: &[SeedId]) -> Result<(), Failure> {
+        let Some(epoch) = self.log.store.first_epoch(self.options.first_epoch) else { return Ok(()) };
+        let voters: BTreeSet<SeedId> = seeds.iter().copied().collect();
+        let begun = self.log.store.begin_log_at(epoch, voters.clone());
+        if begun.map_err(|error| data_directory_failure(&self.options.data, &error))? {
+            // The core started before the snapshot existed.
+            let initial = Commit { index: epoch.0, payload: Payload::Seeds(vec![voters]) };
+            self.step(Input::Committed(vec![initial]));
+        }
         Ok(())
     }
 

@@ -1,0 +1,191 @@
+//! The backup file.
+//!
+//! ```text
+//! magic (16 bytes) | format (4 bytes, big-endian) | body | SHA-256 of all earlier bytes (32 bytes)
+//! ```
+//!
+//! Every format keeps this frame. In format 1 the body is an [`Origin`] and the bytes of a snapshot, in binary form.
+//! Backups outlive the program that wrote them, so a change to the body needs a new format number.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::limits::BACKUP_BYTES_MAX;
+use coterie_common::net::Failure;
+use coterie_common::net::platform::private_file;
+use coterie_common::{Timestamp, Version};
+use coterie_seed::core::Registry;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+const MAGIC: &[u8; 16] = b"COTERIE BACKUP\r\n";
+
+const FORMAT: u32 = 1;
+
+/// When and where a backup was taken.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// The time on the host that saved the backup.
+    pub(super) saved_at: Timestamp,
+    /// The address of the seed that sent the snapshot.
+    pub(super) seed: String,
+    /// Whether the snapshot was taken without a linearizable read.
+    pub(super) is_stale: bool,
+    /// The cluster version. It explains a snapshot that an older program cannot decode.
+    pub(super) version: Version,
+}
+
+/// A verified backup. Its registry is consistent and belongs to a cluster.
+#[derive(Debug)]
+pub(super) struct Backup {
+    pub(super) origin: Origin,
+    pub(super) registry: Registry,
+}
+
+impl Backup {
+    /// Reads and verifies `file`.
+    pub(super) fn read(file: &Path) -> Result<Self, Failure> {
+        read(file).map_err(|error| Failure::running(format!("{}: {error}", file.display())))
+    }
+
+    /// Writes a backup under another name, reads it back, and renames it to `file`. If it fails before the rename, an
+    /// existing `file` stays intact.
+    pub(super) fn write(file: &Path, origin: Origin, snapshot: Vec<u8>) -> Result<Self, Failure> {
+        let mut new = file.as_os_str().to_owned();
+        new.push(format!(".{:08x}.new", rand::random::<u32>()));
+        let new = PathBuf::from(new);
+        replace(file, &new, &seal(FORMAT, &to_bytes(&(origin, snapshot)))).map_err(|error| {
+            // The failure may have come before the file was created.
+            let _ = fs::remove_file(&new);
+            Failure::running(format!("cannot save {}: {error}", file.display()))
+        })
+    }
+}
+
+fn replace(file: &Path, new: &Path, bytes: &[u8]) -> io::Result<Backup> {
+    // The rename would replace a device or a link itself.
+    if fs::symlink_metadata(file).is_ok_and(|existing| !existing.is_file()) {
+        return Err(io::Error::other("it exists and is not a regular file"));
+    }
+    let mut written = private_file(new)?;
+    written.write_all(bytes)?;
+    written.sync_all()?;
+    drop(written);
+    let backup = read(new)?;
+    fs::rename(new, file)?;
+    // Other systems cannot open a directory as a file.
+    if let Some(directory) = std::path::absolute(file)?.parent().filter(|_| cfg!(unix)) {
+        File::open(directory)?.sync_all()?;
+    }
+    Ok(backup)
+}
+
+fn read(file: &Path) -> io::Result<Backup> {
+    let mut bytes = Vec::new();
+    File::open(file)?.take(BACKUP_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    decode(&bytes).map_err(io::Error::other)
+}
+
+/// Puts `body` in the frame of a backup file.
+fn seal(format: u32, body: &[u8]) -> Vec<u8> {
+    let mut bytes = [MAGIC.as_slice(), &format.to_be_bytes(), body].concat();
+    let checksum = Sha256::digest(&bytes);
+    bytes.extend_from_slice(&checksum);
+    bytes
+}
+
+/// Verifies the frame of a backup file, and returns the format and the body.
+fn unseal(bytes: &[u8]) -> Result<(u32, &[u8]), String> {
+    if !bytes.starts_with(MAGIC) && !MAGIC.starts_with(bytes) {
+        return Err("not a Coterie backup".to_owned());
+    }
+    if bytes.len() > BACKUP_BYTES_MAX {
+        return Err(format!("the backup is larger than the limit of {BACKUP_BYTES_MAX} bytes"));
+    }
+    let verified = bytes.split_last_chunk::<32>().and_then(|(content, checksum)| {
+        let (format, body) = content.strip_prefix(MAGIC)?.split_first_chunk()?;
+        (Sha256::digest(content)[..] == checksum[..]).then_some((u32::from_be_bytes(*format), body))
+    });
+    verified.ok_or_else(|| "the backup is truncated or damaged: its checksum does not match".to_owned())
+}
+
+fn decode(bytes: &[u8]) -> Result<Backup, String> {
+    let (format, body) = unseal(bytes)?;
+    if format != FORMAT {
+        return Err(format!(
+            "the backup has format {format}, but this program supports format {FORMAT}; use the release that saved it"
+        ));
+    }
+    let invalid = |reason: String| format!("the backup is invalid: {reason}");
+    let (origin, snapshot): (Origin, Vec<u8>) =
+        from_bytes(body).map_err(|error| invalid(error.to_string()))?;
+    check_version(origin.version)?;
+    let registry: Registry = from_bytes(&snapshot).map_err(|error| invalid(error.to_string()))?;
+    // An upgrade may have been committed between the seed's status and its snapshot.
+    check_version(registry.version())?;
+    registry.check().map_err(invalid)?;
+    if registry.cluster().is_none() {
+        return Err(invalid("it holds no cluster".to_owned()));
+    }
+    Ok(Backup { origin, registry })
+}
+
+fn check_version(version: Version) -> Result<(), String> {
+    if version <= Version::LATEST {
+        return Ok(());
+    }
+    Err(format!(
+        "the backup has cluster version {version}, but this program supports versions up to {}; use a newer release",
+        Version::LATEST
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAMPLE: &[u8] = include_bytes!("../../tests/backups/format-1-version-2.backup");
+
+    fn origin(version: Version) -> Origin {
+        Origin { saved_at: Timestamp::default(), seed: "s1:1".to_owned(), is_stale: false, version }
+    }
+
+    #[test]
+    fn every_truncation_and_changed_byte_is_detected() {
+        assert!(decode(SAMPLE).is_ok());
+        for position in 0..SAMPLE.len() {
+            assert!(decode(&SAMPLE[..position]).unwrap_err().contains("truncated"), "{position}");
+            let mut changed = SAMPLE.to_vec();
+            changed[position] ^= 1;
+            assert!(decode(&changed).is_err(), "{position}");
+        }
+        assert!(decode(&[SAMPLE, b"\n"].concat()).is_err());
+    }
+
+    #[test]
+    fn unusable_backup_with_valid_checksum_names_the_cause() {
+        let body = |version| to_bytes(&(origin(version), to_bytes(&Registry::default())));
+        for (bytes, cause) in [
+            (seal(FORMAT + 1, b""), "has format 2"),
+            (seal(FORMAT, b""), "is invalid"),
+            (seal(FORMAT, &body(Version(200))), "has cluster version 200"),
+            (seal(FORMAT, &body(Version::FIRST)), "holds no cluster"),
+            ([MAGIC.as_slice(), &vec![0; BACKUP_BYTES_MAX]].concat(), "larger than the limit"),
+        ] {
+            let error = decode(&bytes).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn failed_verification_keeps_the_existing_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("backup");
+        fs::write(&file, SAMPLE).unwrap();
+        assert!(Backup::write(&file, origin(Version::FIRST), vec![9]).is_err());
+        assert_eq!(fs::read(&file).unwrap(), SAMPLE);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,132 @@
+//! `coterie backup`: saves a seed's registry to a file, verifies such a file, and restores a cluster from it.
+
+mod file;
+mod restore;
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use coterie_common::Version;
+use coterie_common::clock::wall;
+use coterie_common::limits::{BACKUP_BYTES_MAX, REGISTRATION_TIME_MAX};
+use coterie_common::message::{ClusterId, SessionMessage};
+use coterie_common::net::Failure;
+use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
+use coterie_common::net::process::{block_on, survive_file_size_limit};
+
+use crate::seed_client::{AnySeed, print};
+use file::{Backup, Origin};
+pub use restore::RestoreArgs;
+
+/// The subcommands of `coterie backup`.
+#[derive(Subcommand, Debug)]
+#[allow(missing_docs, reason = "the flattened `AnySeed` documents its own options")]
+pub enum BackupCommand {
+    /// Save a backup from a running seed
+    ///
+    /// The backup includes every change that was committed before the command started, so it needs a quorum. The
+    /// command reads the new file back and verifies it before it replaces FILE. Only the owner may read the file.
+    ///
+    /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
+    /// secure cluster the command also needs that seed's key file.
+    #[command(after_help = "Example:\n  coterie backup save cluster.backup")]
+    Save {
+        /// The file to write
+        file: PathBuf,
+        /// Save the seed's own state without asking a quorum; the backup may lack recent changes and is marked as stale
+        #[arg(long, help_heading = "Recovery")]
+        stale: bool,
+        #[command(flatten)]
+        seed: AnySeed,
+    },
+    /// Check a backup and print what it holds
+    ///
+    /// The command does not contact the cluster. It exits with status 1 if the file is truncated or damaged.
+    #[command(after_help = "Example:\n  coterie backup verify cluster.backup")]
+    Verify {
+        /// The backup file
+        file: PathBuf,
+    },
+    /// Create one seed's data directory from a backup
+    ///
+    /// Stop all seeds of the former cluster first. The restored cluster has a new ID, one seed, no members, and higher
+    /// epochs than the former one. Start that seed, then add the others with seed-add. Running peers rejoin by
+    /// themselves. The command does not contact any node.
+    #[command(after_help = "Example:\n  coterie backup restore cluster.backup --address 10.0.0.1:5011")]
+    Restore(RestoreArgs),
+}
+
+impl BackupCommand {
+    /// Runs the subcommand.
+    pub fn execute(self) -> Result<(), Failure> {
+        block_on(async {
+            survive_file_size_limit()?;
+            match self {
+                BackupCommand::Save { file, stale, seed } => save(&seed, &file, stale).await,
+                BackupCommand::Verify { file } => describe(&Backup::read(&file)?, &file, "is intact"),
+                BackupCommand::Restore(args) => args.execute(),
+            }
+        })
+    }
+}
+
+async fn save(seed: &AnySeed, file: &Path, is_stale: bool) -> Result<(), Failure> {
+    let (origin, snapshot) = seed.query(async |session| fetch(session, is_stale).await).await?;
+    describe(&Backup::write(file, origin, snapshot)?, file, "was saved")
+}
+
+/// Requests a snapshot of the seed's registry.
+async fn fetch(mut session: Observer, is_stale: bool) -> Result<(Origin, Vec<u8>), Failure> {
+    let status = session.status().await?;
+    if !session.supports(Version::SECOND) {
+        return Err(session.failure(
+            "this seed supports only cluster version 1, so it cannot send a backup; run a newer release on one \
+             seed, without --max-cluster-version 1, and ask that seed",
+        ));
+    }
+    session.send(SessionMessage::BackupRequest { linearizable: !is_stale });
+    let mut snapshot = Vec::new();
+    let is_complete = |message| match message {
+        SessionMessage::Backup(Ok(part)) if part.is_empty() => Some(Ok(())),
+        SessionMessage::Backup(Ok(part)) => {
+            snapshot.extend_from_slice(&part);
+            let is_too_large = snapshot.len() > BACKUP_BYTES_MAX;
+            is_too_large.then(|| Err(format!("sent more than {BACKUP_BYTES_MAX} bytes")))
+        }
+        SessionMessage::Backup(Err(rejection)) => Some(Err(rejection.to_string())),
+        _ => None,
+    };
+    match session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX, is_complete).await {
+        Ok(Ok(())) => {}
+        Ok(Err(reason)) => return Err(session.failure(&reason)),
+        Err(failure) if is_stale => return Err(failure),
+        Err(failure) => {
+            return Err(Failure::running(format!(
+                "{failure}; to save a backup without a quorum, use --stale"
+            )));
+        }
+    }
+    let origin = Origin { saved_at: wall(), seed: status.seed, is_stale, version: session.cluster_version() };
+    Ok((origin, snapshot))
+}
+
+/// Prints the `outcome` for `file`, and the contents of the backup.
+fn describe(Backup { origin, registry }: &Backup, file: &Path, outcome: &str) -> Result<(), Failure> {
+    let cluster = registry.cluster().map(ClusterId::to_hex).unwrap_or_default();
+    let freshness = if origin.is_stale { "stale: no quorum confirmed it" } else { "confirmed by a quorum" };
+    let seeds: Vec<&str> = registry.seeds().values().map(|seed| seed.address.as_str()).collect();
+    let security = if registry.is_secure() { "secure" } else { "insecure" };
+    let (tokens, revoked) = registry.token_counts();
+    let lease = registry.lease();
+    let lease = if lease.is_zero() { "none".to_owned() } else { format!("{lease:?}") };
+    let lines = [
+        format!("{} {outcome}", file.display()),
+        format!("taken at {} from seed {}, {freshness}", origin.saved_at, origin.seed),
+        format!("cluster {cluster}, version {}, {security}", registry.version()),
+        format!("epoch {}, {} members", registry.epoch(), registry.members().len()),
+        format!("seeds {}", seeds.join(", ")),
+        format!("tokens {tokens}, of which {revoked} revoked"),
+        format!("longest lease {lease}"),
+    ];
+    print(&lines.join("\n")).map(drop)
+}
