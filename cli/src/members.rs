@@ -4,11 +4,12 @@ use clap::{Args, ValueEnum};
 use coterie_common::message::Roster;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Member, MemberId, format_tags};
-use coterie_integrations::MemberJson;
+use coterie_integrations::{BuildJson, MemberJson, NodeBuild};
 use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
 
 use crate::seed_client::{AnySeed, print, staleness_warning};
+use crate::versions::{describe, survey_all};
 
 /// Command-line options of `coterie members`.
 #[derive(Args, Debug)]
@@ -21,6 +22,12 @@ pub struct MembersArgs {
     /// List only members with this tag, such as role=cache; repeat it to require several tags
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag, help_heading = "Output")]
     tags: Vec<(String, String)>,
+    /// Also show each member's supported versions and release; queries every seed
+    ///
+    /// In place of a value, `unstated` marks a release that states nothing and so supports only version 1, `json` a
+    /// member that uses the JSON protocol, and `unknown` a member on which no seed reports.
+    #[arg(long, help_heading = "Output")]
+    versions: bool,
     /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table", help_heading = "Output")]
     format: MembersFormat,
@@ -42,11 +49,23 @@ struct MemberWithDegree<'a> {
     #[serde(flatten)]
     member: MemberJson<'a>,
     degree: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    build: Option<BuildJson>,
+}
+
+/// The CSV columns that `--versions` appends.
+const BUILD_COLUMNS: &str = ",build,release,min_version,max_version";
+
+/// Formats the values of [`BUILD_COLUMNS`]. A release name never needs quotes.
+fn build_cells(build: &NodeBuild) -> String {
+    let range =
+        build.versions().map_or_else(|| ",".to_owned(), |range| format!("{},{}", range.min, range.max));
+    format!(",{},{},{range}", build.kind(), build.release().unwrap_or_default())
 }
 
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
-    let MembersArgs { seed, linearizable, tags, format } = args;
+    let MembersArgs { seed, linearizable, tags, versions, format } = args;
     let (Roster { epoch, mut members }, status) =
         if linearizable { seed.members_linearizable().await? } else { seed.members().await? };
     if let Some(warning) = staleness_warning(&status) {
@@ -54,19 +73,30 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     }
     let has_tags = |member: &Member| tags.iter().all(|(key, value)| member.tags.get(key) == Some(value));
     members.retain(|(member, _)| has_tags(member));
+    let survey = if versions { Some(survey_all(&seed, &status).await?) } else { None };
+    for (seed, build) in survey.iter().flat_map(|survey| &survey.seeds) {
+        if let Err(reason) = build {
+            diagnostics::print_line(&format!("some versions may be unknown: {seed}: {reason}"));
+        }
+    }
+    let build_of = |member: &Member| survey.as_ref().map(|survey| survey.member(member));
     let output = match format {
         MembersFormat::Table => {
             let lines = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
-                format!("{address} incarnation={incarnation} degree={degree}{}", format_tags(&member.tags))
+                let build = build_of(member).map(|build| format!(" {}", describe(build))).unwrap_or_default();
+                let tags = format_tags(&member.tags);
+                format!("{address} incarnation={incarnation} degree={degree}{build}{tags}")
             });
             let head = format!("epoch {epoch}, {} members", members.len());
             [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
         }
         MembersFormat::Json => {
-            let linked = members
-                .iter()
-                .map(|(member, degree)| MemberWithDegree { member: (&**member).into(), degree: *degree });
+            let linked = members.iter().map(|(member, degree)| MemberWithDegree {
+                member: (&**member).into(),
+                degree: *degree,
+                build: build_of(member).map(BuildJson::from),
+            });
             let members: Vec<MemberWithDegree<'_>> = linked.collect();
             serde_json::json!({ "epoch": epoch.0, "members": members }).to_string()
         }
@@ -75,9 +105,11 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 let MemberId { address, incarnation } = member.id;
                 let tags = format_tags(&member.tags).replace('"', "\"\"");
                 let tags = tags.strip_prefix(' ').unwrap_or_default();
-                format!("{address},{incarnation},{degree},\"{tags}\"")
+                let build = build_of(member).map(build_cells).unwrap_or_default();
+                format!("{address},{incarnation},{degree},\"{tags}\"{build}")
             });
-            let head = "address,incarnation,degree,tags".to_owned();
+            let head =
+                format!("address,incarnation,degree,tags{}", if versions { BUILD_COLUMNS } else { "" });
             [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
         }
     };

@@ -21,6 +21,7 @@ use coterie_seed::core::Counter;
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
+use crate::versions;
 
 /// How long a change to the seed set may take before the command prints what it is waiting for.
 const WAIT_NOTICE_AFTER: Duration = Duration::from_secs(2);
@@ -105,6 +106,22 @@ impl AnySeed {
             }
         }
         Err(attempts.into_error().unwrap_or_else(no_seed))
+    }
+
+    /// Fetches one seed's status. A seed that has not joined a cluster has little to report, so its status counts only
+    /// if no other seed answers.
+    pub(crate) async fn status(&self) -> Result<SeedStatus, Failure> {
+        let unjoined_status = Cell::new(None);
+        let fetch_status = async |mut session: Observer| {
+            let status = session.status().await?;
+            if !status.seeds.is_empty() {
+                return Ok(status);
+            }
+            unjoined_status.set(Some(status));
+            Err(session.failure("has not joined a cluster yet"))
+        };
+        let answer = self.query(fetch_status).await;
+        answer.or_else(|failure| unjoined_status.take().ok_or(failure))
     }
 
     /// Fetches the member list, and the status of the seed that served it.
@@ -253,13 +270,11 @@ async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failur
     for name in seed.addresses()?.iter().filter(|name| is_named || *name != target) {
         let Some(mut session) = attempts.connect(&seed, name).await? else { continue };
         session.send(SessionMessage::ChangeSeeds(change.clone()));
-        // The request was sent, so it may take effect even if the answer is lost.
-        let unknown = |failure: Failure| {
-            Failure::running(format!(
-                "{failure}; the change may still take effect, so check `coterie status`"
-            ))
+        let is_answer = |message| match message {
+            SessionMessage::SeedsChanged(answer) => Some(answer),
+            _ => None,
         };
-        match wait_for_change(&mut session).await.map_err(unknown)? {
+        match wait_for_change(&mut session, is_answer).await? {
             Err(rejection) if rejection.reason == RejectReason::NotAllowed => {
                 attempts.session_error = Some(session.failure(&rejection.to_string()));
             }
@@ -272,13 +287,17 @@ async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failur
 }
 
 /// Waits for the answer for as long as a seed may take to find a leader. Prints a notice after `WAIT_NOTICE_AFTER`.
-async fn wait_for_change(session: &mut Observer) -> Result<Result<(), Rejection>, Failure> {
+pub(crate) async fn wait_for_change<T>(
+    session: &mut Observer,
+    is_answer: impl FnMut(SessionMessage) -> Option<Result<T, Rejection>>,
+) -> Result<Result<T, Rejection>, Failure> {
     let name = session.name().to_owned();
-    let answered = session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX, |message| match message {
-        SessionMessage::SeedsChanged(answer) => Some(answer),
-        _ => None,
-    });
-    let mut answered = pin!(answered);
+    // The request was sent, so it may take effect even if the answer is lost.
+    let unknown = |failure: Failure| {
+        Failure::running(format!("{failure}; the change may still take effect, so check `coterie status`"))
+    };
+    let time_limit = REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX;
+    let mut answered = pin!(async { session.wait_for(time_limit, is_answer).await.map_err(unknown) });
     if let Ok(answer) = timeout(WAIT_NOTICE_AFTER, &mut answered).await {
         return answer;
     }
@@ -291,19 +310,8 @@ async fn wait_for_change(session: &mut Observer) -> Result<Result<(), Rejection>
 
 /// Runs `coterie status`. If `explains` is set, prints a description below each counter.
 pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
-    // A seed that has not joined a cluster has little to report. Show it only if no other seed answers.
-    let unjoined_status = Cell::new(None);
-    let fetch_status = async |mut session: Observer| {
-        let status = session.status().await?;
-        if !status.seeds.is_empty() {
-            return Ok(status);
-        }
-        unjoined_status.set(Some(status));
-        Err(session.failure("has not joined a cluster yet"))
-    };
-    let answer = seed.query(fetch_status).await;
-    let status = answer.or_else(|failure| unjoined_status.take().ok_or(failure))?;
-    let leader = status.leader.unwrap_or_else(|| "none".to_owned());
+    let status = seed.status().await?;
+    let leader = status.leader.as_deref().unwrap_or("none");
     print(&format!(
         "seed {}: leader {leader}, term {}, applied {}",
         status.seed, status.term, status.applied
@@ -327,17 +335,17 @@ pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
     if let Some(age) = status.stale_for {
         print(&format!("out of sync with the cluster for {} s; this data may be stale", age.as_secs()))?;
     }
-    for (warning, duration) in status.warnings {
+    for (warning, duration) in &status.warnings {
         print(&format!("health warning for {} s: {warning}", duration.as_secs()))?;
     }
     if !status.metrics.counters.is_empty() {
         print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
     }
-    for (name, count) in status.metrics.counters {
-        print(&format!("{} {count}", coterie_integrations::standard_metric_name(&name)))?;
-        if let Some(text) = Counter::from_name(&name).filter(|_| explains).map(Counter::description) {
+    for (name, count) in &status.metrics.counters {
+        print(&format!("{} {count}", coterie_integrations::standard_metric_name(name)))?;
+        if let Some(text) = Counter::from_name(name).filter(|_| explains).map(Counter::description) {
             print(&format!("  {text}"))?;
         }
     }
-    Ok(())
+    versions::print_status_lines(&seed, &status).await
 }

@@ -20,6 +20,7 @@ mod node;
 mod options;
 mod runtime;
 mod ui;
+mod versions;
 
 pub use confirmed::query_confirmation_times;
 pub use follow::follow_seed;
@@ -31,3 +32,4 @@ pub use metric::{Metric, MetricDescription, standard_metric_name};
 pub use node::{NodeApi, NodeFuture};
 pub use options::IntegrationArgs;
 pub use runtime::Integrations;
+pub use versions::{BuildJson, NodeBuild, SurveyScope, VersionSurvey};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::Histogram;
+use coterie_common::{Build, Histogram};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -62,6 +62,8 @@ pub struct Metric {
 enum MetricValue {
     Counter(u64),
     Gauge(u64),
+    /// A gauge that is always 1 and has its information in labels.
+    Info(Vec<(&'static str, String)>),
     Histogram(Histogram),
 }
 
@@ -89,6 +91,18 @@ impl Metric {
         Metric { name: name.to_owned(), help: help.to_owned(), value: MetricValue::Gauge(value) }
     }
 
+    /// Creates the gauge whose labels give a node's release and supported versions.
+    pub fn build_info(build: Build) -> Self {
+        let help = "Always 1; the labels `release`, `min_version` and `max_version` give this node's release and the \
+                    versions that it supports";
+        let labels = vec![
+            ("release", build.release),
+            ("min_version", build.versions.min.to_string()),
+            ("max_version", build.versions.max.to_string()),
+        ];
+        Metric { name: "build_info".to_owned(), help: help.to_owned(), value: MetricValue::Info(labels) }
+    }
+
     /// Creates a histogram of durations. `name` is the name under which a core records them.
     pub fn histogram(name: &str, times: Histogram) -> Self {
         let help = HISTOGRAMS.iter().find(|(known, _)| *known == name).map_or(name, |(_, help)| help);
@@ -99,7 +113,7 @@ impl Metric {
     pub fn describe(&self) -> MetricDescription {
         let (kind, suffix) = match self.value {
             MetricValue::Counter(_) => ("counter", "_total"),
-            MetricValue::Gauge(_) => ("gauge", ""),
+            MetricValue::Gauge(_) | MetricValue::Info(_) => ("gauge", ""),
             MetricValue::Histogram(_) => ("histogram", "_seconds"),
         };
         let exported = |name: &str| format!("{PREFIX}_{name}{suffix}");
@@ -127,6 +141,10 @@ impl Metric {
             MetricValue::Gauge(value) => {
                 let gauge = ConstGauge::new(i64::try_from(*value).unwrap_or(i64::MAX));
                 gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
+            }
+            MetricValue::Info(labels) => {
+                let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+                ConstGauge::new(1_i64).encode(family.encode_family(labels)?)
             }
             MetricValue::Histogram(times) => {
                 // The encoder makes the counts cumulative, and writes infinity as `+Inf`.

@@ -17,3 +17,5 @@ mod membership;
 mod requests;
 mod shared;
 mod wire;
+
+pub(crate) use json_peer::JsonPeer;

@@ -1,10 +1,10 @@
 //! The `/v1/agreement` route: compares the views of all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::State;
-use coterie_common::message::{MemberProgress, SessionMessage};
+use coterie_common::message::{MemberProgress, MemberReport, SessionMessage, ViewDigest};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, LocalHealth, View};
@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 use crate::http::problem::Problem;
 use crate::http::seed_client::request_parts;
 use crate::http::state::HttpState;
+use crate::versions::request_reports;
 
 /// A comparison of the views that the nodes hold.
 #[derive(Debug, Serialize, ToSchema)]
@@ -27,8 +28,10 @@ pub(crate) struct AgreementJson {
     behind: Vec<BehindJson>,
     /// A hash of this node's view, including its epoch.
     digest: String,
-    /// The seeds whose view contradicts this node's. Members report only their epoch, so they are not compared.
+    /// The seeds whose view contradicts this node's, then the members whose view differs from it at the same epoch.
     diverged: Vec<String>,
+    /// The members that have reported no digest for the epoch of this node's view, so their views were not compared.
+    unverified: Vec<String>,
     /// The health score of each degraded member, by address. 1 is healthy and is not listed; 8 is the worst.
     degraded: BTreeMap<String, u32>,
     /// Deprecated alias of `degraded`.
@@ -51,6 +54,8 @@ struct SeedReport {
     members: Vec<MemberProgress>,
     /// `None` if the seed rejects the request, as it does before it has known a leader.
     view: Option<View>,
+    /// The members' reports, with the digests of their views. Empty if the seed cannot provide them.
+    digests: Vec<MemberReport>,
 }
 
 async fn fetch_report(auth: &Authenticator, seed: &str) -> Result<SeedReport, Failure> {
@@ -66,11 +71,34 @@ async fn fetch_report(auth: &Authenticator, seed: &str) -> Result<SeedReport, Fa
         _ => None,
     };
     let view = session.request(SessionMessage::ListRequest { requester: None }, is_list).await.ok();
-    Ok(SeedReport { epoch, members, view })
+    let digests = request_reports(&mut session).await.unwrap_or_default();
+    Ok(SeedReport { epoch, members, view, digests })
+}
+
+/// Compares the members' digests with `view`. Returns the addresses of the members whose view differs at the same
+/// epoch, and of those that have no digest for that epoch.
+fn compare_digests<'a>(
+    view: &View,
+    reports: impl Iterator<Item = &'a MemberReport>,
+) -> (Vec<String>, Vec<String>) {
+    let own = ViewDigest::of(view);
+    let mut compared = BTreeSet::new();
+    let mut different = BTreeSet::new();
+    for report in reports {
+        if let Some(digest) = report.digest.filter(|digest| digest.epoch == own.epoch) {
+            compared.insert(report.member);
+            different.extend((digest != own).then_some(report.member));
+        }
+    }
+    let unverified = view.members().map(|member| member.id).filter(|id| !compared.contains(id));
+    (
+        different.iter().map(|id| id.address.to_string()).collect(),
+        unverified.map(|id| id.address.to_string()).collect(),
+    )
 }
 
 /// Check whether all nodes have the latest view
-#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that are behind, diverged or degraded", body = AgreementJson), Problem))]
+#[utoipa::path(get, path = "/v1/agreement", responses((status = 200, description = "The nodes that are behind, diverged, unverified or degraded", body = AgreementJson), Problem))]
 pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<AgreementJson>, Problem> {
     let seeds = shared.seeds().any_status().await?.seeds;
     let reports =
@@ -92,7 +120,9 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
         report.view.as_ref().is_some_and(|theirs| !view.is_consistent_with(theirs, &[]))
     };
     let diverged = seeds.iter().zip(&reports).filter(|(_, report)| report.as_ref().is_some_and(contradicts));
-    let diverged = diverged.map(|((seed, _), _)| seed.clone()).collect();
+    let (diverged_members, unverified) =
+        compare_digests(&view, reports.iter().flatten().flat_map(|report| &report.digests));
+    let diverged = diverged.map(|((seed, _), _)| seed.clone()).chain(diverged_members).collect();
     let seeds =
         seeds.into_iter().zip(reports).map(|((seed, _), report)| (seed, report.map(|report| report.epoch)));
     let members = view
@@ -111,6 +141,7 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
         behind: behind.collect(),
         digest: view.digest(),
         diverged,
+        unverified,
         degraded: degraded.clone(),
         unwell: degraded,
     }))

@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use coterie_common::{Build, Version};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
@@ -30,7 +31,13 @@ impl Collector for Scrape {
 
 /// Returns the metrics that both seeds and peers export, with zero values.
 pub fn common_metric_catalog() -> Vec<Metric> {
-    NodeSummary::default().metrics().into_iter().chain(HookHealth::default().metrics()).collect()
+    let build = Metric::build_info(Build::own(Version::LATEST));
+    NodeSummary::default()
+        .metrics()
+        .into_iter()
+        .chain(HookHealth::default().metrics())
+        .chain([build])
+        .collect()
 }
 
 /// The epoch and size of a node's view, and the node's readiness.

@@ -26,4 +26,5 @@ pub(crate) mod seed_client;
 pub(crate) mod seeds;
 pub(crate) mod server;
 pub(crate) mod state;
+pub(crate) mod versions;
 pub(crate) mod write_timeout;

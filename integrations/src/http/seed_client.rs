@@ -48,12 +48,22 @@ impl SeedClient<'_> {
     pub(crate) async fn request<T>(
         self,
         request: SessionMessage,
-        mut extract: impl FnMut(SessionMessage) -> Option<T>,
+        extract: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<T, Problem> {
+        Ok(self.request_with_session(request, extract).await?.0)
+    }
+
+    /// Returns the first answer to `request`, and the session on which it arrived.
+    async fn request_with_session<T>(
+        self,
+        request: SessionMessage,
+        mut extract: impl FnMut(SessionMessage) -> Option<T>,
+    ) -> Result<(T, Observer), Problem> {
         let mut last_error = "this node has no seed to query; check its seed list".to_owned();
         for seed in self.node.seeds().await {
             let answer = async {
-                Observer::open(self.auth, &seed).await?.request(request.clone(), &mut extract).await
+                let mut session = Observer::open(self.auth, &seed).await?;
+                Ok::<_, Failure>((session.request(request.clone(), &mut extract).await?, session))
             };
             match answer.await {
                 Ok(answer) => return Ok(answer),
@@ -107,10 +117,15 @@ impl SeedClient<'_> {
 
     /// Fetches the status of the first seed that answers.
     pub(crate) async fn any_status(self) -> Result<SeedStatus, Problem> {
+        Ok(self.any_status_with_session().await?.0)
+    }
+
+    /// Like [`any_status`](Self::any_status), but also returns the session, which knows the seed's versions.
+    pub(crate) async fn any_status_with_session(self) -> Result<(SeedStatus, Observer), Problem> {
         let is_status = |message| match message {
             SessionMessage::Status(status) => Some(*status),
             _ => None,
         };
-        self.request(SessionMessage::StatusRequest, is_status).await
+        self.request_with_session(SessionMessage::StatusRequest, is_status).await
     }
 }

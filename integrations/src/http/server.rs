@@ -27,7 +27,7 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::{HttpOptions, HttpState};
 use crate::http::write_timeout::WriteTimeoutStream;
-use crate::http::{agreement, deaths, epochs, events, members, metrics, orders, overlay, seeds};
+use crate::http::{agreement, deaths, epochs, events, members, metrics, orders, overlay, seeds, versions};
 use crate::known::KnownMembers;
 use crate::node::NodeApi;
 use crate::ui;
@@ -99,6 +99,7 @@ fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(deaths::ended))
         .routes(routes!(epochs::epochs))
         .routes(routes!(seeds::seeds))
+        .routes(routes!(versions::versions))
         .routes(routes!(overlay::overlay))
         .routes(routes!(agreement::agreement))
         .routes(routes!(orders::orders))

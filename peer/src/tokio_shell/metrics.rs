@@ -1,6 +1,6 @@
 //! The metrics that a peer exports.
 
-use coterie_common::Histogram;
+use coterie_common::{Build, Histogram, Version};
 use coterie_integrations::Metric;
 
 use super::node::PeerStatus;
@@ -28,7 +28,8 @@ pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
     });
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status) as u64));
     let histograms = status.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
-    counters.chain(gauges).chain(histograms).collect()
+    let build = Metric::build_info(Build::own(Version::LATEST));
+    counters.chain(gauges).chain(histograms).chain([build]).collect()
 }
 
 /// Returns the metrics that a peer can export beside the common ones, with zero values.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::{Build, Version};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
 use tokio::sync::watch;
 
@@ -23,6 +24,8 @@ pub(super) struct SeedApi {
     /// The address at which this host reaches the seed's protocol port.
     pub(super) local: SocketAddr,
     pub(super) auth: Authenticator,
+    /// The highest version that the seed accepts.
+    pub(super) max_version: Version,
 }
 
 impl coterie_integrations::NodeApi for SeedApi {
@@ -33,8 +36,13 @@ impl coterie_integrations::NodeApi for SeedApi {
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
         let auth = self.auth.clone();
         let local = self.local.to_string();
-        let status = async move { Observer::open(&auth, &local).await?.status().await };
-        Box::pin(async move { status.await.map_or_else(|_: Failure| Vec::new(), |status| metrics(&status)) })
+        let build = Metric::build_info(Build::own(self.max_version));
+        let queried = async move {
+            let mut session = Observer::open(&auth, &local).await?;
+            let status = session.status().await?;
+            Ok::<_, Failure>(metrics(&status, session.cluster_version()))
+        };
+        Box::pin(async move { queried.await.unwrap_or_default().into_iter().chain([build]).collect() })
     }
 
     fn seeds(&self) -> NodeFuture<Vec<String>> {

@@ -1,7 +1,7 @@
 //! The metrics that a seed exports.
 
-use coterie_common::Histogram;
 use coterie_common::message::SeedStatus;
+use coterie_common::{Histogram, Version};
 use coterie_integrations::Metric;
 
 use crate::core::Counter;
@@ -28,8 +28,13 @@ const GAUGES: [Gauge; 9] = [
 const HISTOGRAMS: [&str; 6] =
     ["wake_delay", "log_write", "death_jury", "death_ballot", "death_waits_for_others", "death_commit"];
 
-/// Converts a seed's status to metrics.
-pub(super) fn metrics(status: &SeedStatus) -> Vec<Metric> {
+fn cluster_version_gauge(version: Version) -> Metric {
+    let help = "Cluster version in this seed's log; absent until the seed is in a cluster";
+    Metric::gauge("cluster_version", help, version.0.into())
+}
+
+/// Converts a seed's status and its cluster version to metrics.
+pub(super) fn metrics(status: &SeedStatus, cluster_version: Version) -> Vec<Metric> {
     let counters = status.metrics.counters.iter();
     let counters = counters.map(|(name, count)| {
         Metric::counter(name, Counter::from_name(name).map_or(name, |counter| counter.description()), *count)
@@ -37,7 +42,8 @@ pub(super) fn metrics(status: &SeedStatus) -> Vec<Metric> {
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status)));
     let histograms =
         status.metrics.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
-    counters.chain(gauges).chain(histograms).collect()
+    let version = status.cluster.map(|_| cluster_version_gauge(cluster_version));
+    counters.chain(gauges).chain(histograms).chain(version).collect()
 }
 
 /// Returns the metrics that a seed can export beside the common ones, with zero values.
@@ -46,5 +52,5 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    counters.chain(gauges).chain(histograms).collect()
+    counters.chain(gauges).chain(histograms).chain([cluster_version_gauge(Version(0))]).collect()
 }

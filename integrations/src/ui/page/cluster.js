@@ -64,6 +64,8 @@ export class Cluster extends EventTarget {
   agreement = null;
   /** What `/v1/seeds` tells. */
   seeds = null;
+  /** The `build` of each member according to `/v1/versions`, by incarnation. */
+  builds = new Map();
   /** Why nobody can tell how the seeds are, or whether all agree. */
   trouble = null;
   /** Since when the node does not answer. */
@@ -104,6 +106,11 @@ export class Cluster extends EventTarget {
   get leader() {
     const leaders = this.seeds?.seeds.filter((seed) => isReady(seed) && seed.status.leader === seed.seed) ?? [];
     return leaders.sort((a, b) => b.status.term - a.status.term)[0] ?? null;
+  }
+
+  /** The highest cluster version that a seed reports, or 0 if none does. */
+  get version() {
+    return Math.max(0, ...(this.seeds?.seeds ?? []).map(({ status }) => status?.cluster_version ?? 0));
   }
 
   /** Begins to listen, or begins anew. */
@@ -156,6 +163,20 @@ export class Cluster extends EventTarget {
     const links = await json('/v1/overlay').catch(() => null);
     this.hasLinks = links !== null;
     this.links = links ?? this.links;
+    this.#tell();
+    await this.#fetchBuilds();
+  }
+
+  /** Fetches the members' builds if one is missing. The build of an incarnation never changes. */
+  async #fetchBuilds() {
+    const { builds } = this;
+    const isKnown = ({ incarnation }) => (builds.get(incarnation)?.kind ?? 'unknown') !== 'unknown';
+    if ([...this.members.values()].every(isKnown)) return;
+    const versions = await json('/v1/versions').catch(() => null);
+    // A whole view that arrived meanwhile may belong to another cluster.
+    if (!versions || builds !== this.builds) return;
+    this.builds = new Map(versions.members.map((member) =>
+      [member.incarnation, isKnown(member) ? builds.get(member.incarnation) : member.build]));
     this.#tell();
   }
 
@@ -218,6 +239,7 @@ export class Cluster extends EventTarget {
     this.epoch = epoch;
     this.hasView = true;
     this.hasHistory = false;
+    this.builds = new Map();
     this.#news = [];
     this.members = new Map(members.map((member) => [member.address, member]));
     this.#found();

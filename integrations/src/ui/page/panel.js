@@ -15,7 +15,7 @@ const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before s
 const DIVERGED = 'view differs from this node at the same epoch';
 
 /** Columns of free text. Each takes a line of its own in a row, so that it cannot squeeze the other columns. */
-const WIDE = new Set(['tags', 'state']);
+const WIDE = new Set(['tags', 'state', 'version']);
 
 const columnClass = (head) => (WIDE.has(head) ? `wide ${head}` : '');
 
@@ -27,6 +27,15 @@ const table = (heads, rows) => make('table', {},
     ...cells.map((cell, column) => make('td', { className: columnClass(heads[column]) }, cell))))));
 
 const note = (text) => make('p', { className: 'quiet' }, text);
+
+/** Describes a node's release and the versions that it supports. */
+const describeBuild = (build) => {
+  if (!build) return '';
+  const { kind, release, min_version: min, max_version: max } = build;
+  if (kind === 'json') return 'JSON protocol';
+  if (kind === 'unknown') return 'version unknown';
+  return `release ${release ?? 'not stated'}, supports ${min === max ? `version ${min}` : `versions ${min}-${max}`}`;
+};
 
 const NO_VIEW = 'Unknown: this node has sent no view of the members.';
 const NO_HISTORY = 'This list may be incomplete: former members have not been loaded from a seed.';
@@ -147,12 +156,14 @@ export class Panel {
       // Of the past neither is known.
       const linkCount = this.#cluster.hasLinks ? `${links[name]?.length ?? ''}` : '?';
       const [linked, state] = past ? ['', ''] : [linkCount, this.#stateOf(peer)];
-      return { cells: [member, `#${life.incarnation}`, linked, tags(life), state], isLit: lit.has(name) };
+      const version = describeBuild(this.#cluster.builds.get(life.incarnation));
+      return { cells: [member, `#${life.incarnation}`, linked, version, tags(life), state], isLit: lit.has(name) };
     };
     // Nodes with a different view come first, so that the row limit does not hide them.
     const diverged = new Set(past ? [] : this.#cluster.diverged);
     const sorted = peers.toSorted((a, b) => diverged.has(b.name) - diverged.has(a.name));
-    const shown = table(['member', 'incarnation', 'links', 'tags', 'state'], sorted.slice(0, ROWS_MAX).map(row));
+    const heads = ['member', 'incarnation', 'links', 'version', 'tags', 'state'];
+    const shown = table(heads, sorted.slice(0, ROWS_MAX).map(row));
     const more = peers.length - ROWS_MAX;
     return more > 0 ? make('div', {}, shown, note(`${more} more not shown. Use the search field.`)) : shown;
   }
@@ -185,14 +196,15 @@ export class Panel {
       ...(seed.status?.health_warnings ?? []).map(({ what }) => what),
     ].filter(Boolean).map((line) => make('p', {}, line)));
     const row = (seed) => {
-      const { epoch = '', sessions = '' } = seed.status ?? {};
+      const { epoch = '', sessions = '', build } = seed.status ?? {};
       const name = this.#cluster.names[seed.seed];
       const called = name ? `${name} ${seed.seed}` : seed.seed;
       const button = make('button', { onclick: () => this.#choose(seed.seed) }, called);
       button.dataset.key = seed.seed;
-      return { cells: [button, `${epoch}`, `${sessions}`, state(seed)], isLit: lit.has(seed.seed) };
+      return { cells: [button, `${epoch}`, `${sessions}`, describeBuild(build), state(seed)], isLit: lit.has(seed.seed) };
     };
-    const shown = table(['seed', 'epoch', 'sessions', 'state'], seeds.seeds.map(row));
-    return make('div', {}, problem ? note(problem) : null, shown);
+    const shown = table(['seed', 'epoch', 'sessions', 'version', 'state'], seeds.seeds.map(row));
+    const { version } = this.#cluster;
+    return make('div', {}, problem ? note(problem) : null, shown, version ? note(`Cluster version ${version}.`) : null);
   }
 }

@@ -105,6 +105,7 @@ impl Peer {
         self.seeds.poll_history(&mut self.cx, own, self.membership.view());
         let health_score = self.failure.health_score(self.cx.now);
         self.seeds.poll(&mut self.cx, self.membership.incarnation(), health_score);
+        self.seeds.poll_digests(&mut self.cx, own, self.membership.view());
     }
 
     /// Sends a registration when one is due. Also warns periodically, because a peer that cannot join appears to hang.

@@ -1,0 +1,163 @@
+//! Reports a digest of this member's view to the seeds, so that operators can compare the members' views.
+//!
+//! A digest follows a ping, and only if the view has not changed since the previous ping on that session. A peer
+//! therefore hashes nothing while its view changes quickly. It hashes each view at most once, and sends the digest once
+//! per session.
+
+use coterie_common::message::{SessionMessage, ViewDigest};
+use coterie_common::{Epoch, Instant, MemberId, Message, RunId, Version, View};
+
+use super::SeedSessions;
+use super::session::SessionState;
+use crate::core::context::Context;
+use crate::core::effect::{Effect, SeedSlot};
+
+/// Identifies one of this peer's views. Epochs can repeat after a restore, but the peer then has a new run ID.
+type ViewId = (RunId, Epoch);
+
+/// The latest digest that this peer has computed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DigestCache(Option<(ViewId, ViewDigest)>);
+
+impl DigestCache {
+    fn get(&mut self, id: ViewId, view: &View) -> ViewDigest {
+        self.0.take_if(|(cached, _)| *cached != id);
+        self.0.get_or_insert_with(|| (id, ViewDigest::of(view))).1
+    }
+}
+
+/// The progress of digest reports on one session.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DigestProgress {
+    /// The time of the latest ping, and the view at that time.
+    last_ping: Option<(Instant, ViewId)>,
+    /// The view whose digest the seed has.
+    sent: Option<ViewId>,
+}
+
+impl DigestProgress {
+    /// Records that the view was `id` at the ping of `now`. Returns whether its digest is due, and if so counts it as
+    /// sent. Several steps can have the same time, so only the first call for a ping counts.
+    fn poll(&mut self, now: Instant, id: ViewId) -> bool {
+        if self.last_ping.is_some_and(|(at, _)| at == now) {
+            return false;
+        }
+        let is_unchanged = self.last_ping.replace((now, id)).is_some_and(|(_, earlier)| earlier == id);
+        is_unchanged && self.sent.replace(id) != Some(id)
+    }
+}
+
+impl SeedSessions {
+    /// Sends the digests that are due with this step's pings. Call it after [`poll`](Self::poll).
+    pub(crate) fn poll_digests(&mut self, cx: &mut Context, own: Option<MemberId>, view: &View) {
+        let now = cx.now;
+        let is_pinged = |seed: &SeedSlot| {
+            let state = self.slots.get(*seed).state;
+            matches!(state, SessionState::Up { pinged: Some(at), .. } if at == now)
+        };
+        for seed in self.introduced().filter(is_pinged).collect::<Vec<_>>() {
+            let Some(member) = own.and_then(|own| view.get(own)) else { return };
+            let id = (member.life, view.epoch);
+            let slot = self.slots.get_mut(seed);
+            if slot.version >= Version::SECOND && slot.digests.poll(now, id) {
+                let message = Message::Session(SessionMessage::ViewDigest(self.digest.get(id, view)));
+                cx.emit(Effect::SendToSeed { seed, message });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use coterie_common::{Address, Incarnation, Member, Tags, VersionRange, Wire};
+
+    use super::*;
+    use crate::core::config::Config;
+
+    const SEED: SeedSlot = SeedSlot(0);
+
+    /// A member with one seed.
+    struct Fixture {
+        sessions: SeedSessions,
+        cx: Context,
+        own: Member,
+    }
+
+    impl Fixture {
+        fn new(seed_version: Version) -> Self {
+            let config = Config { seeds: vec!["10.0.0.1:1".to_owned()], ..Config::default() };
+            let address = Address::new([127, 0, 0, 1].into(), 1);
+            let mut cx = Context::new(address, config.clone(), [1; 32]);
+            let sessions = SeedSessions::new(&config, &mut cx.rng);
+            let id = MemberId { address, incarnation: Incarnation(1) };
+            let own = Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
+            let mut fixture = Fixture { sessions, cx, own };
+            fixture.open(seed_version);
+            fixture
+        }
+
+        fn open(&mut self, seed_version: Version) {
+            self.sessions.handle_opened(&mut self.cx, SEED);
+            self.sessions.handle_versions(&mut self.cx, SEED, VersionRange::up_to(seed_version));
+            self.sessions.mark_introduced(SEED);
+        }
+
+        fn view(&self, epoch: u64) -> View {
+            View::new(Epoch(epoch), [Arc::new(self.own.clone())])
+        }
+
+        /// Pings once with the view at `epoch`, polls twice, and returns the digests that the peer sent.
+        fn ping(&mut self, epoch: u64) -> Vec<ViewDigest> {
+            self.cx.take_effects();
+            let now = self.cx.now + Duration::from_secs(1);
+            self.cx.begin_step(now);
+            self.sessions.handle_frame(&self.cx, SEED);
+            assert_eq!(self.sessions.slots.poll_overdue(now).len(), 1, "a ping is due");
+            let view = self.view(epoch);
+            self.sessions.poll_digests(&mut self.cx, Some(self.own.id), &view);
+            self.sessions.poll_digests(&mut self.cx, Some(self.own.id), &view);
+            let digest = |effect| match effect {
+                Effect::SendToSeed {
+                    message: Message::Session(SessionMessage::ViewDigest(digest)), ..
+                } => Some(digest),
+                _ => None,
+            };
+            self.cx.take_effects().into_iter().filter_map(digest).collect()
+        }
+    }
+
+    #[test]
+    fn digest_is_sent_once_after_view_is_stable() {
+        let mut peer = Fixture::new(Version::SECOND);
+        let counts = [5, 6, 7, 7, 7, 8, 8, 8].map(|epoch| peer.ping(epoch).len());
+        assert_eq!(counts, [0, 0, 0, 1, 0, 0, 1, 0]);
+    }
+
+    #[test]
+    fn digest_is_not_sent_to_first_version_seed() {
+        let mut peer = Fixture::new(Version::FIRST);
+        assert_eq!([5; 3].map(|epoch| peer.ping(epoch).len()), [0; 3]);
+    }
+
+    #[test]
+    fn digest_is_sent_on_new_session_without_hashing_again() {
+        let mut peer = Fixture::new(Version::SECOND);
+        let expected = [vec![], vec![ViewDigest::of(&peer.view(5))]];
+        assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), expected);
+        peer.open(Version::SECOND);
+        // Hashing again would reveal this change, which no real view makes within an epoch.
+        peer.own.updated = Epoch(2);
+        assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), expected);
+    }
+
+    #[test]
+    fn digest_is_recomputed_when_epoch_repeats_after_rejoin() {
+        let mut peer = Fixture::new(Version::SECOND);
+        assert_eq!([5; 2].map(|epoch| peer.ping(epoch).len()), [0, 1]);
+        peer.own.life = RunId(2);
+        assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), [vec![], vec![ViewDigest::of(&peer.view(5))]]);
+    }
+}
