@@ -6,8 +6,25 @@ use coterie_common::message::MeshMessage;
 use coterie_common::{Address, Message, Wire};
 use coterie_seed::core::Entry;
 
+use crate::stream::Stream;
+use crate::versions;
+
+/// The length of a frame's length prefix.
+const PREFIX_BYTES: usize = 4;
+
 pub(crate) fn target(input: &[u8]) {
     let me = Address::new([127, 0, 0, 1].into(), 6_001);
+    check_round_trip(input, me);
+    // The input also chooses a message about versions, and a byte to corrupt in it.
+    let mut stream = Stream::new(input);
+    let mut payload = encode(&versions::message(&mut stream), Wire::Native, me)[PREFIX_BYTES..].to_vec();
+    check_round_trip(&payload, me);
+    let at = stream.below(payload.len() as u64) as usize;
+    payload[at] = stream.byte();
+    check_round_trip(&payload, me);
+}
+
+fn check_round_trip(input: &[u8], me: Address) {
     if let Ok(decoded) = decode(input)
         && let (Wire::Native, Some(message)) = (decoded.wire, decoded.message)
     {

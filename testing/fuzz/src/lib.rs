@@ -10,6 +10,7 @@ mod peer;
 mod registry;
 mod seed_lists;
 mod stream;
+mod versions;
 
 /// A fuzz target: its name and its entry point.
 pub type Target = (&'static str, fn(&[u8]));

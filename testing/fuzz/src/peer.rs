@@ -13,6 +13,7 @@ use coterie_common::{
 use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
 
 use crate::stream::Stream;
+use crate::versions;
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const WAKES_MAX: usize = 100;
@@ -54,10 +55,14 @@ fn member() -> Peer {
     peer
 }
 
-/// Decodes an arbitrary message, which need not be one that a node would send.
+/// Decodes an arbitrary message, which need not be one that a node would send. Bytes that do not decode
+/// choose a message about versions.
 fn message(stream: &mut Stream<'_>) -> Option<Message> {
     let bytes = stream.slice();
-    from_bytes::<Message>(bytes).ok().or_else(|| decode(bytes).ok().and_then(|decoded| decoded.message))
+    from_bytes::<Message>(bytes).ok().or_else(|| match decode(bytes) {
+        Ok(decoded) => decoded.message,
+        Err(_) => Some(versions::message(&mut Stream::new(bytes))),
+    })
 }
 
 /// Allocates connection IDs as a shell does: no ID is reused, and each dial gets a new one.

@@ -1,18 +1,21 @@
-//! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, and a
-//! removed member must never return.
+//! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, a
+//! removed member must never return, and the cluster version must never decrease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::codec::from_bytes;
+use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::message::{
     BallotId, Candidate, Cause, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, SeedRecord,
     Stages, Subject, Vote,
 };
-use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey};
+use coterie_common::{
+    Address, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey, Version,
+};
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
 
 use crate::stream::Stream;
+use crate::versions;
 
 fn address(number: u64) -> Address {
     Address::new([10, 0, 0, number as u8].into(), 7_000)
@@ -45,7 +48,9 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
             let record = |id: u64| {
                 (SeedId(id), SeedRecord { address: format!("s{id}:1"), directory_id: Some(id), key: None })
             };
-            Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() }
+            let body = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() };
+            let version = Version(Version::FIRST.0 + ballot.number as u8 % Version::LATEST.0);
+            return Some(Entry { version, ..Entry::new(body) });
         }
         1 => Body::SeedDirectory { seed: SeedId(stream.below(5)), directory_id: stream.below(3) },
         2 => Body::SeedAdd { address: format!("s{}:1", stream.below(6)), key: None, replaces: None },
@@ -93,12 +98,17 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut index = 0;
     while !stream.is_empty() {
         index += 1;
-        if stream.below(16) == 15 {
+        let kind = stream.below(16);
+        if kind == 15 {
             let seeds = (0..=stream.below(5)).map(SeedId).collect();
             registry.set_voter_sets(index, vec![seeds]);
             continue;
         }
-        let Some(entry) = entry(&mut stream, index) else { continue };
+        let entry = match kind {
+            14 => Some(Entry::new(Body::Upgrade(versions::version(&mut stream)))),
+            _ => entry(&mut stream, index),
+        };
+        let Some(entry) = entry else { continue };
         let before = registry.clone();
         let mut twin = registry.clone();
         let outcome = registry.apply(index, &entry);
@@ -112,8 +122,13 @@ pub(crate) fn target(bytes: &[u8]) {
             assert!(registry.members().eq(before.members()) && registry.seeds() == before.seeds());
         }
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
+        if before.cluster().is_some() {
+            let requested = if let Body::Upgrade(version) = entry.body { version } else { before.version() };
+            assert_eq!(registry.version(), before.version().max(requested));
+        }
         let after: BTreeSet<MemberId> = registry.members().map(|member| member.id).collect();
         gone.extend(before.members().map(|member| member.id).filter(|id| !after.contains(id)));
         assert!(after.is_disjoint(&gone), "a removed member returned");
     }
+    assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).ok(), Some(registry), "the snapshot differs");
 }

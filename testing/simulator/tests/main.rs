@@ -6,3 +6,4 @@ mod leases;
 mod released;
 mod restores;
 mod simulation;
+mod versions;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 71] = [
+pub const MARKS: [&str; 82] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -73,6 +73,18 @@ pub const MARKS: [&str; 71] = [
     "history_checks",
     "reads_failed",
     "epoch_resets",
+    // versions
+    "programs_upgraded",
+    "programs_rolled_back",
+    "upgrades_committed",
+    "upgrades_refused",
+    "upgrades_by_snapshot",
+    "old_members_admitted",
+    "stores_refused",
+    "outdated_seeds_rejected",
+    "outdated_seeds_closed",
+    "outdated_seeds_stopped",
+    "outdated_seeds_upgraded",
     // elections and fault sequences
     "elections_without_winner",
     "sequence_mass_return",

@@ -8,3 +8,4 @@ pub mod observed;
 pub mod processes;
 pub mod report;
 pub mod truth;
+pub(crate) mod versions;

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
 use coterie_common::{
-    Address, Epoch, EventLine, Finding, Incarnation, Instant, MemberId, Message, RunId, View,
+    Address, Epoch, EventLine, Finding, Incarnation, Instant, MemberId, Message, RunId, Version,
+    VersionRange, View,
 };
 use coterie_peer::core::Effect;
 use coterie_seed::core::entry::{Entry, Outcome};
@@ -126,6 +127,14 @@ pub enum Observed<'a> {
     Delivered { peer: Address, run_id: RunId, origin: Address, content: &'a Bytes },
     /// A member left gracefully.
     LeftGracefully { member: MemberId },
+    /// A host gets a program that supports the versions up to `max_version`. Other hosts support the latest version.
+    Installed { host: Host, max_version: Version },
+    /// A node receives a close, or a frame that the first version does not have.
+    FrameReceived { by: Host, from: Host, message: &'a Message },
+    /// A seed handles another seed's statement of its versions.
+    VersionsStated { by: Host, seed: SeedId, versions: VersionRange },
+    /// The seed with this ID and registry proposes a bootstrap or an upgrade.
+    VersionProposed { by: Host, id: SeedId, registry: &'a Registry, entry: &'a Entry },
 }
 
 /// Returns the member that a log event names in its fields `key` and `incarnation`.

@@ -4,7 +4,9 @@
 
 mod accuracy;
 mod agreement;
+mod bootstrap_version;
 mod calm;
+mod cluster_version;
 mod comeback;
 mod completeness;
 mod delivered_as_sent;
@@ -15,16 +17,19 @@ mod durability;
 mod epochs;
 mod evidence;
 mod followers;
+mod frame_versions;
 mod leases;
 mod limits;
 mod no_resurrection;
 mod no_unilateral_death;
 mod not_silent;
+mod old_members;
 mod one_history;
 mod overlay;
 mod proportion;
 mod restores;
 mod seed_directories;
+mod upgrades;
 
 pub(crate) use overlay::overlay_components;
 
@@ -66,6 +71,11 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<one_history::OneHistory>::default(),
         Box::<not_silent::NotSilent>::default(),
         Box::<followers::Followers>::default(),
+        Box::<frame_versions::FrameVersions>::default(),
+        Box::<cluster_version::ClusterVersion>::default(),
+        Box::<bootstrap_version::BootstrapVersion>::default(),
+        Box::<upgrades::Upgrades>::default(),
+        Box::<old_members::OldMembers>::default(),
     ]
 }
 

@@ -7,11 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use coterie_common::SecretKey;
-use coterie_common::majority;
 use coterie_common::message::{
     ClusterId, DirectoryState, History, LogPosition, OwnAction, OwnRequest, SeedId,
 };
+use coterie_common::{SecretKey, Version, majority};
 use coterie_seed::core::bootstrap::update_history_with;
 use coterie_seed::core::directories::Acknowledged;
 use coterie_seed::core::entry::Body;
@@ -111,6 +110,16 @@ impl ReplicatedLog {
     /// Returns the cluster's history according to all entries, including unapplied ones.
     pub(crate) fn history(&self) -> Option<&History> {
         self.history.as_ref()
+    }
+
+    /// Returns the highest version that an entry needs, committed or not. The model keeps the entries that a snapshot
+    /// covers, so this includes the snapshot.
+    pub(crate) fn version(&self) -> Version {
+        let version = |slot: &Rc<LogSlot>| match &slot.payload {
+            Payload::Entry(entry) => Some(entry.version),
+            Payload::Seeds(_) | Payload::Blank => None,
+        };
+        self.entries.iter().filter_map(version).max().unwrap_or_default()
     }
 
     fn update_history(&mut self, payload: &Payload) {

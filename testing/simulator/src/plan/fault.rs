@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coterie_common::Version;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
@@ -83,6 +84,11 @@ pub enum Fault {
     RemoveSeed(usize),
     /// An operator replaces a seed that lost its directory, and starts it again.
     ReplaceSeed(usize),
+    /// A process is killed, and its host gets a program that supports the versions up to this one. That is an upgrade
+    /// or a rollback. The program runs from the next start on.
+    Install(Host, Version),
+    /// An operator asks this seed, or the next one that can handle the request, to raise the cluster version.
+    Upgrade(usize, Version),
     /// Another seed is elected leader.
     DeposeLeader,
     /// These seeds vote in an election without a winner.
@@ -108,6 +114,7 @@ impl Fault {
             | Fault::RestoreInbound(host)
             | Fault::DropOutbound(host)
             | Fault::Proxy(host, _)
+            | Fault::Install(host, _)
             | Fault::PacketLossAt(host, _) => vec![*host],
             Fault::Leave(peer) | Fault::Say(peer) | Fault::Carry(peer) => vec![Host::Peer(*peer)],
             // A firewall's sources need not exist, so the fault survives shrinking to fewer peers.
@@ -120,6 +127,7 @@ impl Fault {
             Fault::CopyDirectory(seed, _)
             | Fault::RestoreDirectory(seed)
             | Fault::UseForeignDirectory(seed, _)
+            | Fault::Upgrade(seed, _)
             | Fault::UseOwnDirectory(seed) => {
                 vec![Host::Seed(*seed)]
             }

@@ -113,6 +113,18 @@ pub enum InjectedBug {
     ResetsAreNotReported,
     /// A peer does not report changes of tags to the application.
     UpdatesAreNotReported,
+    /// Seeds assume that every peer supports the latest version.
+    SessionsAssumeLatestVersion,
+    /// Seeds assume that every other seed supports the latest version.
+    SeedsAssumeLatestVersion,
+    /// Seeds ignore the versions that other seeds state.
+    SeedVersionsIgnored,
+    /// One seed skips the entries that raise the cluster version.
+    UpgradeSkipped,
+    /// Peers state only their highest version, and not the older ones that they support.
+    PeersStateOneVersion,
+    /// Seeds cannot decode the frames and pongs of a peer that does not support the cluster version.
+    OldPeersNotUnderstood,
 }
 
 impl InjectedBug {
@@ -149,7 +161,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 29] = [
+    pub const ALL: [(InjectedBug, &'static str); 35] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -179,6 +191,12 @@ impl InjectedBug {
         (InjectedBug::ReadsDenyMembership, "restores"),
         (InjectedBug::ResetsAreNotReported, "followers"),
         (InjectedBug::UpdatesAreNotReported, "followers"),
+        (InjectedBug::SessionsAssumeLatestVersion, "frame_versions"),
+        (InjectedBug::SeedsAssumeLatestVersion, "upgrades"),
+        (InjectedBug::SeedVersionsIgnored, "bootstrap_version"),
+        (InjectedBug::UpgradeSkipped, "cluster_version"),
+        (InjectedBug::PeersStateOneVersion, "old_members"),
+        (InjectedBug::OldPeersNotUnderstood, "old_members"),
     ];
 
     /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in

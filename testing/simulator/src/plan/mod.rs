@@ -7,6 +7,7 @@ pub mod injected_bug;
 pub(crate) mod script;
 pub mod swarm;
 pub mod trigger;
+mod versions;
 
 use std::fmt;
 use std::time::Duration;
@@ -77,6 +78,7 @@ impl Plan {
             if rng.random_bool(HAS_SEQUENCES) { FaultSequence::generate(&mut rng) } else { Vec::new() };
         faults.extend(sequences.iter().flat_map(|sequence| sequence.faults(&mut rng, &swarm)));
         faults.extend(additions::generate(rng_seed, &swarm));
+        faults.extend(versions::generate(rng_seed, &mut swarm));
         faults.sort_by_key(|(at, _)| *at);
         Plan { rng_seed, swarm, faults, sequences, injected_bug: None, garbled: None }
     }

@@ -3,14 +3,17 @@
 //! This is swarm testing. In a run with every kind of fault, some faults mask the effects of others. So each run omits
 //! most kinds and has many faults of the remaining ones.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use coterie_common::Version;
 use coterie_common::network::NetworkKind;
 use coterie_peer::core::OverlayKind;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 
+use crate::model::host::Host;
 use crate::model::latency::Latency;
 use crate::model::machine::CpuModel;
 
@@ -87,6 +90,9 @@ impl FaultKind {
 /// The default period within which all seeds start.
 const SEEDS_WITHIN: Duration = Duration::from_millis(300);
 
+/// The default time until an operator upgrades a seed that is too old for its cluster.
+const OUTDATED_FOR: Duration = Duration::from_secs(2);
+
 /// The share of runs with leases.
 const HAS_LEASES: f64 = 0.3;
 
@@ -137,6 +143,10 @@ pub struct Swarm {
     pub is_secure: bool,
     /// The lease duration. Zero disables leases.
     pub lease: Duration,
+    /// The highest version of each host that starts with an old program. The others support the latest version.
+    pub old_programs: BTreeMap<Host, Version>,
+    /// The time until an operator upgrades a seed that is too old for its cluster.
+    pub outdated_for: Duration,
 }
 
 /// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
@@ -176,6 +186,8 @@ impl Swarm {
             cpu_model: None,
             is_secure: false,
             lease: Duration::ZERO,
+            old_programs: BTreeMap::new(),
+            outdated_for: OUTDATED_FOR,
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
         let [copy, mistake, carry] = SAMPLED_LAST;
@@ -224,6 +236,8 @@ impl Swarm {
             cpu_model: None,
             is_secure: false,
             lease: Duration::ZERO,
+            old_programs: BTreeMap::new(),
+            outdated_for: OUTDATED_FOR,
         }
     }
 }
@@ -236,7 +250,7 @@ impl fmt::Display for Swarm {
             f,
             "seeds {} peers {} chaos {:?} start_within {:?} seeds_within {:?} latency {:?} network {:?} \
              disk {:?} drift {} ppm overlay {:?} max_neighbours {} snapshot_lag {} refuses one in {} knobs \
-             {} crowded {} secure {} lease {:?} prices {:?} faults {} of [{}]",
+             {} crowded {} secure {} lease {:?} old programs {} prices {:?} faults {} of [{}]",
             self.seeds,
             self.peers,
             self.chaos,
@@ -254,6 +268,7 @@ impl fmt::Display for Swarm {
             self.is_crowded,
             self.is_secure,
             self.lease,
+            self.old_programs.len(),
             self.cpu_model,
             self.faults,
             kinds.join(", "),

@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::message::{LinkMessage, MeshMessage, SeedId};
-use coterie_common::{Address, Instant, Message, Wire};
+use coterie_common::{Address, Instant, Message, Version, Wire};
 use coterie_peer::core::{ConnectionId, DialFailure, Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Input as SeedInput, SessionId};
 
@@ -202,6 +202,17 @@ impl Simulation {
         }
     }
 
+    /// Closes a connection in the shell of `host`, which then notifies its own core.
+    pub(super) fn close_connection(&mut self, id: u64, host: Host) {
+        let Some(connection) = self.traffic.connections.get(id) else { return };
+        let side = connection.side(host);
+        let end = connection.ends[side];
+        let purpose = connection.purpose;
+        let dialler = connection.ends[0].host;
+        self.send(id, host, Packet::End);
+        self.handle_connection_end(id, side, end, purpose, dialler);
+    }
+
     /// Notifies the process at one end that the connection has ended.
     fn handle_connection_end(&mut self, id: u64, side: usize, end: TcpEnd, purpose: Purpose, dialler: Host) {
         let TcpEnd { host, start } = end;
@@ -261,6 +272,7 @@ impl Simulation {
 
     fn handle_message(&mut self, id: u64, side: usize, end: TcpEnd, purpose: Purpose, message: Message) {
         let TcpEnd { host, start } = end;
+        self.observe_frame(id, side, &message);
         match (host, purpose, message) {
             (Host::Peer(index), Purpose::Session(seed), message) => {
                 if self.traffic.session(index, seed) == Some(id) {
@@ -341,6 +353,7 @@ impl Simulation {
             let ends = [self.end(host), self.end(seed)];
             let id = self.traffic.connections.open(ends, Purpose::Session(slot));
             self.traffic.insert_session(from, slot, id);
+            self.tamper_with_new_session(id, host);
             PeerInput::SessionUp { seed: slot }
         } else {
             PeerInput::SessionDown { seed: slot, reason: "is down".to_owned() }
@@ -357,7 +370,11 @@ impl Simulation {
         }
         let reachable =
             self.traffic.network.connects(host.address(), target.address()) && self.has_process(target);
-        if !reachable || self.seeds[to].process.is_paused {
+        // The model lets a paused seed complete its dial. Its core could then send on the new connection before it
+        // learns that the other seed was rolled back, which a shell never does.
+        let misses_rollback =
+            self.seeds[from].process.is_paused && self.max_version(target) < Version::LATEST;
+        if !reachable || self.seeds[to].process.is_paused || misses_rollback {
             return self.after(REDIAL, SimEvent::OpenMesh { from, start, to });
         }
         let Some(other) = self.handshake_seeds(from, to) else {

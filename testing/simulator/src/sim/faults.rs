@@ -71,6 +71,8 @@ impl Simulation {
             Fault::AddSeed(index) => self.add_seed(*index),
             Fault::RemoveSeed(index) => self.remove_seed(*index),
             Fault::ReplaceSeed(index) => self.replace_seed(*index),
+            Fault::Install(host, max_version) => self.install(*host, *max_version),
+            Fault::Upgrade(index, target) => self.request_upgrade(*index, *target),
             Fault::DeposeLeader => {
                 let leading = self
                     .seeds
@@ -131,7 +133,7 @@ impl Simulation {
             Fault::PacketLoss(_) | Fault::RestoreSeeds(_) => self.peers.len(),
             Fault::Trigger(Trigger::MassDeath(peers)) => peers.len(),
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
-            Fault::Heal | Fault::Say(_) | Fault::Carry(_) => 0,
+            Fault::Heal | Fault::Say(_) | Fault::Carry(_) | Fault::Upgrade(..) => 0,
             other => other.hosts().len(),
         }
     }

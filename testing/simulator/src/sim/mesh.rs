@@ -41,7 +41,7 @@ impl Simulation {
         }
         let registry = self.seeds[checker].process.core.as_ref()?.registry();
         match hello::validate_hello(&own, registry, other) {
-            Ok(hello) => Some(hello.id),
+            Ok(hello) => self.accepts_versions(checker, checked).then_some(hello.id),
             Err(CloseReason::Removed(_) | CloseReason::Replaced(_)) => {
                 self.seeds[checked].is_lost = true;
                 self.end_process(Host::Seed(checked));
@@ -157,6 +157,7 @@ impl Simulation {
                 Observed::HandshakeAccepted { by: Host::Seed(by), directory_id, state: &state, clusters };
             self.observe(&accepted);
             self.seeds[by].remember_directory(directory_id, state);
+            self.state_versions(by, of);
             if let Some(history) = self.seeds[of].replica.history() {
                 let cluster = history.cluster;
                 let index = state.committed.index;

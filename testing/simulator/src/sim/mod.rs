@@ -25,11 +25,13 @@ mod tally;
 mod tampering;
 mod traffic;
 mod triggers;
+mod versions;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::{Address, EventLine, Instant};
+use coterie_common::{Address, EventLine, Instant, Version};
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 use rand::SeedableRng;
@@ -69,6 +71,8 @@ pub struct Simulation {
     queue: Queue,
     peers: Vec<Process<Peer, PeerInput>>,
     seeds: Vec<SeedHost>,
+    /// The highest version of the program on each host. A host without an entry supports the latest version.
+    programs: BTreeMap<Host, Version>,
     traffic: Traffic,
     load: Load,
     raft: GlobalRaftState,
@@ -92,6 +96,7 @@ impl Simulation {
             queue: Queue::default(),
             peers: (0..swarm.peers).map(|i| Process::new(Host::Peer(i).address())).collect(),
             seeds: (0..swarm.seeds + SPARE_SEEDS).map(SeedHost::new).collect(),
+            programs: BTreeMap::new(),
             traffic: Traffic::new(Network::new(swarm.latency)),
             load: Load::new(swarm.cpu_model.as_ref()),
             raft: GlobalRaftState::default(),
@@ -105,6 +110,9 @@ impl Simulation {
         };
         sim.sink.write_line(format_args!("{} faults, {}", sim.plan.faults.len(), sim.plan.swarm));
         sim.plan.sequences.iter().for_each(|sequence| sim.tally.marks.hit(sequence.name()));
+        for (host, max_version) in sim.plan.swarm.old_programs.clone() {
+            sim.set_program(host, max_version);
+        }
         sim.schedule(Instant::START, SimEvent::LogTick);
         sim.schedule_starts();
         for (at, fault) in sim.plan.faults.clone() {
@@ -186,6 +194,7 @@ impl Simulation {
             SimEvent::RecoveryDue => self.check_recovered(),
             SimEvent::ImpostorRegisters { peer, run_id } => self.register_impostor(peer, run_id),
             SimEvent::RevocationDue { member, run_id } => self.request_revocation(member, run_id),
+            SimEvent::SeedOutdated { seed, needed } => self.upgrade_outdated_seed(seed, needed),
             SimEvent::LogTick => self.log_tick(),
             SimEvent::Resume(host) => self.resume(host),
             SimEvent::Fault(fault) => self.apply_fault(&fault),

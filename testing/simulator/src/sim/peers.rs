@@ -36,6 +36,7 @@ impl Simulation {
             ping_misses: self.plan.swarm.network.ping_misses(),
             signs: self.plan.swarm.is_secure
                 && self.plan.injected_bug != Some(InjectedBug::BroadcastsNotVerified),
+            max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             ..Config::default()
         };

@@ -64,10 +64,12 @@ impl Simulation {
         }
     }
 
-    /// Heals the network, resumes paused processes and restarts seeds. Dead peers stay dead.
+    /// Heals the network, resumes paused processes and restarts seeds. Outdated seeds get a newer program. Dead peers
+    /// stay dead.
     fn heal_everything(&mut self) {
         self.heal_network();
         (0..self.seeds.len()).for_each(|index| self.use_own_directory(index));
+        self.upgrade_outdated_seeds();
         (0..self.seeds.len()).for_each(|index| self.start_seed(index));
         (0..self.seeds.len()).for_each(|index| self.resume(Host::Seed(index)));
         (0..self.peers.len()).for_each(|index| self.resume(Host::Peer(index)));

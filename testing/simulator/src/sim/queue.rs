@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::rc::Rc;
 
 use coterie_common::message::SeedId;
-use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder, RunId};
+use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder, RunId, Version};
 use coterie_peer::core::{Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Entry, Input as SeedInput};
 
@@ -102,6 +102,11 @@ pub(super) enum SimEvent {
     RevocationDue {
         member: MemberId,
         run_id: RunId,
+    },
+    /// The operator notices that a seed is too old for a cluster at version `needed`.
+    SeedOutdated {
+        seed: usize,
+        needed: Version,
     },
     LogTick,
     Resume(Host),

@@ -280,7 +280,7 @@ impl Simulation {
         }
     }
 
-    fn send_append(&mut self, from: usize, to: usize) {
+    pub(super) fn send_append(&mut self, from: usize, to: usize) {
         let leader = &self.seeds[from];
         let follower = &self.seeds[to];
         let here = Host::Seed(from).address();
@@ -389,6 +389,7 @@ impl Simulation {
         match &entry.body {
             Body::Deaths(records) if records.len() > 1 => self.tally.marks.hit("deaths_together"),
             Body::Join { replaces, .. } if replaces.0 > 0 => self.tally.marks.hit("replacements"),
+            Body::Upgrade(_) => self.tally.marks.hit("upgrades_committed"),
             Body::Bootstrap { .. }
             | Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
@@ -399,7 +400,6 @@ impl Simulation {
             | Body::Secure(_)
             | Body::Revoke(_)
             | Body::Lease(_)
-            | Body::Upgrade(_)
             | Body::Deaths(_) => {}
         }
     }
@@ -412,6 +412,9 @@ impl Simulation {
         }
         self.deliver_snapshot(index);
         let commits = self.seeds[index].replica.take_committed();
+        if self.stop_if_unsupported(index, commits.iter().map(Commit::version).max().unwrap_or_default()) {
+            return;
+        }
         if !commits.is_empty() {
             let seed = self.seeds[index].id;
             for Commit { index, payload } in &commits {

@@ -1,7 +1,7 @@
 //! Starts and steps seeds, and performs their effects.
 
 use coterie_common::message::{MeshMessage, Registration, SeedId, SessionMessage};
-use coterie_common::{Instant, MemberId, Message, Timestamp, Version};
+use coterie_common::{Instant, MemberId, Message, Timestamp};
 use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
 use rand::RngExt;
 
@@ -25,6 +25,10 @@ impl Simulation {
             return;
         }
         let registry = self.seeds[index].replica.crash();
+        if self.refuses_store(index) {
+            return;
+        }
+        let max_version = self.max_version(Host::Seed(index));
         let rng_seed = self.entropy();
         let drift = self.drift();
         let requests_from = self.rng.random_range(0..u64::MAX / 2);
@@ -43,7 +47,7 @@ impl Simulation {
             patience: self.plan.swarm.network.patience(),
             lease: self.plan.swarm.lease,
             printed: (seed.replica.len() as u64).saturating_sub(1),
-            max_version: Version::LATEST,
+            max_version,
             started: Timestamp::default().after(self.now.since(Instant::START)),
             keys,
         };
@@ -89,13 +93,19 @@ impl Simulation {
 
     /// Runs one step of a seed, performs its effects, and returns the work that they cost.
     pub(super) fn take_seed_step(&mut self, index: usize, input: Input) -> Work {
+        if let Input::SeedVersions { seed, versions } = input {
+            self.observe(&Observed::VersionsStated { by: Host::Seed(index), seed, versions });
+        }
+        let input = self.tamper_with_seed_input(index, input);
         let SeedHost { process, id, .. } = &mut self.seeds[index];
         let start = process.start;
         let local = process.local(self.now);
         let Some(core) = &mut process.core else { return Work::default() };
         let steps = self.tally.count_step();
         let applied = core.registry().applied();
+        let version_before = core.registry().version();
         let effects = core.step(local, input);
+        let version = core.registry().version();
         let deadline = core.next_deadline();
         let members = core.registry().members().len();
         // `verify` visits every member. In a large cluster it would cost far more than the step, so it runs less often.
@@ -108,6 +118,7 @@ impl Simulation {
             let observed = Observed::Applied { seed: *id, start, registry };
             self.checker.observe(self.now, &observed);
         }
+        self.observe_version_proposals(index, &effects);
         let work = work_of_seed(&effects, members);
         for effect in effects {
             self.perform_seed(index, effect);
@@ -117,6 +128,9 @@ impl Simulation {
             && let Some(at) = process.set_deadline(self.now, deadline)
         {
             self.schedule(at, SimEvent::Wake(Host::Seed(index)));
+        }
+        if version != version_before {
+            self.close_outdated_seeds(index, version);
         }
         work
     }
@@ -188,11 +202,18 @@ impl Simulation {
     /// Sends a message on a session, and reports registrations and overlay repairs to the invariants.
     fn send_to_session(&mut self, to: SessionId, host: Host, message: Message) {
         let peer = self.traffic.connections.get(to.0).map(|connection| connection.ends[0].host.address());
+        if matches!(message, Message::Session(SessionMessage::Upgraded(Err(_)))) {
+            self.tally.marks.hit("upgrades_refused");
+        }
         if let (Message::Session(message), Some(address)) = (&message, peer) {
             match message {
                 SessionMessage::Registered(Registration::Admitted { incarnation, .. }) => {
                     let member = MemberId { address, incarnation: *incarnation };
                     self.observe(&Observed::RegistrationAccepted { member });
+                    let cluster_version = self.checker.truth().registry().version();
+                    if Host::at(address).is_some_and(|peer| self.max_version(peer) < cluster_version) {
+                        self.tally.marks.hit("old_members_admitted");
+                    }
                 }
                 SessionMessage::Dial(target) => {
                     self.observe(&Observed::RepairRequested { peer: address, target: *target });
@@ -205,7 +226,14 @@ impl Simulation {
 
     /// Replaces a seed's registry with a snapshot.
     pub(super) fn install_snapshot(&mut self, index: usize, registry: Registry) {
+        if self.stop_if_unsupported(index, registry.version()) {
+            return;
+        }
         self.tally.marks.hit("snapshots_installed");
+        let own = self.seeds[index].process.core.as_ref().map(Seed::registry);
+        if own.is_some_and(|own| own.cluster().is_some() && own.version() < registry.version()) {
+            self.tally.marks.hit("upgrades_by_snapshot");
+        }
         let start = self.seeds[index].process.start;
         self.step_seed(index, start, Input::Restored(Box::new(registry)));
     }

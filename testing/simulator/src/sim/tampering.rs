@@ -8,10 +8,12 @@ use coterie_common::message::{
     CloseReason, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId, SessionMessage, Subject,
     Vote,
 };
-use coterie_common::{Change, Event, Finding, MemberId, Message, RejectReason};
+use coterie_common::{
+    Address, Build, Change, Event, Finding, MemberId, Message, RejectReason, Version, VersionRange,
+};
 use coterie_peer::core::{Effect, Peer};
-use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
+use coterie_seed::core::{Entry, Input, Payload};
 use rand::RngExt;
 
 use super::Simulation;
@@ -59,8 +61,55 @@ impl Simulation {
                 Some(Message::Pong { nonce: 0, run_id, address, incarnation, ready })
             }
             Message::Close(_) if bug == InjectedBug::RemovalNotSent && matches!(from, Host::Seed(_)) => None,
+            Message::Versions(mut build)
+                if bug == InjectedBug::PeersStateOneVersion && matches!(from, Host::Peer(_)) =>
+            {
+                build.versions.min = build.versions.max;
+                Some(Message::Versions(build))
+            }
             other => Some(other),
         }
+    }
+
+    /// Applies the injected bug to a session that `peer` has just opened. Only the first statement on it counts.
+    pub(super) fn tamper_with_new_session(&mut self, id: u64, peer: Host) {
+        if self.plan.injected_bug == Some(InjectedBug::SessionsAssumeLatestVersion) {
+            self.send_message(id, peer, Message::Versions(Build::own(Version::LATEST)));
+        }
+    }
+
+    /// Applies the injected bug to the input of a seed's core. An input that the bug drops becomes a wake-up.
+    pub(super) fn tamper_with_seed_input(&self, index: usize, mut input: Input) -> Input {
+        let Some(bug) = self.plan.injected_bug else { return input };
+        let is_old = |peer: Address| {
+            let cluster_version = self.checker.truth().registry().version();
+            Host::at(peer).is_some_and(|peer| self.max_version(peer) < cluster_version)
+        };
+        match (bug, &mut input) {
+            (InjectedBug::SeedsAssumeLatestVersion, Input::SeedVersions { versions, .. }) => {
+                *versions = VersionRange::up_to(Version::LATEST);
+            }
+            (InjectedBug::SeedVersionsIgnored, Input::SeedVersions { .. }) => return Input::Wake,
+            (InjectedBug::UpgradeSkipped, Input::Committed(commits)) if index == 0 => {
+                for commit in commits {
+                    if matches!(commit.payload, Payload::Entry(Entry { body: Body::Upgrade(_), .. })) {
+                        commit.payload = Payload::Blank;
+                    }
+                }
+            }
+            (InjectedBug::OldPeersNotUnderstood, Input::Session { session, .. })
+                if self.peer_on(session.0).is_some_and(|peer| is_old(peer.address())) =>
+            {
+                return Input::Wake;
+            }
+            (InjectedBug::OldPeersNotUnderstood, Input::Probed { target, finding, .. })
+                if is_old(target.address) =>
+            {
+                *finding = Finding::Silent;
+            }
+            _ => {}
+        }
+        input
     }
 
     /// Returns whether the injected bug makes seeds vote for the death of `dead` regardless of their probes.
