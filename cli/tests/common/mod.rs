@@ -159,7 +159,8 @@ impl TestCluster {
         cluster
     }
 
-    fn from_layout(files: tempfile::TempDir, layout: Layout) -> Self {
+    /// Prepares a cluster in `files` without starting any node.
+    pub fn from_layout(files: tempfile::TempDir, layout: Layout) -> Self {
         let ip = layout.ip;
         let directory = Directory::open(files.path()).expect("no other cluster uses the directory");
         let cluster = Cluster::prepare(directory, layout).expect("the cluster is prepared");

@@ -17,8 +17,8 @@ use coterie_common::message::{
     Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnAction, Roster, TagUpdate,
 };
 use coterie_common::{
-    Address, Build, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation, Member,
-    MemberId, RejectReason, Rejection, RunId, SecretKey, Tags, Version, VersionRange, Wire,
+    Address, Build, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation,
+    Member, MemberId, RejectReason, Rejection, RunId, SecretKey, Tags, Version, VersionRange, Wire,
 };
 
 pub(crate) const HOST: &str = "127.0.0.1:";

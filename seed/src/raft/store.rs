@@ -12,8 +12,8 @@
 mod directory;
 mod file;
 mod format;
-mod migration;
 mod initial;
+mod migration;
 mod successor;
 mod traits;
 mod writer;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use coterie_common::EventLine;
 use coterie_common::clock::entropy;
 use coterie_common::message::ClusterId;
 use coterie_common::net::{Authenticator, Failure, check};
-use coterie_common::EventLine;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 

@@ -63,7 +63,9 @@ pub(super) fn open_on(backend: impl StorageBackend) -> io::Result<Database> {
 }
 
 /// Opens a database and verifies the checksum of every page in use.
-pub(super) fn verified(open: impl FnOnce(&Builder) -> Result<Database, DatabaseError>) -> io::Result<Database> {
+pub(super) fn verified(
+    open: impl FnOnce(&Builder) -> Result<Database, DatabaseError>,
+) -> io::Result<Database> {
     let mut builder = Database::builder();
     builder.set_check_integrity_on_open(true);
     // Some header fields have no checksum, and redb checks them with assertions.

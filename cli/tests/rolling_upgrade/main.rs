@@ -1,0 +1,268 @@
+//! Upgrades a running cluster of ca2e877 under load, with a snapshot sent in each direction and one rollback.
+//!
+//! The tests need that release's `coterie` program in `COTERIE_OLD_PROGRAM`. `.ci/full upgrade` builds it and runs them.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+#[allow(dead_code, reason = "these tests use only some of the helpers")]
+#[path = "../http/client.rs"]
+mod client;
+#[path = "../common/mod.rs"]
+mod common;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Output;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use coterie::{LocalMember, Tags, View};
+use coterie_local_cluster::Layout;
+use serde_json::Value;
+use tokio::runtime::Runtime;
+
+use crate::client::{get, http_address};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, program, unique_ip, wait_until};
+
+/// A seed takes a snapshot every 5,000 entries and keeps at most 1,256 entries before it. A seed that misses this many
+/// can therefore catch up only from a snapshot.
+const ENTRIES_FOR_SNAPSHOT: u64 = 6_500;
+
+/// Long timeouts for loaded, unoptimized nodes, by the name of the option that both releases accept.
+const TIMEOUTS: [&str; 2] = ["--patience", "4s"];
+
+/// The number of library members that change their tags without pause.
+const WRITERS: usize = 12;
+
+/// The members of a view by address, each with its incarnation and tags.
+type Members = BTreeMap<String, (u64, Tags)>;
+
+/// The view of each epoch, from whichever node showed it first.
+#[derive(Clone, Default)]
+struct Views(Arc<Mutex<BTreeMap<u64, Members>>>);
+
+impl Views {
+    fn record(&self, epoch: u64, members: &Members) {
+        let mut views = self.0.lock().unwrap();
+        assert_eq!(
+            views.entry(epoch).or_insert_with(|| members.clone()),
+            members,
+            "epoch {epoch} has two views"
+        );
+    }
+
+    fn record_view(&self, view: &View) {
+        let members =
+            view.members().map(|it| (it.id.address.to_string(), (it.id.incarnation.0, it.tags.clone())));
+        self.record(view.epoch.0, &members.collect());
+    }
+
+    /// Records the answer to `GET /v1/view`, and returns its epoch.
+    fn record_json(&self, view: &Value) -> u64 {
+        let member = |it: &Value| {
+            let tags = serde_json::from_value(it["tags"].clone()).unwrap();
+            (it["address"].as_str().unwrap().to_owned(), (it["incarnation"].as_u64().unwrap(), tags))
+        };
+        let epoch = view["epoch"].as_u64().unwrap();
+        self.record(epoch, &view["members"].as_array().unwrap().iter().map(member).collect());
+        epoch
+    }
+}
+
+/// A cluster whose nodes run either release, with library members as its load.
+struct Mixed {
+    cluster: TestCluster,
+    old: PathBuf,
+    runtime: Runtime,
+    writers: Vec<LocalMember>,
+    /// The writers change their tags while this is above `written`.
+    wanted: Arc<AtomicU64>,
+    written: Arc<AtomicU64>,
+    views: Views,
+}
+
+impl Mixed {
+    fn start(secure: bool) -> Self {
+        let old = PathBuf::from(std::env::var_os("COTERIE_OLD_PROGRAM").expect("COTERIE_OLD_PROGRAM is set"));
+        let args = |own: &[&str]| {
+            [&["--http", "0"], &TIMEOUTS[..], own].concat().into_iter().map(String::from).collect()
+        };
+        let layout = Layout {
+            ip: unique_ip(),
+            seed_args: args(&[]),
+            peer_args: args(&["--messages", "0"]),
+            program: old.clone(),
+            secure,
+            ..Layout::for_current_exe(3, 3).unwrap()
+        };
+        let mut cluster = TestCluster::from_layout(tempfile::tempdir().unwrap(), layout);
+        cluster.start_all();
+        let runtime = Runtime::new().unwrap();
+        let (wanted, written, views) = Default::default();
+        let mut mixed = Mixed { cluster, old, runtime, writers: Vec::new(), wanted, written, views };
+        (0..WRITERS).for_each(|_| mixed.add_writer());
+        mixed
+    }
+
+    fn add_writer(&mut self) {
+        let mut join = coterie::join(format!("{}:0", self.cluster.ip))
+            .seed_list(self.cluster.path().join("config.csv"))
+            .failure_timeout(humantime::parse_duration(TIMEOUTS[1]).unwrap())
+            .timeout(DEADLINE);
+        if let Ok(token) = std::fs::read_to_string(self.cluster.path().join("join.token")) {
+            join = join.token(token.trim());
+        }
+        let member = self.runtime.block_on(async { join.await }).unwrap();
+        self.writers.push(member.clone());
+        let wanted = Arc::clone(&self.wanted);
+        let written = Arc::clone(&self.written);
+        let views = self.views.clone();
+        self.runtime.spawn(async move {
+            for round in 0_u64.. {
+                if written.load(Ordering::Relaxed) >= wanted.load(Ordering::Relaxed) {
+                    tokio::time::sleep(common::POLL_INTERVAL).await;
+                } else if member.set_tags([("round", round.to_string())]).await.is_ok() {
+                    written.fetch_add(1, Ordering::Relaxed);
+                    views.record_view(&member.view());
+                }
+            }
+        });
+    }
+
+    /// Waits until the writers have committed `entries` more changes. They go on writing afterwards.
+    fn write(&mut self, entries: u64) {
+        self.wanted.store(u64::MAX, Ordering::Relaxed);
+        let goal = self.written.load(Ordering::Relaxed) + entries;
+        while self.written.load(Ordering::Relaxed) < goal {
+            let before = self.written.load(Ordering::Relaxed);
+            wait_until("the load to make progress", || self.written.load(Ordering::Relaxed) >= before + 50);
+            self.read_views();
+        }
+    }
+
+    /// Records the view of every running node. Returns their epochs, with `None` for a node that serves none yet.
+    fn read_views(&mut self) -> Vec<Option<u64>> {
+        let running: Vec<usize> = (0..self.cluster.cluster.nodes.len())
+            .filter(|node| self.cluster.cluster.is_alive(*node))
+            .collect();
+        let epoch = |node| match get(http_address(&self.cluster, node), "/v1/view") {
+            (200, _, body) => Some(self.views.record_json(&serde_json::from_str(&body).unwrap())),
+            _ => None,
+        };
+        running.into_iter().map(epoch).collect()
+    }
+
+    /// Pauses the load, and waits until every node and every writer has the same view.
+    fn wait_for_agreement(&mut self) {
+        self.wanted.store(0, Ordering::Relaxed);
+        wait_until("every node to reach the same epoch", || {
+            let mut epochs = self.read_views();
+            for writer in &self.writers {
+                self.views.record_view(&writer.view());
+                epochs.push(Some(writer.view().epoch.0));
+            }
+            epochs.iter().all(|epoch| epoch.is_some() && *epoch == epochs[0])
+        });
+        self.write(1);
+    }
+
+    /// Starts a stopped seed with `program`, and waits until it is ready.
+    fn start_seed(&mut self, seed: usize, program: PathBuf) {
+        let mark = self.cluster.mark();
+        self.cluster.cluster.layout.program = program;
+        self.cluster.start(seed);
+        self.cluster.wait_for("the seed to listen", mark, &[seed], |_, event| event.event == "LISTENING");
+        let http = http_address(&self.cluster, seed);
+        wait_until("the seed to be ready", || get(http, "/ready").0 == 200);
+    }
+
+    fn restart_seed(&mut self, seed: usize, program: PathBuf) {
+        assert_eq!(self.cluster.stop(seed), Some(0));
+        self.start_seed(seed, program);
+        self.write(100);
+    }
+
+    fn add_peer(&mut self, program: PathBuf) -> usize {
+        self.cluster.cluster.layout.program = program;
+        self.cluster.add_peer()
+    }
+
+    fn upgrade(&self) -> Output {
+        command().arg("upgrade").current_dir(self.cluster.path()).output().unwrap()
+    }
+}
+
+fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
+}
+
+fn upgrade_from_ca2e877(secure: bool) {
+    let mut mixed = Mixed::start(secure);
+    let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
+    let old = mixed.old.clone();
+
+    // Both other seeds are old, so an old seed sends the snapshot.
+    assert_eq!(mixed.cluster.stop(0), Some(0));
+    mixed.write(ENTRIES_FOR_SNAPSHOT);
+    mixed.start_seed(0, program());
+    mixed.wait_for_agreement();
+    mixed.add_peer(program());
+    mixed.restart_seed(1, program());
+    let refused = mixed.upgrade();
+    assert!(!refused.status.success(), "{refused:?}");
+    assert!(text(&refused).contains(&mixed.cluster.address(2).to_string()), "{refused:?}");
+
+    // Both other seeds are new, so a new seed sends the snapshot.
+    assert_eq!(mixed.cluster.stop(2), Some(0));
+    mixed.write(ENTRIES_FOR_SNAPSHOT);
+    mixed.start_seed(2, old.clone());
+    mixed.wait_for_agreement();
+
+    // The old program opens the log and the snapshot that the new one wrote.
+    mixed.restart_seed(0, old.clone());
+    mixed.wait_for_agreement();
+    mixed.restart_seed(0, program());
+    mixed.restart_seed(2, program());
+
+    let old_peer = mixed.cluster.peers()[0];
+    let mut upgraded = None;
+    wait_until("the upgrade", || upgraded.insert(mixed.upgrade()).status.success());
+    let upgraded = text(&upgraded.unwrap());
+    assert!(upgraded.contains(&mixed.cluster.address(old_peer).to_string()), "{upgraded}");
+    mixed.cluster.wait_for_all("UPGRADED", &[0, 1, 2]);
+    mixed.add_peer(old.clone());
+    mixed.wait_for_agreement();
+
+    // The old program now refuses the store, and leaves it usable.
+    assert_eq!(mixed.cluster.stop(1), Some(0));
+    mixed.cluster.cluster.layout.program = old;
+    mixed.cluster.start(1);
+    wait_until("the old program to exit", || !mixed.cluster.cluster.is_alive(1));
+    assert!(mixed.cluster.stderr().contains("format"), "{}", mixed.cluster.stderr());
+    mixed.start_seed(1, program());
+    mixed.wait_for_agreement();
+
+    let mark = mixed.cluster.mark();
+    let is_removal = |event: &str| matches!(event, "DEAD_CONFIRMED" | "LEFT" | "DECLARED_DEAD");
+    let removals: Vec<_> = mixed.cluster.seen.iter().filter(|(_, event)| is_removal(&event.event)).collect();
+    assert!(removals.is_empty(), "{removals:?}");
+    assert_eq!(mixed.writers.iter().map(LocalMember::id).collect::<Vec<_>>(), ids);
+
+    // Old and new nodes still detect a death together.
+    let dead = mixed.cluster.address(old_peer);
+    mixed.cluster.kill(old_peer);
+    let others: Vec<usize> =
+        (0..mixed.cluster.cluster.nodes.len()).filter(|node| *node != old_peer).collect();
+    mixed.cluster.wait_for_death(mark, dead, &others);
+    mixed.wait_for_agreement();
+}
+
+#[test]
+fn insecure_cluster_upgrades_without_removals() {
+    upgrade_from_ca2e877(false);
+}
+
+#[test]
+fn secure_cluster_upgrades_without_removals() {
+    upgrade_from_ca2e877(true);
+}
