@@ -23,7 +23,7 @@ const CONFIG: bincode::config::Configuration<
     bincode::config::Limit<COUNTED_MAX>,
 > = bincode::config::standard().with_limit::<COUNTED_MAX>();
 
-/// Serializes a value in binary form, such as a log entry, a snapshot or an openraft message.
+/// Serializes a value in binary form, such as a log entry, a snapshot or a Raft message.
 ///
 /// # Panics
 ///

@@ -16,7 +16,7 @@ use coterie_common::message::{
 };
 use coterie_common::{
     Address, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey, Timestamp,
-    Token, Wire,
+    Token, Version, Wire,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
@@ -37,7 +37,7 @@ fn own_request(request: OwnAction) -> Body {
     Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), request))
 }
 
-/// Returns at least one entry of each kind.
+/// Returns at least one entry of each kind that the first cluster version has.
 fn entries() -> Vec<Entry> {
     let ballot = BallotId { term: 2, number: 5 };
     let vote = |subject| Vote {
@@ -102,12 +102,22 @@ fn entries() -> Vec<Entry> {
     bodies.into_iter().map(Entry::new).collect()
 }
 
+/// Returns the entries that need the second cluster version.
+fn second_version_entries() -> Vec<Entry> {
+    let bootstrap = Entry { version: Version::SECOND, ..entries().remove(0) };
+    vec![bootstrap, Entry::new(Body::Upgrade(Version::SECOND))]
+}
+
+fn read_stored(name: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
+}
+
 #[test]
 fn entry_encoding_is_unchanged() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/entries.txt");
-    let released = std::fs::read_to_string(path).unwrap();
-    assert_eq!(entries().len(), released.lines().count());
-    for (entry, line) in entries().iter().zip(released.lines()) {
+    let released = read_stored("entries.txt") + &read_stored("entries-2.txt");
+    let entries = [entries(), second_version_entries()].concat();
+    assert_eq!(entries.len(), released.lines().count());
+    for (entry, line) in entries.iter().zip(released.lines()) {
         // The name is only a label: renaming a variant does not change the format.
         let (name, released_bytes) = line.split_once(' ').unwrap();
         let bytes = to_bytes(entry);
@@ -180,6 +190,16 @@ fn snapshot_encoding_is_unchanged() {
     assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
 
+#[test]
+fn second_version_snapshot_encoding_is_unchanged() {
+    let mut registry = registry();
+    registry.apply(9, &Entry::new(Body::Upgrade(Version::SECOND)));
+    let bytes = to_bytes(&registry);
+    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
+    let released = read_stored("registry-2.txt").replace('\n', "");
+    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+}
+
 fn copy_of(name: &str) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name);
@@ -211,6 +231,29 @@ async fn released_store_formats_open() {
     assert_eq!(kinds, ["voters", "blank", "Found", "Join", "Leave", "Join", "Deaths"]);
 }
 
+/// A single seed wrote the store in `format-6.redb`. It bootstrapped a cluster at version 2, and a peer joined and
+/// left. After a restart with `--force-new-cluster`, which wrote the snapshot, another peer joined and was killed.
+#[tokio::test]
+async fn second_version_store_opens() {
+    let directory = copy_of("format-6.redb");
+    let mut store = Store::open(directory.path()).unwrap();
+    let identity = store.identity(Identity { id: SeedId(9), directory_id: 9 }).unwrap();
+    let history = store.history().unwrap();
+    assert_eq!(history.seeds[&identity.id].directory_id, Some(identity.directory_id));
+    let vote = store.read_vote().await.unwrap().unwrap();
+    assert!(vote.leader_id.voted_for == identity.id.0 && vote.committed, "{vote}");
+    let mut registry = store.snapshot().unwrap().unwrap();
+    assert_eq!((registry.version(), registry.members().len()), (Version::SECOND, 0));
+    let mut sizes = Vec::new();
+    for entry in store.try_get_log_entries(..).await.unwrap() {
+        if let EntryPayload::Normal(normal) = entry.payload {
+            registry.apply(entry.log_id.index, &normal);
+            sizes.push(registry.members().len());
+        }
+    }
+    assert_eq!(sizes, [1, 0]);
+}
+
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
 /// Overwrites or removes a store's format version.
@@ -234,7 +277,17 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports format 5; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-6; run the release that wrote it")
+    );
+    set_format(directory.path(), Some(&to_bytes(&4_u32)));
+    assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
+    set_format(directory.path(), Some(&to_bytes(&7_u32)));
+    assert_eq!(
+        open_error().as_deref(),
+        Some(
+            "the store is at cluster version 3 (format 7), but this program supports versions 1-2; run a release \
+             that supports version 3"
+        )
     );
     set_format(directory.path(), None);
     assert_eq!(

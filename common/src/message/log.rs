@@ -4,7 +4,7 @@
 //! seed (dials every seed that it has met on the mesh)     seed
 //!   | LogHello(sender, target process) ----> |   closed unless it matches the mesh handshake
 //!   | <-------------------------- LogHello   |
-//!   | Request(n, bytes) ---> <--- Reply(n)   |   openraft's messages
+//!   | Request(n, bytes) ---> <--- Reply(n)   |   Raft's messages
 //! ```
 //!
 //! These connections carry nothing else, so other traffic cannot delay the leader's heartbeats.
@@ -19,14 +19,14 @@ use super::SeedId;
 pub enum LogMessage {
     /// The handshake. It is the first frame in both directions, and is repeated when `has_history` changes.
     Hello(LogHello),
-    /// An openraft request.
+    /// A Raft request.
     Request {
         /// The request's number, which the reply repeats.
         number: u64,
         /// The serialized request.
         request: Bytes,
     },
-    /// An openraft reply.
+    /// A Raft reply.
     Reply {
         /// The request's number.
         number: u64,

@@ -147,7 +147,7 @@ impl RaftStateMachine<Types> for Machine {
                 "the snapshot's metadata ends at entry {last}, but its data ends at entry {applied}"
             )));
         }
-        self.store.save_snapshot(meta, snapshot).await?;
+        self.store.save_snapshot(meta, registry.version(), snapshot).await?;
         self.store.record_snapshot(&registry);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -164,8 +164,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let registry = self.registry.take().ok_or_else(|| io::Error::other("the seed has stopped"))?;
+        let version = registry.version();
         let snapshot = run_blocking(move || to_bytes(&registry)).await?;
-        self.store.save_snapshot(&self.meta, snapshot.clone()).await?;
+        self.store.save_snapshot(&self.meta, version, snapshot.clone()).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot })
     }
 }

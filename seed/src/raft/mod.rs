@@ -2,11 +2,12 @@
 //!
 //! [`store`] keeps the log, the vote and the snapshot in one redb file. [`machine`] passes committed entries to the
 //! core and takes snapshots of its registry. [`network`] carries openraft's messages between seeds. The shell uses all
-//! of them through [`Consensus`].
+//! of them through [`Consensus`]. `encoding` defines the bytes of those messages and of the store's rows.
 //!
 //! This module makes no membership decisions, and no other module names an openraft type.
 
 mod consensus;
+mod encoding;
 mod leader_watchdog;
 pub mod machine;
 pub mod network;

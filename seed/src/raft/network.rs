@@ -18,12 +18,13 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, ReadPolicy};
-use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
+use super::encoding::encode_row;
+use super::encoding::rpc::{Reply, Request};
 use super::vote_timeout::VOTE_TIMEOUT;
-use super::{Raft, Snapshot, SnapshotMeta, Types, Vote};
+use super::{Raft, Snapshot, Types, Vote};
 
 /// The timeout for appending entries. openraft's own timeout is one heartbeat interval, which is shorter than an fsync
 /// on a busy disk. Heartbeats keep openraft's timeout.
@@ -39,31 +40,6 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 pub trait Transport: Send + Sync + 'static {
     /// Sends a request and returns a receiver for the reply. The receiver fails if the seed is unreachable.
     fn call(&self, to: SeedId, request: Bytes) -> oneshot::Receiver<Bytes>;
-}
-
-/// A Raft request between seeds.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-enum Request {
-    Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
-    Transfer(TransferLeaderRequest<Types>),
-    Snapshot { vote: Vote, meta: SnapshotMeta, offset: u64, fragment: Bytes, last: bool },
-    ReadIndex,
-}
-
-/// The reply to a `Request`.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-enum Reply {
-    Append(AppendEntriesResponse<Types>),
-    Vote(VoteResponse<Types>),
-    Transfer(TransferLeaderResponse<Types>),
-    Snapshot(SnapshotResponse<Types>),
-    MoreOfSnapshot,
-    ReadIndex(Option<u64>),
-    Failed(String),
 }
 
 /// The handler for Raft requests from other seeds.
@@ -134,32 +110,39 @@ impl Server {
         let raft = &self.raft;
         match request {
             Request::Append(request) => {
+                let request = AppendEntriesRequest::from(request);
                 self.record_leader(&request.vote);
                 let response = raft.append_entries(request).await.map_err(text)?;
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.leader_contact.send_replace(());
                 }
-                Ok(Reply::Append(response))
+                Ok(Reply::Append(response.into()))
             }
-            Request::Vote(mut request) => {
+            Request::Vote(request) => {
+                let mut request = VoteRequest::from(request);
                 // openraft rejects votes for one election timeout after a leader's message, except in a leadership
                 // transfer. Skip that wait if the leader has crashed. This is safe because no read relies on a leader
                 // lease.
                 let term = raft.metrics().borrow_watched().current_term;
                 request.leadership_transfer |= term != 0 && self.crashed_term.load(Ordering::Relaxed) == term;
-                raft.vote(request).await.map(Reply::Vote).map_err(text)
+                Ok(Reply::Vote(raft.vote(request).await.map_err(text)?.into()))
             }
-            Request::PreVote(request) => raft.pre_vote(request).await.map(Reply::Vote).map_err(text),
+            Request::PreVote(request) => {
+                Ok(Reply::Vote(raft.pre_vote(request.into()).await.map_err(text)?.into()))
+            }
             Request::Transfer(request) => {
-                raft.handle_transfer_leader(request).await.map(Reply::Transfer).map_err(text)
+                let response = raft.handle_transfer_leader(request.into()).await.map_err(text)?;
+                Ok(Reply::Transfer(response.map_err(Into::into)))
             }
             Request::Snapshot { vote, meta, offset, fragment, last } => {
+                let vote = Vote::from(vote);
                 self.record_leader(&vote);
                 let Some(snapshot) = self.assemble(&vote, offset, &fragment, last)? else {
                     return Ok(Reply::MoreOfSnapshot);
                 };
-                let snapshot = Snapshot { meta, snapshot };
-                raft.install_full_snapshot(vote, snapshot).await.map(Reply::Snapshot).map_err(text)
+                let snapshot = Snapshot { meta: meta.into(), snapshot };
+                let response = raft.install_full_snapshot(vote, snapshot).await.map_err(text)?;
+                Ok(Reply::Snapshot(response.vote.into()))
             }
             Request::ReadIndex => {
                 let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
@@ -177,7 +160,7 @@ impl Server {
         last: bool,
     ) -> Result<Option<Vec<u8>>, String> {
         let mut partial_snapshots = self.partial_snapshots.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = to_bytes(vote);
+        let key = encode_row(vote);
         if offset == 0 {
             // A new transfer has begun, so no earlier one will complete.
             partial_snapshots.clear();
@@ -279,8 +262,9 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let time_limit = option.hard_ttl().max(self.append_timeout);
-        match self.send_request(RPCTypes::AppendEntries, &Request::Append(request), time_limit).await? {
-            Reply::Append(reply) => Ok(reply),
+        match self.send_request(RPCTypes::AppendEntries, &Request::Append(request.into()), time_limit).await?
+        {
+            Reply::Append(reply) => Ok(reply.into()),
             _ => Err(unexpected()),
         }
     }
@@ -290,8 +274,8 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.send_request(RPCTypes::Vote, &Request::Vote(request), VOTE_TIMEOUT).await? {
-            Reply::Vote(reply) => Ok(reply),
+        match self.send_request(RPCTypes::Vote, &Request::Vote(request.into()), VOTE_TIMEOUT).await? {
+            Reply::Vote(reply) => Ok(reply.into()),
             _ => Err(unexpected()),
         }
     }
@@ -301,8 +285,8 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.send_request(RPCTypes::Vote, &Request::PreVote(request), option.hard_ttl()).await? {
-            Reply::Vote(reply) => Ok(reply),
+        match self.send_request(RPCTypes::Vote, &Request::PreVote(request.into()), option.hard_ttl()).await? {
+            Reply::Vote(reply) => Ok(reply.into()),
             _ => Err(unexpected()),
         }
     }
@@ -322,14 +306,19 @@ impl RaftNetworkV2<Types> for Client {
             let end = (offset + SNAPSHOT_CHUNK_BYTES).min(data.len());
             let last = end == data.len();
             let fragment = data.slice(offset..end);
-            let request =
-                Request::Snapshot { vote, meta: meta.clone(), offset: offset as u64, fragment, last };
+            let request = Request::Snapshot {
+                vote: vote.into(),
+                meta: meta.clone().into(),
+                offset: offset as u64,
+                fragment,
+                last,
+            };
             let reply = tokio::select! {
                 closed = &mut cancel => return Err(StreamingError::Closed(closed)),
                 reply = self.send_request(RPCTypes::InstallSnapshot, &request, SNAPSHOT_FRAGMENT_TIMEOUT) => reply?,
             };
             match reply {
-                Reply::Snapshot(reply) => return Ok(reply),
+                Reply::Snapshot(vote) => return Ok(SnapshotResponse::new(vote.into())),
                 Reply::MoreOfSnapshot if !last => offset = end,
                 _ => return Err(unexpected().into()),
             }
@@ -342,10 +331,10 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         match self
-            .send_request(RPCTypes::TransferLeader, &Request::Transfer(request), option.hard_ttl() * 2)
+            .send_request(RPCTypes::TransferLeader, &Request::Transfer(request.into()), option.hard_ttl() * 2)
             .await?
         {
-            Reply::Transfer(reply) => Ok(reply),
+            Reply::Transfer(reply) => Ok(reply.map_err(Into::into)),
             _ => Err(unexpected()),
         }
     }
@@ -354,6 +343,3 @@ impl RaftNetworkV2<Types> for Client {
         Some(Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE)))
     }
 }
-
-#[cfg(test)]
-mod tests;

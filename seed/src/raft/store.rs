@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::message::{Candidate, History, LogPosition, OwnAction, OwnRequest, SeedId, TagUpdate};
-use coterie_common::{Histogram, tag_bytes};
+use coterie_common::{Histogram, Version, tag_bytes};
 pub use file::is_damaged;
 use openraft::EntryPayload;
 pub use redb::StorageBackend;
@@ -35,6 +35,7 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
+use super::encoding::{decode_row, encode_row};
 use super::runtime::Writer;
 use super::{LogEntry, LogId, SnapshotMeta, Vote};
 use crate::core::bootstrap::{history_of, update_history_with};
@@ -115,7 +116,7 @@ fn disk_error(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     from_trusted_bytes(bytes).map_err(|e| invalid(e.to_string()))
 }
 
@@ -216,13 +217,19 @@ impl Store {
         let table = transaction.open_table(META).map_err(disk_error)?;
         let get = |key| table.get(key).map_err(disk_error);
         let (Some(meta), Some(data)) = (get("snapshot_meta")?, get("snapshot")?) else { return Ok(None) };
-        Ok(Some((read(meta.value())?, data.value().to_vec())))
+        Ok(Some((decode_row(meta.value())?, data.value().to_vec())))
     }
 
-    pub(super) async fn save_snapshot(&self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
+    /// Stores a snapshot, which `data` encodes from a registry at cluster `version`.
+    pub(super) async fn save_snapshot(
+        &self,
+        meta: &SnapshotMeta,
+        version: Version,
+        data: Vec<u8>,
+    ) -> io::Result<()> {
         let last = meta.last_log_id;
-        let meta = to_bytes(meta);
-        self.write_and_wait(|done| Write::Snapshot { last, meta, data, done }).await
+        let meta = encode_row(meta);
+        self.write_and_wait(|done| Write::Snapshot { last, version, meta, data, done }).await
     }
 
     fn meta(&self, key: &str) -> io::Result<Option<Vec<u8>>> {
@@ -292,7 +299,7 @@ impl Store {
                 if bytes > bytes_max && !entries.is_empty() {
                     return Ok(entries);
                 }
-                entries.push(read(value.value())?);
+                entries.push(decode_row(value.value())?);
             }
         }
         for entry in tail {
@@ -353,15 +360,16 @@ fn load(database: &Database) -> io::Result<Memory> {
     let transaction = database.begin_read().map_err(disk_error)?;
     let meta = transaction.open_table(META).map_err(disk_error)?;
     let get = |key: &'static str| meta.get(key).map_err(disk_error);
-    let vote = get("vote")?.map(|row| read(row.value())).transpose()?;
-    let committed = get("committed")?.map(|row| read(row.value())).transpose()?;
-    let purged: Option<LogId> = get("purged")?.map(|row| read(row.value())).transpose()?;
+    let vote = get("vote")?.map(|row| decode_row(row.value())).transpose()?;
+    let committed = get("committed")?.map(|row| decode_row(row.value())).transpose()?;
+    let purged: Option<LogId> = get("purged")?.map(|row| decode_row(row.value())).transpose()?;
     let log = transaction.open_table(LOG).map_err(disk_error)?;
     let last = match log.last().map_err(disk_error)? {
-        Some((_, value)) => Some(read::<LogEntry>(value.value())?.log_id),
+        Some((_, value)) => Some(decode_row::<LogEntry>(value.value())?.log_id),
         None => purged,
     };
-    let snapshot_meta = get("snapshot_meta")?.map(|row| read::<SnapshotMeta>(row.value())).transpose()?;
+    let snapshot_meta =
+        get("snapshot_meta")?.map(|row| decode_row::<SnapshotMeta>(row.value())).transpose()?;
     let snapshot = snapshot_meta.and_then(|snapshot_meta| snapshot_meta.last_log_id);
     Ok(Memory { vote, committed, purged, last, written: last, snapshot, ..Memory::default() })
 }

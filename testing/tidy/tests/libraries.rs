@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::sources::{CORES, code_of, root, sources_of};
+use super::sources::{CORES, code_of, read, root, sources_of};
 
 #[test]
 fn cores_use_no_clock_rng_or_io() {
@@ -80,6 +80,30 @@ fn libraries_stay_in_their_modules() {
             }
         }
     }
+}
+
+/// An application does not get this workspace's lock file, and a pre-release of openraft accepts later releases of its
+/// parts.
+#[test]
+fn every_part_of_openraft_is_pinned() {
+    let [lock, workspace, seed] =
+        ["Cargo.lock", "Cargo.toml", "seed/Cargo.toml"].map(|file| read(&root().join(file)));
+    let names = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
+    let parts: Vec<&str> = names.filter(|name| name.starts_with("openraft")).collect();
+    assert!(!parts.is_empty());
+    for part in parts {
+        assert!(workspace.contains(&format!("\n{part} = {{ version = \"=")), "{part} has no exact version");
+        assert!(seed.contains(&format!("\"dep:{part}\"")), "the seed does not depend on {part}");
+    }
+}
+
+/// Without its `serde` feature, no type of openraft can reach the wire or the disk.
+#[test]
+fn openraft_is_built_without_serde() {
+    let lock = read(&root().join("Cargo.lock"));
+    let package =
+        lock.split("[[package]]").find(|package| package.contains("name = \"openraft\"\n")).unwrap();
+    assert!(!package.contains("\"serde\""), "{package}");
 }
 
 /// A leader that is replaced early may still run briefly with a valid Raft lease, so a lease read could be stale.

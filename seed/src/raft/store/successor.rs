@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use coterie_common::Version;
 use coterie_common::codec::to_bytes;
 use coterie_common::limits::SUCCESSOR_INDEX_GAP;
 use coterie_common::message::{ClusterId, SeedRecord};
 use openraft::Membership;
 use redb::Database;
 
-use super::{Identity, LOG, META, Memory, Store, disk_error, load, lock};
+use super::{Identity, LOG, META, Memory, Store, disk_error, format, load, lock};
 use crate::core::Payload;
 use crate::core::registry::{Registry, successor_of};
+use crate::raft::encoding::encode_row;
 use crate::raft::machine::commit;
 use crate::raft::{LogId, SnapshotMeta, Vote};
 
@@ -51,7 +53,7 @@ impl Store {
         };
         let rows = vec![
             ("identity", to_bytes(&Identity { id, directory_id })),
-            ("vote", to_bytes(&Vote::new(term, id.0))),
+            ("vote", encode_row(&Vote::new(term, id.0))),
         ];
         self.replace_log(registry, term, rows)?;
         Ok(cluster)
@@ -73,12 +75,12 @@ impl Store {
             last_membership: super::super::Membership::new(Some(last), voters),
         };
         rows.extend([
-            ("committed", to_bytes(&last)),
-            ("purged", to_bytes(&last)),
-            ("snapshot_meta", to_bytes(&snapshot_meta)),
+            ("committed", encode_row(&last)),
+            ("purged", encode_row(&last)),
+            ("snapshot_meta", encode_row(&snapshot_meta)),
             ("snapshot", to_bytes(registry)),
         ]);
-        replace(&self.shared.database, &rows).map_err(disk_error)?;
+        replace(&self.shared.database, &rows, registry.version()).map_err(disk_error)?;
         let loaded = load(&self.shared.database)?;
         {
             // The writer thread may be counting a commit of other metadata.
@@ -98,9 +100,9 @@ fn apply(registry: &mut Registry, entry: super::LogEntry) {
     }
 }
 
-/// Empties the log and writes the metadata `rows`. Also deletes the other seeds' directory states and the copy mark,
-/// because the directory now has a new ID.
-fn replace(database: &Database, rows: &[(&str, Vec<u8>)]) -> Result<(), redb::Error> {
+/// Empties the log and writes the metadata `rows`, whose snapshot is at cluster `version`. Also deletes the other
+/// seeds' directory states and the copy mark, because the directory now has a new ID.
+fn replace(database: &Database, rows: &[(&str, Vec<u8>)], version: Version) -> Result<(), redb::Error> {
     let write = database.begin_write()?;
     {
         write.open_table(LOG)?.retain(|_, _| false)?;
@@ -108,6 +110,7 @@ fn replace(database: &Database, rows: &[(&str, Vec<u8>)]) -> Result<(), redb::Er
         for gone in ["known_directories", "copy"] {
             meta.remove(gone)?;
         }
+        format::set(&mut meta, version)?;
         for (key, bytes) in rows {
             meta.insert(*key, bytes.as_slice())?;
         }

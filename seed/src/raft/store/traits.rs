@@ -4,13 +4,14 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 
-use coterie_common::codec::to_bytes;
+use coterie_common::Version;
 use coterie_common::limits::APPEND_BYTES_MAX;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 
 use super::writer::Write;
-use super::{Store, after, lock, update_history};
+use super::{Store, after, format, lock, update_history};
+use crate::raft::encoding::encode_row;
 use crate::raft::{LogEntry, LogId, Types, Vote};
 
 impl RaftLogReader<Types> for Store {
@@ -45,7 +46,7 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let bytes = to_bytes(vote);
+        let bytes = encode_row(vote);
         self.write_and_wait(|done| Write::Vote { vote: bytes, done }).await?;
         lock(&self.shared.memory).vote = Some(*vote);
         Ok(())
@@ -68,10 +69,12 @@ impl RaftLogStorage<Types> for Store {
         I::IntoIter: OptionalSend,
     {
         let mut encoded = Vec::new();
+        let mut version = Version::FIRST;
         {
             let mut memory = lock(&self.shared.memory);
             for entry in entries {
-                encoded.push((entry.log_id, to_bytes(&entry)));
+                encoded.push((entry.log_id, encode_row(&entry)));
+                version = version.max(format::version_of(&entry));
                 update_history(&mut memory.history, &entry);
                 if matches!(entry.payload, EntryPayload::Membership(_)) {
                     memory.voters_at = entry.log_id.index;
@@ -80,7 +83,7 @@ impl RaftLogStorage<Types> for Store {
                 memory.tail.insert(entry.log_id.index, entry);
             }
         }
-        self.send(Write::Append { entries: encoded, done: callback })
+        self.send(Write::Append { entries: encoded, version, done: callback })
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {

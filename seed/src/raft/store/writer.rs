@@ -3,13 +3,14 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use coterie_common::Version;
 use coterie_common::clock::Clock;
-use coterie_common::codec::to_bytes;
 use openraft::storage::IOFlushed;
 use redb::{Database, Durability, ReadableTable};
 use tokio::sync::oneshot;
 
-use super::{LOG, META, Memory, after, lock, read};
+use super::{LOG, META, Memory, after, format, lock};
+use crate::raft::encoding::{decode_row, encode_row};
 use crate::raft::{LogId, SnapshotMeta, Types};
 
 /// The number of entries kept decoded in memory, for followers that lag slightly.
@@ -22,6 +23,8 @@ pub(super) const COMMIT_MAX: usize = 1_024;
 pub(super) enum Write {
     Append {
         entries: Vec<(LogId, Vec<u8>)>,
+        /// The highest cluster version of the entries.
+        version: Version,
         done: IOFlushed<Types>,
     },
     Vote {
@@ -44,6 +47,8 @@ pub(super) enum Write {
     Snapshot {
         /// The last entry that the snapshot covers.
         last: Option<LogId>,
+        /// The cluster version of the registry in `data`.
+        version: Version,
         meta: Vec<u8>,
         data: Vec<u8>,
         done: Done,
@@ -99,7 +104,7 @@ impl Drop for BatchWriter {
 /// Returns the last entry of the stored snapshot.
 fn stored_snapshot(meta: &redb::Table<'_, &str, &[u8]>) -> Result<Option<LogId>, redb::Error> {
     let snapshot_meta =
-        meta.get("snapshot_meta")?.map(|value| read::<SnapshotMeta>(value.value())).transpose();
+        meta.get("snapshot_meta")?.map(|value| decode_row::<SnapshotMeta>(value.value())).transpose();
     Ok(snapshot_meta.map_err(redb::Error::Io)?.and_then(|snapshot_meta| snapshot_meta.last_log_id))
 }
 
@@ -111,7 +116,8 @@ fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Res
         let mut meta = write.open_table(META)?;
         for request in batch {
             match request {
-                Write::Append { entries, .. } => {
+                Write::Append { entries, version, .. } => {
+                    format::raise(&mut meta, *version)?;
                     for (id, bytes) in entries {
                         log.insert(id.index, bytes.as_slice())?;
                     }
@@ -122,21 +128,24 @@ fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Res
                 Write::KnownDirectories { known, .. } => {
                     meta.insert("known_directories", known.as_slice())?;
                 }
-                Write::Truncate { last, .. } => log.retain_in(after(*last).., |_, _| false)?,
+                Write::Truncate { last, .. } => {
+                    format::delete_entries(&mut log, &mut meta, after(*last)..)?;
+                }
                 Write::Purge { upto, .. } => {
-                    log.retain_in(..=upto.index, |_, _| false)?;
-                    meta.insert("purged", to_bytes(upto).as_slice())?;
+                    format::delete_entries(&mut log, &mut meta, ..=upto.index)?;
+                    meta.insert("purged", encode_row(upto).as_slice())?;
                 }
                 // A locally built snapshot may finish after a newer one has arrived from the leader.
                 Write::Snapshot { last, .. } if stored_snapshot(&meta)? > *last => {}
-                Write::Snapshot { meta: snapshot_meta, data, .. } => {
+                Write::Snapshot { version, meta: snapshot_meta, data, .. } => {
+                    format::raise(&mut meta, *version)?;
                     meta.insert("snapshot_meta", snapshot_meta.as_slice())?;
                     meta.insert("snapshot", data.as_slice())?;
                 }
             }
         }
         if let Some(committed) = committed {
-            meta.insert("committed", to_bytes(&committed).as_slice())?;
+            meta.insert("committed", encode_row(&committed).as_slice())?;
         }
     }
     write.commit()?;

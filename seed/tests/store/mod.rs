@@ -1,5 +1,7 @@
 //! Tests of the log store: openraft's conformance suite, and disks that fail.
 
+mod format;
+
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

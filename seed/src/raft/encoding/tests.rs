@@ -1,0 +1,278 @@
+//! The bytes of Raft's messages and rows, as release ca2e877 wrote them.
+//!
+//! Each sample starts as a value of openraft, so the tests cover the conversions too.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::log_event::hex;
+use coterie_common::message::SeedId;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
+};
+use openraft::{EntryPayload, Membership};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::rpc::{Reply, Request};
+use super::{Row, decode_row, encode_row};
+use crate::core::Entry;
+use crate::core::entry::Body;
+use crate::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
+
+const RELEASED: &str = include_str!("../../../../released/ca2e877/raft-messages.txt");
+const STORED: &str = include_str!("../../../tests/stored/raft.txt");
+
+// Neighbouring fields have different values, so that swapping two fields changes the bytes.
+
+fn log_id(index: u64) -> LogId {
+    LogId::new_term_index(3, index)
+}
+
+fn leader() -> Vote {
+    Vote::new_committed(4, 2)
+}
+
+fn requests() -> Vec<(&'static str, Request)> {
+    let joint = || Membership::new_with_defaults(vec![BTreeSet::from([0, 1]), BTreeSet::from([1, 2])], [7]);
+    let payloads = [
+        EntryPayload::Blank,
+        EntryPayload::Normal(Entry::new(Body::Lease(Duration::from_millis(500)))),
+        EntryPayload::Membership(joint()),
+    ];
+    let entries = (11..).zip(payloads).map(|(index, payload)| LogEntry { log_id: log_id(index), payload });
+    let append = |prev_log_id, entries, leader_commit| {
+        Request::Append(AppendEntriesRequest { vote: leader(), prev_log_id, entries, leader_commit }.into())
+    };
+    let vote = |leadership_transfer| VoteRequest {
+        vote: Vote::new(5, 1),
+        last_log_id: Some(log_id(13)),
+        leadership_transfer,
+    };
+    let meta = SnapshotMeta {
+        last_log_id: Some(log_id(5_000)),
+        last_membership: crate::raft::Membership::new(Some(log_id(13)), joint()),
+    };
+    let fragment = Bytes::from_static(b"piece");
+    vec![
+        ("request.heartbeat", append(None, Vec::new(), None)),
+        ("request.append", append(Some(log_id(10)), entries.collect(), Some(log_id(9)))),
+        ("request.vote", Request::Vote(vote(true).into())),
+        ("request.pre_vote", Request::PreVote(vote(false).into())),
+        (
+            "request.transfer",
+            Request::Transfer(TransferLeaderRequest::new(leader(), 1, Some(log_id(13))).into()),
+        ),
+        (
+            "request.snapshot",
+            Request::Snapshot {
+                vote: leader().into(),
+                meta: meta.into(),
+                offset: 1 << 20,
+                fragment,
+                last: true,
+            },
+        ),
+        ("request.read_index", Request::ReadIndex),
+    ]
+}
+
+fn replies() -> Vec<(&'static str, Reply)> {
+    let vote_changed = TransferLeaderError::VoteChanged { expected: leader(), actual: Vote::new(5, 1) };
+    let not_flushed = TransferLeaderError::LogNotFlushed { expected: Some(log_id(13)), actual: None };
+    vec![
+        ("reply.append_success", Reply::Append(AppendEntriesResponse::Success.into())),
+        (
+            "reply.append_partial",
+            Reply::Append(AppendEntriesResponse::PartialSuccess(Some(log_id(12))).into()),
+        ),
+        ("reply.append_conflict", Reply::Append(AppendEntriesResponse::Conflict.into())),
+        (
+            "reply.append_higher_vote",
+            Reply::Append(AppendEntriesResponse::HigherVote(Vote::new(5, 1)).into()),
+        ),
+        ("reply.vote", Reply::Vote(VoteResponse::new(Vote::new(5, 1), Some(log_id(12)), true).into())),
+        ("reply.transfer", Reply::Transfer(Ok(()))),
+        ("reply.transfer_vote_changed", Reply::Transfer(Err(vote_changed.into()))),
+        ("reply.transfer_not_flushed", Reply::Transfer(Err(not_flushed.into()))),
+        ("reply.snapshot", Reply::Snapshot(leader().into())),
+        ("reply.snapshot_continue", Reply::MoreOfSnapshot),
+        ("reply.read_index", Reply::ReadIndex(Some(13))),
+        ("reply.failed", Reply::Failed("stopped".to_owned())),
+    ]
+}
+
+/// Returns a joint membership with a learner. Its IDs need integers of every width.
+fn wide_membership() -> Membership<u64, ()> {
+    let voters = vec![BTreeSet::from([0, 251, 1 << 16]), BTreeSet::from([251, 1 << 32])];
+    Membership::new_with_defaults(voters, [1_007, u64::MAX])
+}
+
+fn wide_log_id() -> LogId {
+    LogId::new_term_index(300, 1 << 40)
+}
+
+fn wide_vote() -> Vote {
+    Vote::new_committed(70_000, 1_012)
+}
+
+fn wide_meta() -> SnapshotMeta {
+    SnapshotMeta {
+        last_log_id: Some(wide_log_id()),
+        last_membership: crate::raft::Membership::new(Some(log_id(13)), wide_membership()),
+    }
+}
+
+fn wide_entries() -> [LogEntry; 3] {
+    let normal = EntryPayload::Normal(Entry::new(Body::SeedRemove(SeedId(1_012))));
+    [EntryPayload::Blank, normal, EntryPayload::Membership(wide_membership())]
+        .map(|payload| LogEntry { log_id: wide_log_id(), payload })
+}
+
+/// Returns the requests with the values that `requests` lacks: absent options, other flags and large integers.
+fn other_requests() -> Vec<(&'static str, Request)> {
+    let append = |prev_log_id, entries, leader_commit| {
+        Request::Append(
+            AppendEntriesRequest { vote: wide_vote(), prev_log_id, entries, leader_commit }.into(),
+        )
+    };
+    let vote = |last_log_id, leadership_transfer| {
+        VoteRequest { vote: Vote::new(70_000, 0), last_log_id, leadership_transfer }.into()
+    };
+    let transfer = |last| Request::Transfer(TransferLeaderRequest::new(wide_vote(), 1_007, last).into());
+    let snapshot = |meta: SnapshotMeta, offset, fragment, last| Request::Snapshot {
+        vote: wide_vote().into(),
+        meta: meta.into(),
+        offset,
+        fragment: Bytes::from_static(fragment),
+        last,
+    };
+    vec![
+        ("request.heartbeat", append(Some(wide_log_id()), Vec::new(), Some(log_id(9)))),
+        ("request.append_first", append(None, wide_entries().into(), Some(log_id(0)))),
+        ("request.append_uncommitted", append(Some(log_id(0)), wide_entries().into(), None)),
+        ("request.vote", Request::Vote(vote(Some(wide_log_id()), false))),
+        ("request.vote_empty_log", Request::Vote(vote(None, true))),
+        ("request.pre_vote", Request::PreVote(vote(Some(wide_log_id()), true))),
+        ("request.pre_vote_empty_log", Request::PreVote(vote(None, false))),
+        ("request.transfer", transfer(Some(wide_log_id()))),
+        ("request.transfer_empty_log", transfer(None)),
+        ("request.snapshot_first_chunk", snapshot(wide_meta(), 0, b"first", false)),
+        ("request.snapshot_middle_chunk", snapshot(wide_meta(), 5, &[0xff; 251], false)),
+        ("request.snapshot_last_chunk", snapshot(wide_meta(), 256, b"last", true)),
+        ("request.snapshot_empty", snapshot(SnapshotMeta::default(), 0, b"", true)),
+        ("request.read_index", Request::ReadIndex),
+    ]
+}
+
+/// Returns the replies with the values that `replies` lacks.
+fn other_replies() -> Vec<(&'static str, Reply)> {
+    let append = |response: AppendEntriesResponse<Types>| Reply::Append(response.into());
+    let vote = |last, granted| Reply::Vote(VoteResponse::new(wide_vote(), last, granted).into());
+    let refused = |error: TransferLeaderError<Types>| Reply::Transfer(Err(error.into()));
+    let not_flushed = |expected, actual| refused(TransferLeaderError::LogNotFlushed { expected, actual });
+    let vote_changed = TransferLeaderError::VoteChanged { expected: Vote::new(5, 1), actual: wide_vote() };
+    vec![
+        ("reply.append_success", append(AppendEntriesResponse::Success)),
+        ("reply.append_partial", append(AppendEntriesResponse::PartialSuccess(Some(wide_log_id())))),
+        ("reply.append_partial_nothing", append(AppendEntriesResponse::PartialSuccess(None))),
+        ("reply.append_conflict", append(AppendEntriesResponse::Conflict)),
+        ("reply.append_higher_vote", append(AppendEntriesResponse::HigherVote(wide_vote()))),
+        ("reply.vote_refused", vote(Some(wide_log_id()), false)),
+        ("reply.vote_granted_empty_log", vote(None, true)),
+        ("reply.transfer", Reply::Transfer(Ok(()))),
+        ("reply.transfer_vote_changed", refused(vote_changed)),
+        ("reply.transfer_not_flushed", not_flushed(Some(wide_log_id()), Some(log_id(12)))),
+        ("reply.transfer_not_flushed_empty_log", not_flushed(None, Some(log_id(12)))),
+        ("reply.snapshot", Reply::Snapshot(Vote::new(70_000, 0).into())),
+        ("reply.snapshot_continue", Reply::MoreOfSnapshot),
+        ("reply.read_index", Reply::ReadIndex(Some(1 << 40))),
+        ("reply.read_index_not_leader", Reply::ReadIndex(None)),
+        ("reply.failed", Reply::Failed("raft stopped".to_owned())),
+    ]
+}
+
+fn rows() -> Vec<String> {
+    let [blank, normal, membership] = wide_entries();
+    vec![
+        row("row.vote", &Vote::new(5, 0)),
+        row("row.vote_committed", &wide_vote()),
+        row("row.log_id", &wide_log_id()),
+        row("row.entry_blank", &blank),
+        row("row.entry_normal", &normal),
+        row("row.entry_membership", &membership),
+        row("row.snapshot_meta", &wide_meta()),
+        row("row.snapshot_meta_empty", &SnapshotMeta::default()),
+    ]
+}
+
+/// Encodes a row as a line of a golden file, and checks that the bytes decode to the same value.
+fn row<T: Row + PartialEq + Debug>(name: &str, value: &T) -> String {
+    let bytes = encode_row(value);
+    assert_eq!(&decode_row::<T>(&bytes).unwrap(), value, "{name}");
+    format!("{name} {}\n", hex(&bytes))
+}
+
+/// Converts `value` to openraft's type `T` and back.
+fn via<T: From<E> + Into<E>, E>(value: E) -> E {
+    T::from(value).into()
+}
+
+fn request_via_openraft(request: Request) -> Request {
+    match request {
+        Request::Append(append) => Request::Append(via::<AppendEntriesRequest<Types>, _>(append)),
+        Request::Vote(candidacy) => Request::Vote(via::<VoteRequest<Types>, _>(candidacy)),
+        Request::PreVote(candidacy) => Request::PreVote(via::<VoteRequest<Types>, _>(candidacy)),
+        Request::Transfer(transfer) => Request::Transfer(via::<TransferLeaderRequest<Types>, _>(transfer)),
+        Request::Snapshot { vote, meta, offset, fragment, last } => {
+            let (vote, meta) = (via::<Vote, _>(vote), via::<SnapshotMeta, _>(meta));
+            Request::Snapshot { vote, meta, offset, fragment, last }
+        }
+        Request::ReadIndex => request,
+    }
+}
+
+fn reply_via_openraft(reply: Reply) -> Reply {
+    match reply {
+        Reply::Append(reply) => Reply::Append(via::<AppendEntriesResponse<Types>, _>(reply)),
+        Reply::Vote(reply) => Reply::Vote(via::<VoteResponse<Types>, _>(reply)),
+        Reply::Transfer(result) => Reply::Transfer(result.map_err(via::<TransferLeaderError<Types>, _>)),
+        Reply::Snapshot(vote) => Reply::Snapshot(via::<Vote, _>(vote)),
+        Reply::MoreOfSnapshot | Reply::ReadIndex(_) | Reply::Failed(_) => reply,
+    }
+}
+
+/// Encodes each message as a line of a golden file. Checks that decoding and `via_openraft` lose nothing.
+fn lines<T: Serialize + DeserializeOwned>(messages: Vec<(&str, T)>, via_openraft: fn(T) -> T) -> String {
+    let line = |(name, message)| {
+        let bytes = to_bytes(&message);
+        let decoded: T = from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert_eq!(to_bytes(&via_openraft(decoded)), bytes, "{name}");
+        format!("{name} {}\n", hex(&bytes))
+    };
+    messages.into_iter().map(line).collect()
+}
+
+#[test]
+fn raft_messages_keep_their_released_bytes() {
+    let encoded = lines(requests(), request_via_openraft) + &lines(replies(), reply_via_openraft);
+    assert!(encoded == RELEASED, "the Raft wire format has changed. It is now:\n{encoded}");
+}
+
+#[test]
+fn raft_rows_and_edge_cases_keep_their_released_bytes() {
+    let messages =
+        lines(other_requests(), request_via_openraft) + &lines(other_replies(), reply_via_openraft);
+    let encoded = messages + &rows().concat();
+    assert!(encoded == STORED, "the encoding of Raft's data has changed. It is now:\n{encoded}");
+}
+
+#[test]
+fn vote_without_a_seed_is_an_error() {
+    let error = decode_row::<Vote>(&[5, 0, 1]).unwrap_err().to_string();
+    assert!(error.contains("the vote names no seed"), "{error}");
+}
