@@ -303,3 +303,14 @@ pub const APPEND_BYTES_MAX: usize = 256 << 10;
 
 /// The bytes of a snapshot that are sent in one frame.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
+
+// ---- elections ----
+
+/// The maximum length of an election's name, in bytes. It is that of a DNS label.
+pub const ELECTION_NAME_BYTES_MAX: usize = 63;
+
+/// The maximum number of campaigns that one member runs at a time. Each update lists all of them.
+pub const CAMPAIGNS_PER_MEMBER_MAX: usize = 32;
+
+/// The maximum number of elections with a candidate. Every member receives all leaders whenever one changes.
+pub const ELECTIONS_MAX: usize = 256;

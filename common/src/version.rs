@@ -30,8 +30,10 @@ impl Version {
     pub const FIRST: Version = Version(1);
     /// Adds leases that outlast a session, upgrades, backups and view digests.
     pub const SECOND: Version = Version(2);
+    /// Adds leader elections.
+    pub const THIRD: Version = Version(3);
     /// The highest version that this program supports.
-    pub const LATEST: Version = Version::SECOND;
+    pub const LATEST: Version = Version::THIRD;
 }
 
 impl Default for Version {

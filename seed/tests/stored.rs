@@ -130,7 +130,7 @@ fn entry_encoding_is_unchanged() {
     let count: usize = count.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap();
     let kinds: BTreeSet<&str> = released.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(kinds.len() + 1, count, "only `Upgrade` is not in the released file");
-    assert_eq!(hex(&to_bytes(&Entry::new(Body::Upgrade(coterie_common::Version(2))))), "02000b02");
+    assert_eq!(hex(&to_bytes(&Entry::new(Body::Upgrade(Version(2))))), "02000b02");
 }
 
 /// Returns a registry to snapshot, which has seen joins, a tag update, a leave, a death and a seed change.

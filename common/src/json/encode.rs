@@ -138,6 +138,8 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Authorize(_)
         | SessionMessage::Revoke(_)
         | SessionMessage::Revocation(_)
+        | SessionMessage::Leaders { .. }
+        | SessionMessage::CampaignsUpdated { .. }
         | SessionMessage::ClusterVersion(_)
         | SessionMessage::Upgrade(_)
         | SessionMessage::Upgraded(_)

@@ -315,6 +315,7 @@ impl ForwardedRequest {
     pub fn version(&self) -> Version {
         match self {
             ForwardedRequest::Upgrade(_) => Version::SECOND,
+            ForwardedRequest::Own(request) => request.version(),
             _ => Version::FIRST,
         }
     }

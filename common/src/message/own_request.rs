@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::binary::to_bytes;
-use crate::{Epoch, Member, MemberId, Proof, RunId, SecretKey, Tags};
+use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, Tags, Version};
 
 /// A member's action, signed with the key from which its run ID is derived.
 ///
@@ -23,6 +23,8 @@ pub enum OwnAction {
     Leave(MemberId),
     /// Replaces the member's tags.
     Update(TagUpdate),
+    /// Replaces the member's campaigns.
+    Campaigns(CampaignUpdate),
 }
 
 /// A replacement of a member's tags.
@@ -45,15 +47,25 @@ impl OwnRequest {
     /// Returns the requesting member.
     pub fn member(&self) -> MemberId {
         match &self.action {
-            OwnAction::Leave(member) | OwnAction::Update(TagUpdate { member, .. }) => *member,
+            OwnAction::Leave(member)
+            | OwnAction::Update(TagUpdate { member, .. })
+            | OwnAction::Campaigns(CampaignUpdate { member, .. }) => *member,
         }
     }
 
     /// Returns whether the request no longer applies to the member `current`, because it was applied or superseded.
     pub fn is_stale(&self, current: &Member) -> bool {
         match &self.action {
-            OwnAction::Leave(_) => false,
+            OwnAction::Leave(_) | OwnAction::Campaigns(_) => false,
             OwnAction::Update(update) => current.updated != update.after,
+        }
+    }
+
+    /// Returns the first version that has this request.
+    pub fn version(&self) -> Version {
+        match self.action {
+            OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
+            OwnAction::Campaigns(_) => Version::THIRD,
         }
     }
 

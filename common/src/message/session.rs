@@ -21,6 +21,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,8 +32,8 @@ use super::{
     SharedRoster, ViewDigest,
 };
 use crate::{
-    Address, Change, Ended, Epoch, EventLine, Histogram, Incarnation, MemberId, Past, PublicKey, Rejection,
-    RunId, Tags, Timestamp, Token, Version, Wire,
+    Address, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId, Past, PublicKey,
+    Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -97,7 +98,7 @@ pub enum SessionMessage {
         /// The reason.
         rejection: Rejection,
     },
-    /// Peer: requests to leave or to change its tags.
+    /// Peer: requests to leave, or to change its tags or campaigns.
     Own(OwnRequest),
     /// Seed: rejects a tag update.
     TagsRejected {
@@ -211,6 +212,22 @@ pub enum SessionMessage {
     },
     /// Seed: answers `BackupRequest` in parts, or with a rejection. An empty part ends the answer.
     Backup(Result<Bytes, Rejection>),
+
+    // ---- version 3 ----
+    /// Seed: pushes the leaders of all elections, after the view and whenever one changes.
+    Leaders {
+        /// The leaders.
+        leaders: Arc<Leaders>,
+        /// Whether this seed runs with leases. A member then leads only while it holds one.
+        needs_lease: bool,
+    },
+    /// Seed: answers an update of the member's campaigns.
+    CampaignsUpdated {
+        /// The update's sequence number.
+        sequence: u64,
+        /// Whether the update is committed.
+        result: Result<(), Rejection>,
+    },
 }
 
 impl SessionMessage {
@@ -225,6 +242,8 @@ impl SessionMessage {
             | SessionMessage::Reports(_)
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_) => Version::SECOND,
+            SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
+            SessionMessage::Own(request) => request.version(),
             _ => Version::FIRST,
         }
     }

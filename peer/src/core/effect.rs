@@ -6,9 +6,10 @@
 use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::{
-    Address, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, MemberId, Message,
-    ProbeOrder, Tags, Wire,
+    Address, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders, MemberId,
+    Message, ProbeOrder, Rejection, Tags, Wire,
 };
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The shell's identifier for a connection to another node. IDs are never reused, so a late input cannot refer to a
@@ -20,6 +21,58 @@ pub struct ConnectionId(pub u64);
 /// its slot until the table is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeedSlot(pub usize);
+
+/// The shell's identifier for one of this peer's campaigns. IDs are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CampaignId(pub u64);
+
+/// The state of one of this peer's campaigns. `Lost` and `Rejected` are final.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CampaignState {
+    /// The campaign does not lead yet.
+    Waiting,
+    /// The campaign leads.
+    Leading {
+        /// The ID under which this peer leads.
+        member: MemberId,
+        /// The fencing token.
+        token: u64,
+        /// Whether the leadership holds only while `member` has a lease.
+        needs_lease: bool,
+    },
+    /// The campaign has ended. After a resignation, this state means that the seeds have ended it too.
+    Lost(LossReason),
+    /// This peer or the seeds rejected the campaign.
+    Rejected(Rejection),
+}
+
+/// The reason why a campaign ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LossReason {
+    /// The application resigned.
+    Resigned,
+    /// The member left the cluster or stopped.
+    Left,
+    /// The seeds removed the member.
+    Removed,
+    /// The member's lease ran out.
+    LeaseLapsed,
+    /// The seeds were restored, or recovered as a new cluster.
+    ClusterChanged,
+}
+
+impl std::fmt::Display for LossReason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            LossReason::Resigned => "resigned",
+            LossReason::Left => "left",
+            LossReason::Removed => "removed",
+            LossReason::LeaseLapsed => "lease_lapsed",
+            LossReason::ClusterChanged => "cluster_changed",
+        })
+    }
+}
 
 /// The reason that a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +177,10 @@ pub enum Input {
     },
     /// The application replaces this peer's tags.
     SetTags(Tags),
+    /// The application starts a campaign in the election with this name. [`Effect::Campaign`] reports its progress.
+    Campaign(CampaignId, String),
+    /// The application ends a campaign. It must already have stopped acting as the leader.
+    Resign(CampaignId),
     /// Leave the cluster gracefully, then exit. Idempotent.
     Stop,
 }
@@ -232,6 +289,10 @@ pub enum Effect {
         /// The seeds' reason.
         reason: String,
     },
+    /// A campaign has a new state.
+    Campaign(CampaignId, CampaignState),
+    /// The leaders of the elections have changed.
+    Leaders(Arc<Leaders>),
     /// Exit, either gracefully or with a fatal error.
     Exit(Result<(), String>),
 }

@@ -4,7 +4,7 @@
 //! Input --> Peer::step(now) --> [Effect]        Peer::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! Five modules each own one part of the state:
+//! Six modules each own one part of the state:
 //!
 //! ```text
 //! seeds        sessions with seeds, and the registration
@@ -12,6 +12,7 @@
 //! overlay      connections, links, dials                       reads membership
 //! failure      detectors, suspicions, juries, probes           reads membership and overlay
 //! gossip       broadcasts sent and received                    reads membership and overlay
+//! elections    this peer's campaigns, and the known leaders
 //! ```
 //!
 //! A module reads only the modules listed beside it, and returns any result that concerns another. Only `routes` passes
@@ -26,6 +27,7 @@ mod context;
 mod counters;
 mod demo;
 mod effect;
+mod elections;
 mod failure;
 mod gossip;
 mod membership;
@@ -36,14 +38,17 @@ mod seeds;
 use std::collections::BTreeMap;
 
 use coterie_common::message::ClusterId;
-use coterie_common::{Address, Histogram, Incarnation, Instant, MemberId, RunId, SecretKey, View};
+use coterie_common::{Address, Histogram, Incarnation, Instant, Leaders, MemberId, RunId, SecretKey, View};
 
 pub use config::{Config, OverlayKind};
 pub use counters::Counter;
-pub use effect::{Activity, ConnectionId, DialFailure, Effect, Input, SeedSlot};
+pub use effect::{
+    Activity, CampaignId, CampaignState, ConnectionId, DialFailure, Effect, Input, LossReason, SeedSlot,
+};
 
 use context::Context;
 use demo::Demo;
+use elections::Elections;
 use failure::FailureDetection;
 use gossip::Gossip;
 use membership::Membership;
@@ -59,6 +64,7 @@ pub struct Peer {
     overlay: Overlay,
     failure: FailureDetection,
     gossip: Gossip,
+    elections: Elections,
     demo: Demo,
     /// The next deadline, as computed at the end of the last step.
     deadline: Instant,
@@ -78,6 +84,7 @@ impl Peer {
             overlay: Overlay::default(),
             failure: FailureDetection::default(),
             gossip: Gossip::default(),
+            elections: Elections::default(),
             demo: Demo::new(cx.config.messages),
             deadline: Instant::NEVER,
             cx,
@@ -96,6 +103,7 @@ impl Peer {
         if let Some(stall) = self.failure.handle_wake(&mut self.cx, expected_wake) {
             self.seeds.handle_stall(now, stall);
         }
+        self.check_lease_lapse();
         self.handle_input(input);
         // Any input can make work due immediately.
         self.poll();
@@ -127,7 +135,7 @@ impl Peer {
         let demo = if is_member { self.demo.deadline() } else { Instant::NEVER };
         let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
         let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
-        own.min(modules).min(demo).min(warnings)
+        own.min(modules).min(demo).min(warnings).min(self.elections_deadline())
     }
 
     /// Checks the invariants within and across modules.
@@ -157,6 +165,11 @@ impl Peer {
     /// Returns this peer's view. It may lag behind the Raft log, and is empty before the first registration.
     pub fn view(&self) -> &View {
         self.membership.view()
+    }
+
+    /// Returns the leaders of the elections. They may lag behind the Raft log.
+    pub fn leaders(&self) -> &Leaders {
+        self.elections.leaders()
     }
 
     /// Returns this peer's incarnation while it is a member, including while it leaves.

@@ -17,7 +17,7 @@ pub mod tap;
 
 #[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
-pub use node::{Handle, Options, PeerEvent, PeerStatus, start};
+pub use node::{CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, start};
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
 pub use options::{PeerArgs, main, parse_tag};

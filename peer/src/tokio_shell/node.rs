@@ -1,6 +1,7 @@
 //! The task that owns a peer's core.
 
 mod activity;
+mod campaigns;
 mod effects;
 mod handle;
 mod inbound;
@@ -31,9 +32,11 @@ use tokio::time::{sleep_until, timeout};
 use super::console;
 use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
+pub use campaigns::{CampaignHandle, Elections};
 pub use handle::{Handle, PeerEvent, PeerStatus};
 
 use activity::ActivityClock;
+use campaigns::CampaignTable;
 use handle::NodeEvent;
 
 /// The timeout for dialling a peer or a seed.
@@ -158,6 +161,8 @@ struct Probing {
 }
 
 struct Node {
+    /// Declared first so that it is dropped first: leadership ends before the connections close.
+    campaigns: CampaignTable,
     options: Options,
     clock: Clock,
     core: Peer,
@@ -204,11 +209,12 @@ impl Node {
         ));
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(1);
-        let handle = Handle::new(node_events.0.clone(), broadcasts.0.clone(), events.clone());
+        let (handle, campaigns) = Handle::new(node_events.0.clone(), broadcasts.0.clone(), events.clone());
         let activity = ActivityClock::new(handle.active_until().clone(), &clock);
         let core = Peer::new(options.address, options.core.clone(), entropy());
         options.auth.set_key(&core.key().into());
         let node = Node {
+            campaigns,
             clock,
             run_id: core.run_id(),
             core,
@@ -257,6 +263,7 @@ impl Node {
                 biased;
                 Some((key, event)) = self.inbox.1.recv() => self.handle_event(key, event),
                 Some(arrival) = self.node_events.1.recv() => self.handle_node_event(arrival),
+                Some(input) = self.campaigns.next() => self.step(input),
                 Some(content) = self.app.next(&self.clock) => self.step(Input::Broadcast(content)),
                 Some(line) = next_line(&mut lines) => self.step(Input::Console(line)),
                 () = timer.until(self.core.next_deadline()) => self.handle_deadline(),

@@ -66,6 +66,8 @@ impl Player {
                 format!("changed {epoch} {}", changes.join(" ")).trim_end().to_owned()
             }
             Effect::ChangesSkipped => "changes skipped".to_owned(),
+            Effect::Campaign(id, state) => format!("campaign {} {state:?}", id.0),
+            Effect::Leaders(leaders) => format!("leaders epoch={}", leaders.epoch),
             Effect::EpochsReset => "epochs reset".to_owned(),
             Effect::Active(activity) => {
                 activity.map_or("inactive".to_owned(), |it| format!("active until {}", show_time(it.until)))

@@ -193,6 +193,9 @@ pub(crate) fn show_own_request(request: &OwnAction) -> String {
     match request {
         OwnAction::Leave(member) => format!("leave {member}"),
         OwnAction::Update(update) => show_update(update),
+        OwnAction::Campaigns(update) => {
+            format!("campaigns {} sequence={} {:?}", update.member, update.sequence, update.campaigns)
+        }
     }
 }
 

@@ -69,7 +69,7 @@ pub enum Body {
         /// The yes votes.
         votes: Vec<Vote>,
     },
-    /// Removes a member or changes its tags at its own request. It needs no ballot, because only the member can issue
+    /// Removes a member or changes its tags or campaigns at its own request. It needs no ballot, because only the member can issue
     /// the request.
     Own(OwnRequest),
     /// Records deaths. Each is validated separately, so an invalid one does not affect the others.
@@ -99,6 +99,7 @@ impl Body {
     pub fn version(&self) -> Version {
         match self {
             Body::Upgrade(version) => *version,
+            Body::Own(request) => request.version(),
             _ => Version::FIRST,
         }
     }
@@ -160,7 +161,7 @@ pub enum Applied {
     AlreadyMember(Incarnation),
     /// The member left.
     Left,
-    /// The member has the tags that it requested, now or from an earlier entry.
+    /// The member has the tags or campaigns that it requested, now or from an earlier entry.
     Updated,
     /// The valid deaths were recorded. The outcome's changes list them.
     Died {
@@ -196,6 +197,9 @@ impl fmt::Display for Entry {
             Body::Own(OwnRequest { action: OwnAction::Leave(id), .. }) => write!(f, "Leave {id}"),
             Body::Own(OwnRequest { action: OwnAction::Update(update), .. }) => {
                 write!(f, "Update {} after {}", update.member, update.after)
+            }
+            Body::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }) => {
+                write!(f, "Campaigns of {} at {}: {:?}", update.member, update.sequence, update.campaigns)
             }
             Body::Deaths(records) => write!(f, "Deaths of {}", records.len()),
             Body::SeedKey { seed, .. } => write!(f, "SeedKey of {seed}"),

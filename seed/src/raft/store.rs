@@ -325,7 +325,9 @@ impl Store {
 fn size(entry: &LogEntry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(e) => match &e.body {
-            Body::Deaths(_) => to_bytes(e).len(),
+            Body::Deaths(_) | Body::Own(OwnRequest { action: OwnAction::Campaigns(_), .. }) => {
+                to_bytes(e).len()
+            }
             Body::Join { candidate: Candidate { tags, .. }, .. }
             | Body::Own(OwnRequest { action: OwnAction::Update(TagUpdate { tags, .. }), .. }) => {
                 256 + tag_bytes(tags)

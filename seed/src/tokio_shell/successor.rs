@@ -57,6 +57,8 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let others: Vec<&str> = others.collect();
     // A longer failure timeout lengthens elections.
     let check_time = options.patience.scale(QUORUM_CHECK_TIME).max(QUORUM_CHECK_TIME);
+    // The leader of a member election may act on a lease of the lost seeds. It must end before a new one can lead.
+    let check_time = check_time.max(options.lease);
     if !others.is_empty() {
         let checked = others.join(", ");
         let time = check_time.as_secs();

@@ -95,6 +95,7 @@ impl Peer {
     pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
         let own_epoch = self.membership.view().epoch;
         let members = self.membership.view().len();
+        self.elections.handle_cluster_changed(&mut self.cx);
         self.cx.count(Counter::EpochResets);
         self.cx.log(EventLine::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
         self.cx.warn(format!(

@@ -6,6 +6,7 @@
 //! It uses direct calls instead of events, so the order of effects is visible in the code. The golden scripts compare
 //! that order.
 
+mod elections;
 mod history;
 mod membership;
 mod neighbours;
@@ -81,7 +82,10 @@ impl Peer {
                 }
             }
             Input::SetTags(tags) => self.membership.set_tags(self.cx.now, tags),
+            Input::Campaign(id, election) => self.campaign(id, election),
+            Input::Resign(id) => self.elections.resign(&mut self.cx, id),
             Input::Stop => {
+                self.elections.stop(&mut self.cx);
                 // A joining peer exits immediately. If its registration still commits, the seeds later find the member
                 // absent.
                 if self.membership.leave(self.cx.now) {
@@ -97,6 +101,7 @@ impl Peer {
         if self.membership.is_stopped() {
             return;
         }
+        self.poll_elections();
         // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
         self.poll_suspicions();
         self.poll_links();

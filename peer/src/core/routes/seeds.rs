@@ -8,7 +8,7 @@ use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Messa
 
 use crate::core::Counter;
 use crate::core::Peer;
-use crate::core::effect::{Effect, SeedSlot};
+use crate::core::effect::{Effect, LossReason, SeedSlot};
 use crate::core::membership::{ViewDelta, ended_member, joined_member};
 use crate::core::seeds::{ClusterSwitch, SeedCluster};
 
@@ -123,6 +123,13 @@ impl Peer {
                 self.seeds.handle_lease(self.cx.now, seed, lease, self.membership.incarnation());
             }
             SessionMessage::ClusterVersion(version) => self.seeds.set_cluster_version(seed, version),
+            SessionMessage::Leaders { leaders, needs_lease } => {
+                let needs_lease = self.seeds.record_needs_lease(seed, needs_lease);
+                self.elections.handle_leaders(&mut self.cx, leaders, needs_lease);
+            }
+            SessionMessage::CampaignsUpdated { sequence, result } => {
+                self.elections.handle_answer(&mut self.cx, sequence, result);
+            }
             SessionMessage::Cluster(None)
             | SessionMessage::Register(_)
             | SessionMessage::Open { .. }
@@ -223,6 +230,7 @@ impl Peer {
         if self.membership.is_leaving() {
             return self.finish();
         }
+        self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
         self.membership.log_declared_dead(&mut self.cx, incarnation, epoch);
         self.drop_links();
         let pause = self.membership.begin_rejoin(&mut self.cx, removed_count);
@@ -242,6 +250,7 @@ impl Peer {
     /// Moves to another cluster. If that cluster is the successor of this peer's, the peer keeps its incarnation, links
     /// and view. Otherwise the seeds bootstrapped again, and the peer joins as a new member.
     pub(super) fn follow_cluster(&mut self, ClusterSwitch { cluster, is_successor, .. }: ClusterSwitch) {
+        self.elections.handle_cluster_changed(&mut self.cx);
         if is_successor {
             self.membership.switch_cluster(&mut self.cx, cluster);
             return self.seeds.restart_sessions(&mut self.cx);

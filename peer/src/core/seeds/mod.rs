@@ -15,6 +15,7 @@ mod reasons;
 mod registration;
 mod session;
 mod slots;
+mod versions;
 
 use std::time::Duration;
 
@@ -300,6 +301,11 @@ impl SeedSessions {
         if let Some(own) = own {
             self.leases.record(now, seed, lease, own, self.slots.get(seed).cluster_version);
         }
+    }
+
+    /// Returns when this member's lease ends, as of the last step. `None` if it had none then.
+    pub(crate) fn active_until(&self) -> Option<Instant> {
+        self.leases.published()
     }
 
     /// Returns whether a majority of the seeds grants leases but this peer is not active. While leases are being

@@ -51,6 +51,8 @@ pub(super) struct Slot {
     pub(super) version: Version,
     /// The cluster version that the seed announced on this session.
     pub(super) cluster_version: Version,
+    /// Whether the seed last announced that the leaders of elections must hold a lease.
+    pub(super) needs_lease: bool,
     /// The earliest time of the next dial.
     pub(super) not_before: Instant,
     /// Grows with each failed session, and resets on a frame from the seed.
@@ -88,6 +90,7 @@ impl Slot {
             state: SessionState::Down,
             version: Version::FIRST,
             cluster_version: Version::FIRST,
+            needs_lease: false,
             not_before: Instant::START,
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,

@@ -59,6 +59,8 @@ impl Node {
             Effect::ChangesSkipped => {
                 let _ = self.app.events.send(PeerEvent::Skipped);
             }
+            Effect::Campaign(id, state) => self.campaigns.set_state(id, state),
+            Effect::Leaders(leaders) => self.campaigns.set_leaders(leaders),
             Effect::EpochsReset => self.app.epoch_resets += 1,
             Effect::Active(activity) => self.app.activity.set(&self.clock, activity),
             Effect::TagsRejected { tags, reason } => {

@@ -13,6 +13,7 @@ use coterie_common::{
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::activity::ActiveUntil;
+use super::campaigns::{CampaignTable, Elections};
 use crate::core::{Input, SeedSlot};
 
 /// An event that a peer sends to its subscribers.
@@ -89,6 +90,7 @@ pub struct Handle {
     broadcasts: mpsc::Sender<Bytes>,
     events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,
+    elections: Elections,
 }
 
 impl Handle {
@@ -96,8 +98,15 @@ impl Handle {
         node_events: mpsc::Sender<NodeEvent>,
         broadcasts: mpsc::Sender<Bytes>,
         events: broadcast::Sender<PeerEvent>,
-    ) -> Self {
-        Handle { node_events, broadcasts, events, active_until: ActiveUntil::default() }
+    ) -> (Self, CampaignTable) {
+        let active_until = ActiveUntil::default();
+        let (campaigns, elections) = CampaignTable::new(active_until.clone());
+        (Handle { node_events, broadcasts, events, active_until, elections }, campaigns)
+    }
+
+    /// Returns the handle for starting campaigns and reading the leaders.
+    pub fn elections(&self) -> &Elections {
+        &self.elections
     }
 
     /// Returns the shared handle that shows until when the peer is active.

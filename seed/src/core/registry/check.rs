@@ -50,7 +50,9 @@ impl Registry {
         } else if revocations::max_per_seed(self) > REVOCATIONS_KEPT {
             Err(format!("too many pending revocations ({})", self.revocations.len()))
         } else {
-            self.ended.check().and_then(|()| self.admissions.check_count())
+            self.ended.check()?;
+            self.admissions.check_count()?;
+            self.header.elections.check(|member| self.member(member).is_some())
         }
     }
 

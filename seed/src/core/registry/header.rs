@@ -1,4 +1,4 @@
-//! The first field of a snapshot: the cluster's ID and version.
+//! The first field of a snapshot: the cluster's ID, its version, and the state that versions after the first add.
 //!
 //! A snapshot of the first version begins with an `Option<ClusterId>`, and ca2e877 must be able to read it until the
 //! cluster is upgraded. The first two variants of `Stored` have the bytes of that option.
@@ -7,13 +7,17 @@ use coterie_common::Version;
 use coterie_common::message::ClusterId;
 use serde::{Deserialize, Serialize};
 
-/// The cluster's ID and version.
+use super::elections::Elections;
+
+/// The part of the registry whose encoding depends on the cluster version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub(super) struct Header {
     /// `None` before the bootstrap.
     pub(super) cluster: Option<ClusterId>,
     pub(super) version: Version,
+    /// Empty before the third version.
+    pub(super) elections: Elections,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -21,24 +25,31 @@ enum Stored {
     Empty,
     First(ClusterId),
     Versioned(ClusterId, Version),
+    WithElections(ClusterId, Version, Elections),
 }
 
 impl From<Stored> for Header {
     fn from(stored: Stored) -> Self {
         match stored {
             Stored::Empty => Header::default(),
-            Stored::First(cluster) => Header { cluster: Some(cluster), version: Version::FIRST },
-            Stored::Versioned(cluster, version) => Header { cluster: Some(cluster), version },
+            Stored::First(cluster) => Header { cluster: Some(cluster), ..Header::default() },
+            Stored::Versioned(cluster, version) => {
+                Header { cluster: Some(cluster), version, ..Header::default() }
+            }
+            Stored::WithElections(cluster, version, elections) => {
+                Header { cluster: Some(cluster), version, elections }
+            }
         }
     }
 }
 
 impl From<Header> for Stored {
-    fn from(Header { cluster, version }: Header) -> Self {
+    fn from(Header { cluster, version, elections }: Header) -> Self {
         match cluster {
             None => Stored::Empty,
             Some(cluster) if version == Version::FIRST => Stored::First(cluster),
-            Some(cluster) => Stored::Versioned(cluster, version),
+            Some(cluster) if version == Version::SECOND => Stored::Versioned(cluster, version),
+            Some(cluster) => Stored::WithElections(cluster, version, elections),
         }
     }
 }

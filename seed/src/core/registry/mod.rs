@@ -13,6 +13,7 @@
 
 mod admissions;
 mod check;
+mod elections;
 mod header;
 mod revocations;
 mod seed_set;
@@ -30,8 +31,8 @@ use coterie_common::message::{
     TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Past, PublicKey,
-    RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
+    Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member, MemberId, Past,
+    PublicKey, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
 
@@ -93,6 +94,9 @@ impl Registry {
                 self.header.version = self.header.version.max(*version);
                 Applied::Upgraded
             }
+            body if body.version() > self.header.version => {
+                rejected(RejectReason::BadRequest, "the entry needs a higher cluster version")
+            }
             body @ (Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)
@@ -147,7 +151,7 @@ impl Registry {
         if self.header.cluster.is_some() {
             return rejected(RejectReason::Superseded, "the cluster has already bootstrapped");
         }
-        self.header = Header { cluster: Some(cluster), version };
+        self.header = Header { cluster: Some(cluster), version, ..Header::default() };
         self.seeds = seeds.clone();
         Applied::Bootstrapped
     }
@@ -226,6 +230,11 @@ impl Registry {
                 Applied::Left
             }
             OwnAction::Update(update) => self.update_tags(index, &member, update, changes),
+            OwnAction::Campaigns(update) => self
+                .header
+                .elections
+                .update(index, update)
+                .map_or_else(Applied::Rejected, |()| Applied::Updated),
         }
     }
 
@@ -295,6 +304,7 @@ impl Registry {
         let member = self.members.remove(&address)?;
         self.tag_bytes -= tag_bytes(&member.tags);
         self.ended.add(&member, epoch, ending);
+        self.header.elections.remove_member(epoch.0, member.id);
         Some(member.id)
     }
 
@@ -308,6 +318,16 @@ impl Registry {
     /// Returns the cluster version. It never decreases.
     pub fn version(&self) -> Version {
         self.header.version
+    }
+
+    /// Returns the leader of each election.
+    pub fn leaders(&self) -> Leaders {
+        self.header.elections.leaders()
+    }
+
+    /// Returns the epoch of [`leaders`](Self::leaders) without building them.
+    pub fn leaders_epoch(&self) -> Epoch {
+        self.header.elections.epoch()
     }
 
     /// Returns the clusters that an operator recovered this one from, oldest first.

@@ -32,6 +32,7 @@ impl Seed {
         self.log_missed();
         self.sessions.send_voters_to_all(&mut self.cx, &self.registry);
         self.sessions.push(&mut self.cx, &self.registry, &self.presence);
+        self.announce_leaders();
         self.deliver_answers();
         self.sessions.answer_reads(&mut self.cx, &self.registry, &self.presence);
         for (leader, proposal) in self.voter.take_ahead() {

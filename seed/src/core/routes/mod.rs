@@ -6,6 +6,7 @@
 
 mod backup;
 mod ballot;
+mod elections;
 mod lease;
 mod log;
 mod queries;

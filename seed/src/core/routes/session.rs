@@ -150,6 +150,8 @@ impl Seed {
             | SessionMessage::Seeds { .. }
             | SessionMessage::SeedsChanged(_)
             | SessionMessage::Revocation(_)
+            | SessionMessage::Leaders { .. }
+            | SessionMessage::CampaignsUpdated { .. }
             | SessionMessage::ClusterVersion(_)
             | SessionMessage::Upgraded(_)
             | SessionMessage::Reports(_)
@@ -255,6 +257,11 @@ impl Seed {
         if self.sessions.member_on(id) != Some(member) {
             return self.cx.count(Counter::FramesOutOfPlace);
         }
+        if let OwnAction::Campaigns(update) = &request.action
+            && !self.accept_campaigns(id, update)
+        {
+            return;
+        }
         match self.registry.member(member) {
             Some(known) if request.is_signed_by(known.life) => {
                 self.forward(ForwardedRequest::Own(request), Caller::Session(id));
@@ -312,6 +319,11 @@ impl Seed {
             }
             (ForwardedRequest::Seeds { .. }, Answer::Recorded { .. } | Answer::Admitted { .. }) => {
                 self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Ok(())));
+            }
+            (ForwardedRequest::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }), answer) => {
+                let result = if let Answer::Rejected(rejection) = answer { Err(rejection) } else { Ok(()) };
+                let answer = SessionMessage::CampaignsUpdated { sequence: update.sequence, result };
+                self.sessions.send(&mut self.cx, session, answer);
             }
             (ForwardedRequest::Upgrade(_), answer) => {
                 let answer = match answer {

@@ -8,6 +8,7 @@
 //! `routes` dispatches each request, and the answer follows the commit.
 
 mod backup;
+mod leaders;
 mod member_index;
 mod pings;
 mod push;
@@ -20,11 +21,12 @@ mod silence;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
 use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
-use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, Wire};
+use coterie_common::{Address, Instant, Leaders, LocalHealth, MemberId, Message, Wire};
 use rand::RngExt;
 
 use member_index::MemberIndex;
@@ -78,6 +80,8 @@ pub(crate) struct Sessions {
     non_member_views: RateLimiter,
     /// The index of the last voter change that was sent to all sessions, or 0 if the voters have never changed.
     voters_sent_at: u64,
+    /// The leaders of the elections, as last pushed.
+    leaders: Arc<Leaders>,
 }
 
 impl Sessions {
@@ -92,6 +96,7 @@ impl Sessions {
             rosters: RosterCache::default(),
             non_member_views: RateLimiter::default(),
             voters_sent_at: 0,
+            leaders: Arc::new(registry.leaders()),
         }
     }
 

@@ -219,6 +219,7 @@ impl Sessions {
         let ended = registry.ended().copied().collect();
         let whole = SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, wire), ended };
         self.send(cx, id, whole);
+        self.send_leaders(cx, id);
     }
 
     // ---- members ----
@@ -251,6 +252,7 @@ impl Sessions {
         }
         self.push_to(cx, registry, presence, &[id]);
         self.send_voters(cx, registry, id);
+        self.send_leaders(cx, id);
     }
 
     /// Answers a successful registration with the new incarnation and the roster.
@@ -277,6 +279,7 @@ impl Sessions {
         let admission = Registration::Admitted { incarnation: member.incarnation, roster };
         self.send(cx, id, SessionMessage::Registered(admission));
         self.send_voters(cx, registry, id);
+        self.send_leaders(cx, id);
     }
 
     /// Returns whether `member` may bind this session. If not, closes the session with the reason.

@@ -230,6 +230,8 @@ impl Simulation {
             | Effect::Changed { .. }
             | Effect::ChangesSkipped
             | Effect::EpochsReset
+            | Effect::Campaign(..)
+            | Effect::Leaders(_)
             | Effect::TagsRejected { .. } => {}
         }
     }

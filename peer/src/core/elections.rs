@@ -1,0 +1,272 @@
+//! This peer's campaigns, and the leaders that the seeds have announced.
+//!
+//! The peer sends the complete set of its campaigns under a rising sequence number, and repeats it until a seed
+//! confirms the commit. A campaign leads once the seeds name its member ID and its number as the leader.
+//!
+//! Stale leaders do no harm. A campaign that was first stays first until this peer ends it or is removed, and with
+//! leases the seeds remove a member only after its lease has ended.
+//!
+//! A removal, a lapsed lease or a change of cluster *interrupts* all campaigns. One that leads is lost. One that waits
+//! starts again at the end of the queue under a new number, so no earlier announcement can make it lead.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::election::check_name;
+use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
+use coterie_common::{
+    Backoff, CampaignUpdate, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
+};
+
+use crate::core::context::Context;
+use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
+
+/// The initial and maximum delay before an unconfirmed update is resent. The first covers a seed that has not applied
+/// this member's join yet.
+const RESEND: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+
+/// This peer's part in the elections.
+#[derive(Clone, Debug)]
+pub(crate) struct Elections {
+    campaigns: BTreeMap<CampaignId, OwnCampaign>,
+    /// The resigned campaigns that the seeds may still hold, each with the first update that omits it.
+    resigning: BTreeMap<CampaignId, u64>,
+    /// The sequence number of the current set. A new campaign takes its number from this counter too.
+    sequence: u64,
+    /// The highest sequence number that needs no more sending.
+    confirmed: u64,
+    resend_at: Instant,
+    backoff: Backoff,
+    /// The number of times that the current set was sent. It selects the seeds.
+    attempts: usize,
+    leaders: Arc<Leaders>,
+    /// Whether a leader must hold a lease.
+    needs_lease: bool,
+}
+
+#[derive(Clone, Debug)]
+struct OwnCampaign {
+    election: String,
+    /// The number under which the campaign is in the current set, or `None` until it can be submitted.
+    number: Option<u64>,
+    /// The fencing token, while the campaign leads.
+    token: Option<u64>,
+}
+
+impl Default for Elections {
+    fn default() -> Self {
+        Elections {
+            campaigns: BTreeMap::new(),
+            resigning: BTreeMap::new(),
+            sequence: 0,
+            confirmed: 0,
+            resend_at: Instant::START,
+            backoff: Backoff::new(RESEND.0, RESEND.1),
+            attempts: 0,
+            leaders: Arc::default(),
+            needs_lease: false,
+        }
+    }
+}
+
+impl Elections {
+    pub(crate) fn leaders(&self) -> &Arc<Leaders> {
+        &self.leaders
+    }
+
+    /// Returns whether there is neither a campaign nor an update to send, which is the case for most peers.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.campaigns.is_empty() && self.confirmed == self.sequence
+    }
+
+    // ---- the application ----
+
+    /// Starts a campaign, or rejects it if its name is invalid or this peer has too many.
+    pub(crate) fn campaign(&mut self, cx: &mut Context, id: CampaignId, election: String) {
+        let rejection = if let Err(error) = check_name(&election) {
+            Rejection::new(RejectReason::BadRequest, error.to_string())
+        } else if self.campaigns.len() >= CAMPAIGNS_PER_MEMBER_MAX {
+            let detail =
+                format!("this member already has the maximum of {CAMPAIGNS_PER_MEMBER_MAX} campaigns");
+            Rejection::new(RejectReason::Limit, detail)
+        } else {
+            let before = self.campaigns.insert(id, OwnCampaign { election, number: None, token: None });
+            return assert!(before.is_none(), "the shell reused {id:?}");
+        };
+        cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
+    }
+
+    /// Ends a campaign at once on this peer. The shell learns when the seeds have ended it too.
+    pub(crate) fn resign(&mut self, cx: &mut Context, id: CampaignId) {
+        let Some(campaign) = self.campaigns.remove(&id) else { return };
+        log_loss(cx, &campaign, LossReason::Resigned);
+        if campaign.number.is_some() {
+            self.change_set();
+            self.resigning.insert(id, self.sequence);
+        } else {
+            cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
+        }
+    }
+
+    /// Starts a new sequence number, and makes its update due.
+    fn change_set(&mut self) {
+        self.sequence += 1;
+        self.resend_at = Instant::START;
+        self.backoff.reset();
+        self.attempts = 0;
+    }
+
+    // ---- the seeds ----
+
+    /// Adopts the leaders that a seed announced, unless newer ones are known.
+    pub(crate) fn handle_leaders(&mut self, cx: &mut Context, leaders: Arc<Leaders>, needs_lease: bool) {
+        self.needs_lease = needs_lease;
+        if leaders.epoch > self.leaders.epoch {
+            self.leaders = Arc::clone(&leaders);
+            cx.emit(Effect::Leaders(leaders));
+        }
+    }
+
+    /// Handles a seed's answer to the update with `sequence`.
+    pub(crate) fn handle_answer(&mut self, cx: &mut Context, sequence: u64, result: Result<(), Rejection>) {
+        match result {
+            Ok(()) if sequence <= self.sequence => self.confirm(cx, sequence),
+            Err(rejection) if sequence == self.sequence => self.reject_unconfirmed(cx, &rejection),
+            Ok(()) | Err(_) => {}
+        }
+    }
+
+    fn confirm(&mut self, cx: &mut Context, sequence: u64) {
+        self.confirmed = self.confirmed.max(sequence);
+        for (id, _) in self.resigning.extract_if(.., |_, omitted_from| *omitted_from <= sequence) {
+            cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
+        }
+    }
+
+    /// Rejects the campaigns that the seeds have not confirmed.
+    pub(crate) fn reject_unconfirmed(&mut self, cx: &mut Context, rejection: &Rejection) {
+        let confirmed = self.confirmed;
+        let is_new = |_: &CampaignId, campaign: &mut OwnCampaign| {
+            campaign.token.is_none() && campaign.number.is_some_and(|number| number > confirmed)
+        };
+        let rejected: Vec<_> = self.campaigns.extract_if(.., is_new).collect();
+        for (id, _) in &rejected {
+            cx.emit(Effect::Campaign(*id, CampaignState::Rejected(rejection.clone())));
+        }
+        if !rejected.is_empty() {
+            // Another copy of the rejected update may still commit, so a later one must replace it.
+            self.change_set();
+        }
+    }
+
+    // ---- interruptions ----
+
+    /// Ends the campaigns that lead, and withdraws those that wait until they can be submitted again.
+    pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
+        if self.campaigns.values().any(|campaign| campaign.number.is_some()) {
+            self.change_set();
+        }
+        for (id, campaign) in self.campaigns.extract_if(.., |_, campaign| campaign.token.is_some()) {
+            log_loss(cx, &campaign, reason);
+            cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));
+        }
+        self.campaigns.values_mut().for_each(|campaign| campaign.number = None);
+    }
+
+    /// Interrupts the campaigns after the seeds have ended all of them, so that no update is needed.
+    pub(crate) fn handle_all_ended(&mut self, cx: &mut Context, reason: LossReason) {
+        self.interrupt(cx, reason);
+        self.confirm(cx, self.sequence);
+    }
+
+    /// Ends the campaigns and forgets the leaders, because the seeds now have another history.
+    pub(crate) fn handle_cluster_changed(&mut self, cx: &mut Context) {
+        self.handle_all_ended(cx, LossReason::ClusterChanged);
+        if *self.leaders != Leaders::default() {
+            self.leaders = Arc::default();
+            cx.emit(Effect::Leaders(Arc::default()));
+        }
+    }
+
+    /// Ends every campaign for good, because this peer leaves. The leave ends them at the seeds.
+    pub(crate) fn stop(&mut self, cx: &mut Context) {
+        self.handle_all_ended(cx, LossReason::Left);
+        for id in std::mem::take(&mut self.campaigns).into_keys() {
+            cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Left)));
+        }
+    }
+
+    // ---- time ----
+
+    /// Adds the campaigns that are not submitted to the current set.
+    pub(crate) fn submit(&mut self) {
+        while let Some(campaign) = self.campaigns.values_mut().find(|campaign| campaign.number.is_none()) {
+            campaign.number = Some(self.sequence + 1);
+            self.change_set();
+        }
+    }
+
+    /// Starts the leadership of each campaign of `me` that the seeds name as a leader. Ends any that they no longer
+    /// name, or that lacks a lease which it needs.
+    pub(crate) fn poll_leadership(&mut self, cx: &mut Context, me: MemberId, has_lease: bool) {
+        let leaders = Arc::clone(&self.leaders);
+        let token_of = |campaign: &OwnCampaign| {
+            let leader = leaders.elections.get(&campaign.election)?;
+            (leader.member == me && Some(leader.number) == campaign.number).then_some(leader.token)
+        };
+        let leading = || self.campaigns.values().filter(|campaign| campaign.token.is_some());
+        let lacks_lease = self.needs_lease && !has_lease;
+        if leading().any(|campaign| token_of(campaign) != campaign.token) {
+            // The announcement has overtaken the view change that removes this member.
+            return self.interrupt(cx, LossReason::Removed);
+        }
+        if lacks_lease {
+            // The seeds may have enabled leases after the leadership began.
+            if leading().next().is_some() {
+                self.interrupt(cx, LossReason::LeaseLapsed);
+            }
+            return;
+        }
+        for (id, campaign) in self.campaigns.iter_mut().filter(|(_, campaign)| campaign.token.is_none()) {
+            campaign.token = token_of(campaign);
+            if let Some(token) = campaign.token {
+                let state = CampaignState::Leading { member: me, token, needs_lease: self.needs_lease };
+                cx.emit(Effect::Campaign(*id, state));
+                cx.log(
+                    EventLine::new("LEADING")
+                        .with("election", campaign.election.as_str())
+                        .with("token", token),
+                );
+            }
+        }
+    }
+
+    /// Returns the attempt number and the update of `member`, if one is due.
+    #[must_use]
+    pub(crate) fn poll_update(&mut self, now: Instant, member: MemberId) -> Option<(usize, CampaignUpdate)> {
+        if now < self.deadline() {
+            return None;
+        }
+        self.resend_at = now + self.backoff.next_delay();
+        self.attempts += 1;
+        let submitted = self.campaigns.values().filter_map(|it| Some((it.number?, it.election.clone())));
+        Some((
+            self.attempts - 1,
+            CampaignUpdate { member, sequence: self.sequence, campaigns: submitted.collect() },
+        ))
+    }
+
+    /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the current set.
+    pub(crate) fn deadline(&self) -> Instant {
+        if self.confirmed == self.sequence { Instant::NEVER } else { self.resend_at }
+    }
+}
+
+/// Logs the end of a campaign if it was leading.
+fn log_loss(cx: &mut Context, campaign: &OwnCampaign, reason: LossReason) {
+    if let Some(token) = campaign.token {
+        let line = EventLine::new("LEADERSHIP_ENDED").with("election", campaign.election.as_str());
+        cx.log(line.with("token", token).show("reason", reason));
+    }
+}

@@ -1,0 +1,64 @@
+//! Connects the campaigns to the membership, the lease and the sessions.
+
+use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
+use coterie_common::{Instant, Message, RejectReason, Rejection, Version};
+
+use crate::core::Peer;
+use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
+
+impl Peer {
+    /// Starts a campaign, unless this peer is leaving.
+    pub(super) fn campaign(&mut self, id: CampaignId, election: String) {
+        if self.membership.is_leaving() || self.membership.is_stopped() {
+            self.cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Left)));
+        } else {
+            self.elections.campaign(&mut self.cx, id, election);
+        }
+    }
+
+    /// Interrupts the campaigns if the lease has run out. Call it before the step's input, because that may be a new
+    /// grant which would hide the gap.
+    pub(in crate::core) fn check_lease_lapse(&mut self) {
+        if self.seeds.active_until().is_some_and(|until| self.cx.now >= until) {
+            self.elections.interrupt(&mut self.cx, LossReason::LeaseLapsed);
+        }
+    }
+
+    /// Updates which campaigns lead, and sends the set of campaigns if it is due.
+    pub(super) fn poll_elections(&mut self) {
+        let me = self.membership.id().filter(|_| self.membership.is_member() && !self.elections.is_idle());
+        let Some(me) = me else { return };
+        self.elections.poll_leadership(&mut self.cx, me, self.seeds.active_until().is_some());
+        // A candidate without a lease could not lead, and would hold up those behind it.
+        if !self.seeds.lacks_lease() {
+            self.elections.submit();
+        }
+        if self.seeds.are_all_older_than(Version::THIRD) {
+            let detail = format!(
+                "elections need cluster version {}, which the seeds do not support; install a newer release on them \
+                 and run `coterie upgrade`",
+                Version::THIRD
+            );
+            self.elections
+                .reject_unconfirmed(&mut self.cx, &Rejection::new(RejectReason::BadRequest, detail));
+        }
+        let seeds = self.seeds.supporting(Version::THIRD);
+        if !seeds.is_empty()
+            && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
+        {
+            // Two seeds get the update, because one may have just failed or hung.
+            let request =
+                SessionMessage::Own(OwnRequest::new(self.membership.key(), OwnAction::Campaigns(update)));
+            for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
+                self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
+            }
+        }
+    }
+
+    /// Returns when the campaigns must next be sent. Without a suitable session, they wait for one instead.
+    pub(in crate::core) fn elections_deadline(&self) -> Instant {
+        let deadline = self.elections.deadline();
+        let is_possible = || self.membership.is_member() && !self.seeds.supporting(Version::THIRD).is_empty();
+        if deadline < Instant::NEVER && is_possible() { deadline } else { Instant::NEVER }
+    }
+}

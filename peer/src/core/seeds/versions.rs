@@ -1,0 +1,30 @@
+//! Queries about what the connected seeds support.
+
+use coterie_common::Version;
+
+use super::SeedSessions;
+use crate::core::effect::SeedSlot;
+
+impl SeedSessions {
+    /// Returns the seeds that know this member and accept the messages of `version`. The leader is first.
+    pub(crate) fn supporting(&self, version: Version) -> Vec<SeedSlot> {
+        let mut seeds: Vec<SeedSlot> =
+            self.introduced().filter(|seed| self.slots.get(*seed).version >= version).collect();
+        seeds.sort_by_key(|seed| !self.slots.get(*seed).is_leader);
+        seeds
+    }
+
+    /// Returns whether some seed has completed the handshake, and none of those supports `version`.
+    pub(crate) fn are_all_older_than(&self, version: Version) -> bool {
+        self.identified()
+            .map(|seed| self.slots.get(seed).version)
+            .max()
+            .is_some_and(|newest| newest < version)
+    }
+
+    /// Records whether `seed` requires leaders to hold a lease. Returns whether any connected seed does.
+    pub(crate) fn record_needs_lease(&mut self, seed: SeedSlot, needs_lease: bool) -> bool {
+        self.slots.get_mut(seed).needs_lease = needs_lease;
+        self.open().any(|seed| self.slots.get(seed).needs_lease)
+    }
+}

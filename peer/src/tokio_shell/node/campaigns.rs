@@ -1,0 +1,169 @@
+//! The application's handles to its campaigns, and the node's table of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use coterie_common::Leaders;
+use tokio::sync::{mpsc, watch};
+
+use super::activity::ActiveUntil;
+use crate::core::{CampaignId, CampaignState, Input, LossReason};
+
+/// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends at most two.
+#[derive(Debug)]
+enum Request {
+    Start(CampaignId, String, watch::Sender<CampaignState>),
+    Resign(CampaignId),
+}
+
+/// The application's end: it starts campaigns and reads the leaders.
+#[derive(Clone, Debug)]
+pub struct Elections {
+    requests: mpsc::UnboundedSender<Request>,
+    last_id: Arc<AtomicU64>,
+    leaders: watch::Receiver<Arc<Leaders>>,
+    lease: ActiveUntil,
+}
+
+impl Elections {
+    /// Starts a campaign in `election`. Dropping the result resigns.
+    pub fn campaign(&self, election: String) -> CampaignHandle {
+        let id = CampaignId(self.last_id.fetch_add(1, Ordering::Relaxed));
+        let (sender, state) = watch::channel(CampaignState::Waiting);
+        // If the peer has stopped, the sender is dropped and the handle sees that.
+        let _ = self.requests.send(Request::Start(id, election, sender));
+        let requests = self.requests.clone();
+        CampaignHandle {
+            id,
+            state,
+            requests,
+            lease: self.lease.clone(),
+            has_resigned: AtomicBool::new(false),
+            has_lapsed: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns a receiver of the leaders of all elections. It closes when the peer stops.
+    pub fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
+        self.leaders.clone()
+    }
+}
+
+/// One campaign of this peer. Dropping it resigns.
+#[derive(Debug)]
+pub struct CampaignHandle {
+    id: CampaignId,
+    state: watch::Receiver<CampaignState>,
+    requests: mpsc::UnboundedSender<Request>,
+    lease: ActiveUntil,
+    has_resigned: AtomicBool,
+    /// Whether a caller has found the lease expired. The leadership stays lost, even if the lease is renewed.
+    has_lapsed: AtomicBool,
+}
+
+impl CampaignHandle {
+    /// Returns the state at this moment. It reads the clock, so a leadership ends with its lease even if the peer's
+    /// thread is stalled.
+    pub fn state(&self) -> CampaignState {
+        let state = self.state.borrow().clone();
+        if let CampaignState::Leading { member, needs_lease: true, .. } = state
+            && self.lease.get().is_none_or(|(incarnation, _)| incarnation != member.incarnation)
+            && !self.has_resigned.load(Ordering::Acquire)
+        {
+            self.has_lapsed.store(true, Ordering::Release);
+            self.resign();
+        }
+        // `has_resigned` is read first, because `has_lapsed` is set before it.
+        let has_resigned = self.has_resigned.load(Ordering::Acquire);
+        match state {
+            _ if self.has_lapsed.load(Ordering::Acquire) => CampaignState::Lost(LossReason::LeaseLapsed),
+            CampaignState::Lost(_) | CampaignState::Rejected(_) => state,
+            _ if has_resigned => CampaignState::Lost(LossReason::Resigned),
+            _ if self.state.has_changed().is_err() => CampaignState::Lost(LossReason::Left),
+            CampaignState::Waiting | CampaignState::Leading { .. } => state,
+        }
+    }
+
+    /// Waits until the state satisfies `is_wanted`, or is final, and returns it.
+    pub async fn wait_for(&self, is_wanted: impl Fn(&CampaignState) -> bool) -> CampaignState {
+        let mut changes = self.state.clone();
+        loop {
+            changes.mark_unchanged();
+            let state = self.state();
+            if is_wanted(&state) || matches!(state, CampaignState::Lost(_) | CampaignState::Rejected(_)) {
+                return state;
+            }
+            // If the peer has stopped, the next state is final.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Ends the campaign. From now on [`state`](Self::state) does not return `Leading`.
+    pub fn resign(&self) {
+        if !self.has_resigned.swap(true, Ordering::AcqRel) {
+            let _ = self.requests.send(Request::Resign(self.id));
+        }
+    }
+
+    /// Waits until the peer has finished with the campaign. After a resignation, the seeds have then committed it,
+    /// unless the peer has left or stopped.
+    pub async fn finished(&self) {
+        let mut changes = self.state.clone();
+        while changes.changed().await.is_ok() {}
+    }
+}
+
+impl Drop for CampaignHandle {
+    fn drop(&mut self) {
+        self.resign();
+    }
+}
+
+/// The node's end: it turns the handles' requests into inputs, and publishes the core's results.
+#[derive(Debug)]
+pub(super) struct CampaignTable {
+    requests: mpsc::UnboundedReceiver<Request>,
+    states: BTreeMap<CampaignId, watch::Sender<CampaignState>>,
+    leaders: watch::Sender<Arc<Leaders>>,
+}
+
+impl CampaignTable {
+    /// Creates both ends. Handles check their leadership against `lease`.
+    pub(super) fn new(lease: ActiveUntil) -> (Self, Elections) {
+        let (sender, requests) = mpsc::unbounded_channel();
+        let (leaders, receiver) = watch::channel(Arc::default());
+        let elections = Elections { requests: sender, last_id: Arc::default(), leaders: receiver, lease };
+        (CampaignTable { requests, states: BTreeMap::new(), leaders }, elections)
+    }
+
+    /// Waits for the next request of a handle.
+    pub(super) async fn next(&mut self) -> Option<Input> {
+        Some(match self.requests.recv().await? {
+            Request::Start(id, election, state) => {
+                self.states.insert(id, state);
+                Input::Campaign(id, election)
+            }
+            Request::Resign(id) => {
+                // Wake the tasks that wait for the loss. They read the resignation from their handle.
+                self.states.get(&id).inspect(|state| state.send_modify(|_| {}));
+                Input::Resign(id)
+            }
+        })
+    }
+
+    /// Publishes a campaign's new state, and forgets the campaign if the state is final.
+    pub(super) fn set_state(&mut self, id: CampaignId, state: CampaignState) {
+        let is_final = matches!(state, CampaignState::Lost(_) | CampaignState::Rejected(_));
+        if let Some(sender) = self.states.get(&id) {
+            sender.send_replace(state);
+        }
+        if is_final {
+            self.states.remove(&id);
+        }
+    }
+
+    pub(super) fn set_leaders(&self, leaders: Arc<Leaders>) {
+        self.leaders.send_replace(leaders);
+    }
+}

@@ -1,0 +1,182 @@
+//! The campaigns of all elections.
+//!
+//! Each election is a queue in commit order, and its first campaign leads. A campaign leaves the queue only when its
+//! member ends it or is removed, so a later campaign never displaces a leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::limits::ELECTIONS_MAX;
+use coterie_common::{Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection};
+use serde::{Deserialize, Serialize};
+
+/// The replicated state of the elections.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Elections {
+    /// The index of the entry that last changed a leader.
+    epoch: Epoch,
+    /// The campaigns of each election, oldest first. No queue is empty.
+    queues: BTreeMap<String, Vec<Campaign>>,
+    /// The sequence number of the last update from each current member that has sent one.
+    sequences: BTreeMap<MemberId, u64>,
+}
+
+impl Elections {
+    /// Applies a member's update from the entry at `index`. A rejected or outdated update changes nothing.
+    pub(super) fn update(&mut self, index: u64, update: &CampaignUpdate) -> Result<(), Rejection> {
+        let CampaignUpdate { member, sequence, campaigns } = update;
+        if !update.is_valid() {
+            return Err(Rejection::new(
+                RejectReason::BadRequest,
+                "invalid election name, or too many campaigns",
+            ));
+        }
+        if self.sequences.get(member) >= Some(sequence) {
+            return Ok(());
+        }
+        let new: BTreeSet<&String> =
+            campaigns.values().filter(|name| !self.queues.contains_key(*name)).collect();
+        if self.queues.len() + new.len() > ELECTIONS_MAX {
+            let detail = format!("the cluster already has the maximum of {ELECTIONS_MAX} elections");
+            return Err(Rejection::new(RejectReason::Limit, detail));
+        }
+        self.sequences.insert(*member, *sequence);
+        self.retain(index, |name, campaign| {
+            campaign.member != *member || campaigns.get(&campaign.number).is_some_and(|listed| listed == name)
+        });
+        for (number, name) in campaigns {
+            let queue = self.queues.entry(name.clone()).or_default();
+            if queue.is_empty() {
+                self.epoch = Epoch(index);
+            }
+            if !queue.iter().any(|campaign| campaign.member == *member && campaign.number == *number) {
+                queue.push(Campaign { member: *member, number: *number, token: index });
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the campaigns of a member that the entry at `index` has removed.
+    pub(super) fn remove_member(&mut self, index: u64, member: MemberId) {
+        if self.sequences.remove(&member).is_some() {
+            self.retain(index, |_, campaign| campaign.member != member);
+        }
+    }
+
+    /// Ends every campaign, because the cluster continues under a new ID at `index`.
+    pub(super) fn clear(&mut self, index: u64) {
+        self.retain(index, |_, _| false);
+    }
+
+    fn retain(&mut self, index: u64, is_kept: impl Fn(&str, &Campaign) -> bool) {
+        self.queues.retain(|name, queue| {
+            if queue.first().is_some_and(|leader| !is_kept(name, leader)) {
+                self.epoch = Epoch(index);
+            }
+            queue.retain(|campaign| is_kept(name, campaign));
+            !queue.is_empty()
+        });
+    }
+
+    pub(super) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    pub(super) fn leaders(&self) -> Leaders {
+        let leaders = self.queues.iter().filter_map(|(name, queue)| Some((name.clone(), *queue.first()?)));
+        Leaders { epoch: self.epoch, elections: leaders.collect() }
+    }
+
+    /// Checks that each queue is in commit order and holds only campaigns of members.
+    pub(super) fn check(&self, is_member: impl Fn(MemberId) -> bool) -> Result<(), String> {
+        if let Some(former) = self.sequences.keys().find(|member| !is_member(**member)) {
+            return Err(format!("{former} was removed but still has campaigns"));
+        }
+        let is_sound = |queue: &[Campaign]| {
+            !queue.is_empty()
+                && queue.is_sorted_by_key(|campaign| campaign.token)
+                && queue.iter().all(|campaign| self.sequences.contains_key(&campaign.member))
+        };
+        match self.queues.iter().find(|(_, queue)| !is_sound(queue)) {
+            Some((name, _)) => Err(format!("the campaigns of election {name:?} are inconsistent")),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
+    use coterie_common::{Address, Incarnation};
+
+    use super::*;
+
+    fn member(number: u16) -> MemberId {
+        MemberId { address: Address::new([10, 0, 0, 1].into(), number), incarnation: Incarnation(1) }
+    }
+
+    fn update(from: u16, sequence: u64, campaigns: &[(u64, &str)]) -> CampaignUpdate {
+        let campaigns = campaigns.iter().map(|(number, name)| (*number, (*name).to_owned())).collect();
+        CampaignUpdate { member: member(from), sequence, campaigns }
+    }
+
+    /// Returns the epoch of the leaders, and the member and token that lead election `a`.
+    fn leader(elections: &Elections) -> (u64, Option<(u16, u64)>) {
+        let leaders = elections.leaders();
+        (leaders.epoch.0, leaders.elections.get("a").map(|it| (it.member.address.port(), it.token)))
+    }
+
+    #[test]
+    fn candidates_lead_in_commit_order() {
+        let mut elections = Elections::default();
+        for (index, from) in [(10, 3), (11, 1), (12, 2)] {
+            elections.update(index, &update(from, 1, &[(1, "a")])).unwrap();
+            assert_eq!(leader(&elections), (10, Some((3, 10))));
+        }
+        elections.update(13, &update(3, 2, &[])).unwrap();
+        assert_eq!(leader(&elections), (13, Some((1, 11))));
+        elections.remove_member(14, member(1));
+        assert_eq!(leader(&elections), (14, Some((2, 12))));
+        elections.clear(15);
+        assert_eq!(leader(&elections), (15, None));
+    }
+
+    #[test]
+    fn late_update_does_not_revive_a_campaign() {
+        let mut elections = Elections::default();
+        elections.update(10, &update(1, 1, &[(1, "a")])).unwrap();
+        elections.update(11, &update(1, 2, &[])).unwrap();
+        elections.update(12, &update(1, 1, &[(1, "a")])).unwrap();
+        assert_eq!(leader(&elections), (11, None));
+    }
+
+    #[test]
+    fn update_keeps_the_place_of_listed_campaigns() {
+        let mut elections = Elections::default();
+        elections.update(10, &update(1, 1, &[(1, "a")])).unwrap();
+        elections.update(11, &update(2, 1, &[(1, "a")])).unwrap();
+        elections.update(12, &update(1, 2, &[(1, "a"), (2, "b")])).unwrap();
+        assert_eq!(leader(&elections), (12, Some((1, 10))));
+        elections.update(13, &update(1, 3, &[(3, "a")])).unwrap();
+        assert_eq!(leader(&elections), (13, Some((2, 11))));
+    }
+
+    #[test]
+    fn updates_beyond_the_limits_change_nothing() {
+        let mut elections = Elections::default();
+        for from in 0..ELECTIONS_MAX as u16 {
+            elections.update(10, &update(from, 1, &[(1, &format!("e{from}"))])).unwrap();
+        }
+        let full = elections.clone();
+        let too_many: Vec<(u64, &str)> =
+            (0..=CAMPAIGNS_PER_MEMBER_MAX as u64).map(|number| (number, "e0")).collect();
+        for (campaigns, reason) in [
+            (&[(2, "new")][..], RejectReason::Limit),
+            (&[(2, "a b")], RejectReason::BadRequest),
+            (&too_many, RejectReason::BadRequest),
+        ] {
+            assert_eq!(elections.update(11, &update(1, 2, campaigns)).unwrap_err().reason, reason);
+            assert_eq!(elections, full);
+        }
+        elections.update(11, &update(1, 2, &too_many[1..])).unwrap();
+    }
+}

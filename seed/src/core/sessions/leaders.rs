@@ -1,0 +1,33 @@
+//! Sends the leaders of the elections to the sessions that follow the view.
+
+use std::sync::Arc;
+
+use coterie_common::message::SessionMessage;
+use coterie_common::{Epoch, Leaders};
+
+use super::Sessions;
+use crate::core::context::Context;
+use crate::core::effect::SessionId;
+use crate::core::registry::Registry;
+
+impl Sessions {
+    /// Pushes the leaders if they have changed, and returns the previous ones in that case.
+    pub(crate) fn push_leaders(&mut self, cx: &mut Context, registry: &Registry) -> Option<Arc<Leaders>> {
+        if self.leaders.epoch == registry.leaders_epoch() {
+            return None;
+        }
+        let previous = std::mem::replace(&mut self.leaders, Arc::new(registry.leaders()));
+        let following = self.all.iter().filter(|(_, session)| session.sent_epoch.is_some());
+        following.for_each(|(id, _)| self.send_leaders(cx, *id));
+        Some(previous)
+    }
+
+    /// Sends the leaders on a session that supports them. Both ends start without any.
+    pub(super) fn send_leaders(&self, cx: &mut Context, id: SessionId) {
+        let needs_lease = !cx.config.lease.is_zero();
+        let message = SessionMessage::Leaders { leaders: Arc::clone(&self.leaders), needs_lease };
+        if self.leaders.epoch > Epoch(0) && self.version(id) >= message.version() {
+            self.send(cx, id, message);
+        }
+    }
+}
