@@ -8,7 +8,7 @@ use coterie_common::MemberId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// An address, seed list, token, key file or lease duration is invalid. Correct it before you retry.
+    /// An address, seed list, token, key file, lease duration or name is invalid. Correct it before you retry.
     #[error("{0}")]
     Usage(String),
     /// An operating system call failed, for example because the port is in use or a file cannot be written.
@@ -44,4 +44,10 @@ pub enum Error {
     /// The local member has left the cluster or stopped. Join again to get a new one.
     #[error("this member has left the cluster or stopped; join again")]
     Ended,
+    /// The member has the maximum number of campaigns, or the cluster has the maximum number of elections.
+    #[error("{0}")]
+    Limit(String),
+    /// The call needs a higher cluster version. Retry after an operator has run `coterie upgrade`.
+    #[error("{0}")]
+    NeedsUpgrade(String),
 }

@@ -3,6 +3,7 @@
 mod changes;
 mod death_cursor;
 mod deaths;
+mod election;
 mod error;
 pub mod evidence;
 mod feed;
@@ -24,7 +25,9 @@ pub use coterie_common::RunId as Life;
 pub use coterie_common::message::ClusterId;
 pub use coterie_common::network::NetworkKind;
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
+pub use coterie_peer::core::LossReason;
 pub use deaths::{DeathEvent, Deaths};
+pub use election::{Election, Leader, LeaderChanges, Leadership};
 pub use error::Error;
 pub use join::{Join, join};
 pub use member::LocalMember;

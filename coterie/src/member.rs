@@ -10,12 +10,13 @@ use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
-use coterie_peer::tokio_shell::Handle;
+use coterie_peer::tokio_shell::{Elections, Handle};
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::changes::{Changes, ViewChange};
+use crate::election::Election;
 use crate::error::Error;
 use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
@@ -179,6 +180,18 @@ impl LocalMember {
     /// that view.
     pub fn changes(&self) -> Changes {
         Changes::new(self.view().cluster(), self.feeds.changes.subscribe())
+    }
+
+    /// Returns a handle to the election called `name`, with which this member can campaign or follow the leader.
+    ///
+    /// A name has 1 to 63 ASCII letters, digits, `-`, `_` and `.`, and starts with a letter or a digit. An election with
+    /// an invalid name has no leader, and [`Election::campaign`] fails. The call itself sends nothing.
+    pub fn election(&self, name: impl Into<String>) -> Election {
+        Election::new(self.clone(), name.into())
+    }
+
+    pub(crate) fn elections(&self) -> &Elections {
+        self.handle.elections()
     }
 
     /// Returns a stream of the messages that other members broadcast from now on.
@@ -376,6 +389,8 @@ impl LocalMember {
     /// The other members see [`ViewEvent::Left`](crate::ViewEvent::Left). If the seeds do not commit the leave within 2
     /// s, the member stops anyway, and the cluster may record a death instead. Closing the connections takes at most
     /// 0.3 s more, and flushing a log file to a stalled disk at most 5 s. Other pending calls do not delay the leave.
+    ///
+    /// Every [`Leadership`](crate::Leadership) of this member ends before the leave is sent. Stop the leader's work first.
     ///
     /// # Cancellation
     ///

@@ -191,8 +191,10 @@ impl Elections {
 
     /// Ends every campaign for good, because this peer leaves. The leave ends them at the seeds.
     pub(crate) fn stop(&mut self, cx: &mut Context) {
+        // `Resigned` would claim that the seeds have committed these resignations.
+        let resigning = std::mem::take(&mut self.resigning);
         self.handle_all_ended(cx, LossReason::Left);
-        for id in std::mem::take(&mut self.campaigns).into_keys() {
+        for id in resigning.into_keys().chain(std::mem::take(&mut self.campaigns).into_keys()) {
             cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Left)));
         }
     }

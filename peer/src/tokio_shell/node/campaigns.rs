@@ -112,6 +112,16 @@ impl CampaignHandle {
         let mut changes = self.state.clone();
         while changes.changed().await.is_ok() {}
     }
+
+    /// Returns whether the peer left or stopped before it had finished with the campaign.
+    pub fn is_ended_by_stop(&self) -> bool {
+        let is_closed = self.state.has_changed().is_err();
+        match *self.state.borrow() {
+            CampaignState::Lost(reason) => reason == LossReason::Left,
+            CampaignState::Rejected(_) => false,
+            CampaignState::Waiting | CampaignState::Leading { .. } => is_closed,
+        }
+    }
 }
 
 impl Drop for CampaignHandle {
