@@ -6,6 +6,8 @@
 
 #[cfg(feature = "cli")]
 mod api;
+#[cfg(feature = "cli")]
+mod candidate;
 mod console;
 #[cfg(feature = "cli")]
 mod metrics;
@@ -20,4 +22,4 @@ pub use metrics::metric_catalog;
 pub use node::{CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, start};
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
-pub use options::{PeerArgs, main, parse_tag};
+pub use options::{MemberArgs, PeerArgs, main, parse_election, parse_tag};

@@ -1,12 +1,14 @@
 //! The peer's command line.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use coterie_common::limits::TAG_BYTES_MAX;
+use coterie_common::election::{InvalidName, check_name};
+use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, TAG_BYTES_MAX};
 use coterie_common::net::Failure;
 use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration};
 use coterie_common::net::process::{self, exit, stop_signal};
@@ -18,6 +20,7 @@ use coterie_common::{Address, Backoff, Role, Tags, Token, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
 
 use super::api::PeerApi;
+use super::candidate::keep_campaigning;
 use super::node::{Options, start};
 use crate::core::{Config, OverlayKind};
 
@@ -40,6 +43,19 @@ pub struct PeerArgs {
     #[arg(help_heading = "Demo")]
     message_interval: Duration,
 
+    #[command(flatten)]
+    member: MemberArgs,
+
+    /// Campaign in this election while the peer runs, and again after each loss; repeatable or comma-separated
+    /// [example: scheduler]
+    #[arg(long, value_name = "NAME", env = "COTERIE_CAMPAIGN", value_parser = parse_election, value_delimiter = ',')]
+    #[arg(help_heading = "Membership")]
+    campaign: Vec<String>,
+}
+
+/// Command-line options of every program that joins as a member.
+#[derive(Args, Clone, Debug)]
+pub struct MemberArgs {
     /// Strategy for choosing neighbours
     #[arg(long, value_name = "KIND", default_value = "pareto", env = "COTERIE_OVERLAY")]
     #[arg(help_heading = "Gossip")]
@@ -90,48 +106,84 @@ impl PeerArgs {
             let auth = self.node.auth()?;
             return check::check(&auth, Role::Peer, address, Identity::Any(Wire::Native)).await;
         }
+        let elections = self.elections()?;
         let (place, list) = self.node.place(Role::Peer)?;
+        let (listener, mut options) = self.member.prepare(&self.node, &place, list).await?;
+        let auth = options.auth.clone();
+        let local = tcp::local_dial_address(listener.local_addr()?);
+        let integrations = self.integrations.prepare(&auth)?;
+        options.http = integrations.http();
+        options.console = true;
+        options.core.messages = self.messages;
+        options.core.message_interval = self.message_interval;
+        let (handle, running) = start(listener, options)?;
+        integrations.start(Role::Peer, local, auth, Arc::new(PeerApi(handle.clone())))?;
+        for election in elections {
+            tokio::spawn(keep_campaigning(handle.elections().clone(), election));
+        }
+        until_stopped(running, stop_signal(), async || handle.stop().await).await
+    }
+
+    /// Returns the distinct elections of `--campaign`.
+    fn elections(&self) -> Result<BTreeSet<String>, Failure> {
+        let elections: BTreeSet<String> = self.campaign.iter().cloned().collect();
+        match elections.len() {
+            0..=CAMPAIGNS_PER_MEMBER_MAX => Ok(elections),
+            count => Err(Failure::usage(format!(
+                "--campaign: {count} elections are given; the limit is {CAMPAIGNS_PER_MEMBER_MAX}"
+            ))),
+        }
+    }
+}
+
+impl MemberArgs {
+    /// Listens for a member at `place`, where port 0 selects a free port. Returns the listener and the options of a
+    /// peer that has no console and sends no demo messages.
+    pub async fn prepare(
+        &self,
+        node: &NodeArgs,
+        place: &HostPort,
+        list: SeedList,
+    ) -> Result<(tcp::Bound, Options), Failure> {
         let tags = self.tags()?;
         let token = self.token(&list)?;
-        let address = find_address(&place, &list.seeds).await?;
+        let time_limit = self.join_timeout.filter(|_| place.host == "auto").unwrap_or(Duration::MAX);
+        let mut address = tokio::time::timeout(time_limit, find_address(place, &list.seeds))
+            .await
+            .map_err(|_| Failure::running(format!("no seed was reachable within {time_limit:?}")))??;
         if list.seeds.iter().any(|seed| seed.to_string() == address.to_string()) {
             return Err(Failure::usage(format!(
                 "{address} is in the seed list; give the peer a different address"
             )));
         }
-        let bind = self.node.listen.unwrap_or_else(|| address.socket());
+        let bind = node.listen.unwrap_or_else(|| address.socket());
         let listener = tcp::bind_with_retry(bind)
             .await
             .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
-        let auth = Authenticator::for_seeds(&list.seeds)?;
-        let local = tcp::local_dial_address(listener.local_addr()?);
-        let integrations = self.integrations.prepare(&auth)?;
-        let network = self.node.network;
+        if place.port == 0 {
+            address = Address::new(address.ip(), listener.local_addr()?.port());
+        }
         let options = Options {
             address,
-            config: self.node.config_name(),
-            http: integrations.http(),
+            config: node.config_name(),
+            http: None,
+            auth: Authenticator::for_seeds(&list.seeds)?,
             seeds: list.seeds,
-            journal: self.node.event_log(),
-            console: true,
-            auth: auth.clone(),
+            journal: node.event_log(),
+            console: false,
             core: Config {
                 overlay: self.overlay,
                 max_neighbours: usize::from(self.max_neighbours),
                 tags,
-                messages: self.messages,
-                message_interval: self.message_interval,
-                ping_interval: self.node.ping_interval.unwrap_or_else(|| network.ping_interval()),
-                ping_misses: self.node.ping_misses.unwrap_or_else(|| network.ping_misses()),
-                patience: self.node.timeouts(),
+                ping_interval: node.ping_interval.unwrap_or_else(|| node.network.ping_interval()),
+                ping_misses: node.ping_misses.unwrap_or_else(|| node.network.ping_misses()),
+                patience: node.timeouts(),
                 join_timeout: self.join_timeout,
                 token,
                 ..Config::default()
             },
         };
-        let (handle, running) = start(listener, options)?;
-        integrations.start(Role::Peer, local, auth, Arc::new(PeerApi(handle.clone())))?;
-        until_stopped(running, stop_signal(), async || handle.stop().await).await
+        Ok((listener, options))
     }
 
     /// Reads the join token. Rejects it in an insecure cluster, where it would be sent unencrypted.
@@ -177,4 +229,9 @@ pub fn parse_tag(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+/// Parses the name of an election.
+pub fn parse_election(text: &str) -> Result<String, InvalidName> {
+    check_name(text).map(|()| text.to_owned())
 }
