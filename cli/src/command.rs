@@ -19,8 +19,10 @@ use coterie_seed::tokio_shell::SeedArgs;
 
 use crate::backup::BackupCommand;
 use crate::doctor::doctor;
+use crate::elections::{ElectionsArgs, elections};
 use crate::explain::{DeathFormat, DeathSelector, explain};
 use crate::keygen::keygen;
+use crate::lead::{LaunchArgs, LeadArgs, SuperviseArgs, launch, lead, supervise};
 use crate::manual;
 use crate::members::{MembersArgs, members};
 use crate::reach::reach;
@@ -82,12 +84,35 @@ pub enum Command {
     /// On SIGINT or SIGTERM the peer leaves the cluster gracefully and exits with status 0.
     #[command(after_help = "Example:\n  coterie peer 127.0.0.1 6001")]
     Peer(PeerArgs),
+    /// Run a command only while this member leads an election
+    ///
+    /// Joins the cluster, campaigns, and starts the command when it leads. The command finds the fencing token in
+    /// COTERIE_LEAD_TOKEN. Its process group is killed when leadership is lost or this process dies. Without leases,
+    /// the commands of two leaders can overlap. See docs/integrate/lead.md.
+    ///
+    /// Signals are forwarded to the command. When the command exits, this process resigns, leaves the cluster and exits
+    /// with the command's status.
+    #[command(after_help = "Example:\n  coterie lead scheduler -- ./scheduler --verbose")]
+    Lead(LeadArgs),
+    /// Kill the command of `coterie lead` when that process dies or its lease ends
+    #[command(hide = true)]
+    LeadSupervisor(SuperviseArgs),
+    /// Become the command of `coterie lead`
+    #[command(hide = true)]
+    LeadLauncher(LaunchArgs),
     /// List the members
     ///
     /// Prints one seed's view: the epoch, and each member's address, incarnation, degree (number of links) and tags.
     /// If that seed is out of sync with the cluster, a warning on stderr says for how long.
     #[command(after_help = "Example:\n  coterie members --tag role=cache --format json")]
     Members(MembersArgs),
+    /// List the leaders of the elections
+    ///
+    /// Prints one line per election that has a leader: the leader's address, incarnation and fencing token, and its
+    /// `name` tag if it has one. A named election without a candidate has `leader=none`, which is not an error. If the
+    /// seed is out of sync with the cluster, a warning on stderr says for how long.
+    #[command(after_help = "Example:\n  coterie elections scheduler --format json")]
+    Elections(ElectionsArgs),
     /// Print membership changes as they happen
     ///
     /// Prints the current epoch and member count, then one line for each join, leave, death and change of tags. A
@@ -397,8 +422,12 @@ impl Command {
         let result = match self {
             Command::Seed(args) => args.execute(),
             Command::Peer(args) => args.execute(),
+            Command::Lead(args) => return lead(args),
+            Command::LeadSupervisor(args) => return supervise(args),
+            Command::LeadLauncher(args) => return launch(args),
             Command::Up(args) => block_on(up::run(args)),
             Command::Members(args) => block_on(members(args)),
+            Command::Elections(args) => block_on(elections(args)),
             Command::Watch { seed, limit } => block_on(watch(seed, limit)),
             Command::Explain { death, format, seed } => block_on(explain(seed, death, format)),
             Command::Top { seed } => block_on(top(seed)),

@@ -5,9 +5,11 @@
 pub mod backup;
 pub mod command;
 pub mod doctor;
+pub mod elections;
 mod evidence;
 pub mod explain;
 pub mod keygen;
+pub mod lead;
 mod manual;
 pub mod members;
 pub mod reach;

@@ -162,6 +162,11 @@ impl NodeArgs {
         Ok((place, read_seed_list(&file)?))
     }
 
+    /// Returns the seed list of a node that has no address argument.
+    pub fn seed_list(&self) -> Result<SeedList, Failure> {
+        read_seed_list(&find_seed_list(self.config.as_deref())?)
+    }
+
     /// Returns an authenticator with the seed list's keys, for a request to a node. It is insecure if there is no list.
     pub fn auth(&self) -> Result<Authenticator, Failure> {
         match find_seed_list(self.config.as_deref()) {

@@ -48,6 +48,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie bench register", "registrations_are_counted"),
     ("coterie bench return", "members_are_served_again_after_all_seeds_restart"),
     ("coterie bench sessions", "sessions_reports_the_load_of_each_seed"),
+    ("coterie bench shards", "shards_times_incremental_and_full_assignment"),
     ("coterie peer 10.0.0.7 6001 --hosts-file", "hooks_follow_membership_changes"),
     ("coterie peer 10.0.0.7 6001 --http", "every_node_serves_members_and_readiness"),
     ("coterie peer", "peers_wait_for_seeds_that_start_after_them"),
@@ -57,9 +58,12 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie seed-replace", "emptied_seed_is_replaced_at_same_address"),
     ("coterie seed", "restarted_seed_catches_up"),
     ("coterie upgrade", "upgrade_needs_every_seed_and_is_permanent"),
+    ("coterie up --election", "up_shows_the_takeover_of_an_election"),
+    ("coterie elections", "commands_work_while_elections_are_held"),
     ("coterie up", "\"$STATIC_PROGRAM\" up --fresh --dir target/demo --for 20s --kill-after 8s"),
     ("coterie completions", "completions_and_man_pages_are_generated"),
     ("coterie doctor", "doctor_detects_mismatched_seed_list"),
+    ("coterie lead", "lead_runs_the_command_and_exits_with_its_status"),
     ("coterie man", "completions_and_man_pages_are_generated"),
     ("coterie reach", "reach_lists_unreachable_nodes"),
     ("coterie sim", "target/installed/bin/coterie sim"),
@@ -144,7 +148,7 @@ fn documented_options_exist() {
         let Some(arguments) = command.strip_prefix("coterie ") else { continue };
         // Brackets enclose optional arguments, and words in capitals are placeholders.
         let arguments = arguments.split([' ', '[', ']', '\'']).filter(|word| !word.is_empty());
-        let arguments = arguments.take_while(|word| !["then", "it"].contains(word)).map(|word| match word {
+        let arguments = arguments.take_while(|word| !["then", "it", "--"].contains(word)).map(|word| match word {
             "N" | "N/10" => "10",
             "KEY" => "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
             "IP:PORT" => "10.0.0.1:5011",

@@ -1,0 +1,97 @@
+//! The signals that the wrapper handles.
+
+use std::fs::File;
+use std::io;
+use std::task::Poll;
+
+use rustix::process::Signal;
+use tokio::signal::unix::{self, SignalKind};
+
+const HANDLED: [Signal; 8] = [
+    Signal::TERM,
+    Signal::INT,
+    Signal::QUIT,
+    Signal::HUP,
+    Signal::USR1,
+    Signal::USR2,
+    Signal::WINCH,
+    Signal::TSTP,
+];
+
+/// What a signal asks of the wrapper.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Request {
+    /// Forward the signal, and exit when the command has.
+    Stop(Signal),
+    /// Only forward the signal.
+    Forward(Signal),
+    /// Pause the command and the wrapper, as for Ctrl-Z.
+    Suspend,
+}
+
+/// The installed signal handlers.
+#[derive(Debug)]
+pub(super) struct Signals {
+    streams: Vec<(Signal, unix::Signal)>,
+    had_terminal: bool,
+}
+
+impl Signals {
+    /// Installs the handlers. Under `nohup`, SIGHUP stays ignored, so the command inherits that.
+    pub(super) fn install() -> io::Result<Self> {
+        let handled = HANDLED.into_iter().filter(|signal| *signal != Signal::HUP || !is_hang_up_ignored());
+        let streams =
+            handled.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
+        Ok(Signals { streams: streams.collect::<io::Result<_>>()?, had_terminal: has_terminal() })
+    }
+
+    /// Waits for the next signal.
+    pub(super) async fn next(&mut self) -> Request {
+        let signal = std::future::poll_fn(|cx| {
+            let mut streams = self.streams.iter_mut();
+            let received =
+                streams.find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
+            received.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await;
+        match signal {
+            Signal::TERM | Signal::INT | Signal::QUIT => Request::Stop(signal),
+            Signal::HUP if self.had_terminal && !has_terminal() => Request::Stop(signal),
+            Signal::TSTP => Request::Suspend,
+            _ => Request::Forward(signal),
+        }
+    }
+
+    /// Runs `work` while there is no command to signal. Returns `None` if a signal asks the wrapper to stop.
+    pub(super) async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                request = self.next() => match request {
+                    Request::Stop(_) => return None,
+                    Request::Forward(_) => {}
+                    Request::Suspend => suspend(),
+                },
+                result = &mut work => return Some(result),
+            }
+        }
+    }
+}
+
+/// Pauses this process until it receives SIGCONT.
+pub(super) fn suspend() {
+    let _ = rustix::process::kill_process(rustix::process::getpid(), Signal::STOP);
+}
+
+fn has_terminal() -> bool {
+    File::open("/dev/tty").is_ok()
+}
+
+/// Returns whether this process inherited an ignored SIGHUP. Only Linux exposes this.
+fn is_hang_up_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // The mask has one bit per signal, and SIGHUP is the lowest.
+    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+}

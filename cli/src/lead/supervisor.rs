@@ -1,0 +1,127 @@
+//! The process that kills the command's group when the wrapper cannot, and the wrapper's handle to it.
+//!
+//! The supervisor's stdin is one end of a socket pair. It writes one byte when it is ready. The wrapper then writes
+//! orders, one per line: the group's ID, and the deadline in nanoseconds on the clock that includes suspend. The
+//! supervisor kills the group at the latest order's deadline, or when the socket closes. It writes a second byte first,
+//! so the wrapper can tell this kill from any other.
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use coterie_common::clock::time_including_suspend;
+use coterie_common::net::Failure;
+use coterie_local_cluster::process::DIES_WITH;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+use super::signals::Signals;
+use super::{SuperviseArgs, exit_with, own_subcommand};
+
+/// The longest sleep before a deadline. Timers stand still while the machine is suspended, but the lease does not.
+const SLEEP_MAX: Duration = Duration::from_millis(50);
+
+/// The wrapper's handle to a supervisor. Dropping it ends the supervisor, which kills the group that it was given.
+#[derive(Debug)]
+pub(super) struct Supervisor {
+    socket: tokio::net::UnixStream,
+    /// The same socket, for calls that must not depend on what the runtime has polled.
+    direct: UnixStream,
+}
+
+impl Supervisor {
+    /// Starts a supervisor and waits until it is ready.
+    pub(super) async fn start() -> io::Result<Self> {
+        let (direct, remote) = UnixStream::pair()?;
+        // In a group of its own, the supervisor is out of reach of signals for the wrapper's group.
+        own_subcommand("lead-supervisor")?
+            .env_remove(DIES_WITH)
+            .process_group(0)
+            .stdin(OwnedFd::from(remote))
+            .stdout(Stdio::null())
+            .spawn()?;
+        direct.set_nonblocking(true)?;
+        let mut socket = tokio::net::UnixStream::from_std(direct.try_clone()?)?;
+        socket.read_u8().await?;
+        Ok(Supervisor { socket, direct })
+    }
+
+    /// Orders the kill of `group` at `deadline`. Fails if the supervisor has exited or has stopped reading.
+    pub(super) fn watch(&self, group: Pid, deadline: Duration) -> io::Result<()> {
+        let nanos = u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX);
+        (&self.direct).write_all(format!("{} {nanos}\n", group.as_raw_nonzero()).as_bytes())
+    }
+
+    /// Withdraws the order, because the kernel may now reuse the group's ID.
+    pub(super) fn release(self) {
+        let _ = (&self.direct).write_all(b"\n");
+    }
+
+    /// Returns whether the supervisor has begun to kill the group. It returns true at most once.
+    pub(super) fn take_kill_notice(&self) -> bool {
+        matches!((&self.direct).read(&mut [0]), Ok(1))
+    }
+
+    /// Waits until the supervisor has ended. Returns whether it was because of the deadline.
+    pub(super) async fn ended(&mut self) -> bool {
+        self.socket.read_u8().await.is_ok()
+    }
+}
+
+/// Runs the supervisor.
+pub(crate) fn supervise(_: SuperviseArgs) -> ExitCode {
+    // With another name, the supervisor survives `killall -9 coterie`.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::set_name(c"lead-supervisor");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let result = runtime.and_then(|runtime| runtime.block_on(follow_orders()));
+    exit_with(result.map(|()| 0).map_err(Failure::from))
+}
+
+async fn follow_orders() -> io::Result<()> {
+    // A service manager may signal every process of the service. The supervisor must outlast the grace time.
+    let _ignored = Signals::install()?;
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    socket.local_addr()?;
+    socket.set_nonblocking(true)?;
+    let (orders, mut notices) = tokio::net::UnixStream::from_std(socket)?.into_split();
+    let mut orders = BufReader::new(orders).lines();
+    // If the wrapper has already exited, the next read says so.
+    let _ = notices.write_u8(0).await;
+    let mut order = None;
+    loop {
+        tokio::select! {
+            biased;
+            line = orders.next_line() => match line {
+                Ok(Some(line)) => order = parse_order(&line),
+                Ok(None) | Err(_) => break,
+            },
+            () = reach(order.map(|(_, deadline)| deadline)) => break,
+        }
+    }
+    if let Some((group, _)) = order {
+        let _ = notices.write_u8(0).await;
+        let _ = kill_process_group(group, Signal::KILL);
+    }
+    Ok(())
+}
+
+fn parse_order(line: &str) -> Option<(Pid, Duration)> {
+    let (group, nanos) = line.split_once(' ')?;
+    // To the kernel, group 1 means every process.
+    let group = Pid::from_raw(group.parse().ok().filter(|group| *group > 1)?)?;
+    Some((group, Duration::from_nanos(nanos.parse().ok()?)))
+}
+
+/// Waits until the clock that includes suspend reaches `deadline`, or forever if there is none.
+async fn reach(deadline: Option<Duration>) {
+    let Some(deadline) = deadline.filter(|deadline| deadline.as_nanos() < u64::MAX.into()) else {
+        return std::future::pending().await;
+    };
+    while let Some(left) = deadline.checked_sub(time_including_suspend()) {
+        tokio::time::sleep(left.min(SLEEP_MAX)).await;
+    }
+}

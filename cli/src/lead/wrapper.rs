@@ -1,0 +1,290 @@
+//! The member that campaigns, and that runs the command once for each leadership.
+
+use std::io::IsTerminal;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+use coterie_common::clock::time_including_suspend;
+use coterie_common::net::Failure;
+use coterie_common::net::diagnostics::print_line;
+use coterie_common::net::options::HostPort;
+use coterie_common::net::process::block_on;
+use coterie_common::{MemberId, Role};
+use coterie_peer::core::{CampaignState, LossReason};
+use coterie_peer::tokio_shell::{CampaignHandle, Handle, start};
+use rustix::process::{Resource, Signal, getrlimit};
+use tokio::time::{sleep, timeout};
+
+use super::group::{Group, Progress};
+use super::launcher::check_program;
+use super::signals::{Request, Signals, suspend};
+use super::supervisor::Supervisor;
+use super::{LeadArgs, exit_with, own_subcommand};
+
+/// The command's environment variables. No option of `coterie` may read them.
+const TOKEN_VARIABLE: &str = "COTERIE_LEAD_TOKEN";
+const ELECTION_VARIABLE: &str = "COTERIE_LEAD_ELECTION";
+const MEMBER_VARIABLE: &str = "COTERIE_LEAD_MEMBER";
+
+/// How long the wrapper waits for the commit of its resignation before it leaves, which ends the campaign too.
+const RESIGN_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The least time between the supervisor's kill and the end of the lease.
+const KILL_MARGIN_MIN: Duration = Duration::from_millis(20);
+
+/// Runs `coterie lead`.
+pub(crate) fn lead(args: LeadArgs) -> ExitCode {
+    // `block_on` raises this limit, and programs that use `select` break under a high one.
+    let open_files = getrlimit(Resource::Nofile).current;
+    let mut status = 0;
+    let result = block_on(async {
+        status = run(args, open_files).await?;
+        Ok(())
+    });
+    exit_with(result.map(|()| status))
+}
+
+/// Joins, campaigns and leaves. Returns the exit status.
+async fn run(args: LeadArgs, open_files: Option<u64>) -> Result<u8, Failure> {
+    args.command.iter().take(1).try_for_each(|program| check_program(program)).map_err(Failure::usage)?;
+    let (place, list) = if args.node.place.is_empty() {
+        let port = args.node.listen.map_or(0, |listen| listen.port());
+        let listen_ip = args.node.listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified());
+        let host = listen_ip.map_or_else(|| "auto".to_owned(), |ip| ip.to_string());
+        (HostPort { host, port }, args.node.seed_list()?)
+    } else {
+        args.node.place(Role::Peer)?
+    };
+    let mut signals = Signals::install()?;
+    inform(&format!("waiting to lead {}", args.election));
+    let Some(prepared) = signals.unless_stopped(args.member.prepare(&args.node, &place, list)).await else {
+        return Ok(0);
+    };
+    let (listener, mut options) = prepared?;
+    options.journal.stdout = false;
+    let (peer, running) = start(listener, options)?;
+    let mut wrapper = Wrapper { args, open_files, peer, signals, has_warned_of_overlap: false };
+    let result = wrapper.campaign_until_done().await;
+    wrapper.peer.stop().await;
+    // If the peer has failed, its error is the cause of any other.
+    running.await.map_err(Failure::running)?.and(result)
+}
+
+/// Reports progress to a person. A service's log gets only warnings and errors.
+fn inform(text: &str) {
+    if std::io::stderr().is_terminal() {
+        print_line(&format!("coterie: {text}"));
+    }
+}
+
+/// The reason why the wrapper stops running the command.
+#[derive(Debug)]
+enum Ending {
+    /// The command has exited, or its grace time is over.
+    Finished,
+    Lost(LossReason),
+    SupervisorFailed,
+}
+
+/// One leadership.
+struct Term<'a> {
+    campaign: &'a CampaignHandle,
+    member: MemberId,
+    group: Group,
+    supervisor: Supervisor,
+    /// Whether a signal has asked the wrapper to exit.
+    is_stopping: bool,
+}
+
+struct Wrapper {
+    args: LeadArgs,
+    open_files: Option<u64>,
+    peer: Handle,
+    signals: Signals,
+    has_warned_of_overlap: bool,
+}
+
+impl Wrapper {
+    async fn campaign_until_done(&mut self) -> Result<u8, Failure> {
+        loop {
+            // The supervisor starts first, so that it does not delay a takeover.
+            let Some(supervisor) = self.signals.unless_stopped(Supervisor::start()).await else {
+                return Ok(0);
+            };
+            let supervisor =
+                supervisor.map_err(|e| Failure::running(format!("cannot start the supervisor: {e}")))?;
+            let campaign = self.peer.elections().campaign(self.args.election.clone());
+            if let Some(status) = self.follow_campaign(&campaign, supervisor).await? {
+                return Ok(status);
+            }
+        }
+    }
+
+    /// Waits to lead, and then runs the command. Returns the exit status, or `None` to campaign again. The command's
+    /// group is empty when this function returns.
+    async fn follow_campaign(
+        &mut self,
+        campaign: &CampaignHandle,
+        supervisor: Supervisor,
+    ) -> Result<Option<u8>, Failure> {
+        let election = self.args.election.clone();
+        let elected = campaign.wait_for(|state| *state != CampaignState::Waiting);
+        let (member, token) = match self.signals.unless_stopped(elected).await {
+            None => return Ok(Some(0)),
+            Some(CampaignState::Leading { member, token, needs_lease }) => {
+                if !needs_lease && !std::mem::replace(&mut self.has_warned_of_overlap, true) {
+                    print_line(
+                        "coterie: warning: the cluster has no leases, so the commands of two leaders can overlap; \
+                         start the seeds with --lease, or fence with the token",
+                    );
+                }
+                (member, token)
+            }
+            Some(CampaignState::Rejected(rejection)) => {
+                return Err(Failure::running(format!("cannot campaign in {election}: {rejection}")));
+            }
+            Some(CampaignState::Lost(LossReason::Left)) => {
+                return Err(Failure::running("the member has stopped"));
+            }
+            Some(CampaignState::Lost(_) | CampaignState::Waiting) => return Ok(None),
+        };
+        inform(&format!("leading {election} with token {token}"));
+        let group = self.launcher(member, token).and_then(Group::spawn);
+        let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
+        let mut term = Term { campaign, member, group, supervisor, is_stopping: false };
+        let ending = self.run_command(&mut term).await;
+        let status = term.group.kill().await;
+        term.supervisor.release();
+        match ending {
+            Ending::Finished => {
+                campaign.resign();
+                let _ = timeout(RESIGN_TIME_MAX, campaign.finished()).await;
+                Ok(Some(status))
+            }
+            Ending::Lost(reason) => {
+                let loss = format!("lost the leadership of {election} ({reason}) and killed the command");
+                if self.args.exit_on_loss && !term.is_stopping {
+                    return Err(Failure::running(loss));
+                }
+                print_line(&format!("coterie: {loss}"));
+                Ok(term.is_stopping.then_some(status))
+            }
+            Ending::SupervisorFailed => {
+                Err(Failure::running("killed the command, because its supervisor failed"))
+            }
+        }
+    }
+
+    fn launcher(&self, member: MemberId, token: u64) -> std::io::Result<Command> {
+        let mut launcher = own_subcommand("lead-launcher")?;
+        launcher
+            .args(self.open_files.map(|limit| format!("--open-files={limit}")))
+            .arg("--")
+            .args(&self.args.command)
+            .env(TOKEN_VARIABLE, token.to_string())
+            .env(ELECTION_VARIABLE, &self.args.election)
+            .env(MEMBER_VARIABLE, member.to_string());
+        Ok(launcher)
+    }
+
+    /// Lets the command run until it must be killed. Forwards signals, and renews the supervisor's deadline.
+    async fn run_command(&mut self, term: &mut Term<'_>) -> Ending {
+        if term.group.progress_from(Progress::Starting).await != Progress::Ready {
+            return Ending::Finished;
+        }
+        let lease = self.peer.active_until();
+        let mut lease_end = Duration::MAX;
+        let mut deadline = Duration::MAX;
+        let mut is_paused = true;
+        let mut grace = std::pin::pin!(sleep(Duration::MAX));
+        loop {
+            let lease_changed = lease.changed();
+            if let Some((incarnation, until)) = lease.get()
+                && incarnation == term.member.incarnation
+                && until != lease_end
+            {
+                lease_end = until;
+                deadline = kill_time(time_including_suspend(), until);
+            }
+            // The state is read after the lease, so a campaign that needs a lease never runs without a deadline.
+            if let CampaignState::Lost(reason) = term.campaign.state() {
+                return Ending::Lost(reason);
+            }
+            if time_including_suspend() >= deadline {
+                return Ending::Lost(LossReason::LeaseLapsed);
+            }
+            if term.supervisor.watch(term.group.id(), deadline).is_err() {
+                return after_supervisor(term.supervisor.take_kill_notice());
+            }
+            if std::mem::take(&mut is_paused) {
+                term.group.signal(Signal::CONT);
+            }
+            tokio::select! {
+                biased;
+                _ = term.group.progress_from(Progress::Ready) => {
+                    let was_killed = term.supervisor.take_kill_notice();
+                    return if was_killed { Ending::Lost(LossReason::LeaseLapsed) } else { Ending::Finished };
+                }
+                has_killed = term.supervisor.ended() => return after_supervisor(has_killed),
+                _ = term.campaign.wait_for(|_| false) => {}
+                () = &mut grace => {
+                    print_line(&format!("coterie: killing the command, which did not exit within {:?}", self.args.grace));
+                    return Ending::Finished;
+                }
+                request = self.signals.next() => match request {
+                    Request::Stop(signal) => {
+                        term.group.signal(signal);
+                        if !std::mem::replace(&mut term.is_stopping, true) {
+                            grace.set(sleep(self.args.grace));
+                        }
+                    }
+                    Request::Forward(signal) => term.group.signal(signal),
+                    Request::Suspend => {
+                        // The kernel would discard SIGTSTP, because the group's parent is in another session.
+                        term.group.signal(Signal::STOP);
+                        suspend();
+                        is_paused = true;
+                    }
+                },
+                () = lease_changed => {}
+            }
+        }
+    }
+}
+
+fn after_supervisor(has_killed: bool) -> Ending {
+    if has_killed { Ending::Lost(LossReason::LeaseLapsed) } else { Ending::SupervisorFailed }
+}
+
+/// Returns when the supervisor must kill the command. A tenth of the remaining lease is left for the kill to work.
+fn kill_time(now: Duration, lease_end: Duration) -> Duration {
+    lease_end.saturating_sub((lease_end.saturating_sub(now) / 10).max(KILL_MARGIN_MIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn kill_precedes_the_end_of_the_lease() {
+        let ms = Duration::from_millis;
+        assert_eq!(kill_time(ms(1_000), ms(3_000)), ms(2_800));
+        assert_eq!(kill_time(ms(1_000), ms(1_100)), ms(1_080));
+    }
+
+    fn assert_reads_no_variable(command: &clap::Command) {
+        for variable in command.get_arguments().filter_map(clap::Arg::get_env) {
+            let is_ours =
+                [TOKEN_VARIABLE, ELECTION_VARIABLE, MEMBER_VARIABLE].iter().any(|ours| variable == *ours);
+            assert!(!is_ours, "{} reads {variable:?}", command.get_name());
+        }
+        command.get_subcommands().for_each(assert_reads_no_variable);
+    }
+
+    #[test]
+    fn variables_set_no_option_of_nested_commands() {
+        assert_reads_no_variable(&crate::command::Cli::command());
+    }
+}
