@@ -39,14 +39,14 @@ fn epoch_in(printed: &str) -> u64 {
 }
 
 /// Saves a backup in the cluster's directory, and returns the file.
-fn save(cluster: &TestCluster) -> PathBuf {
+pub(crate) fn save(cluster: &TestCluster) -> PathBuf {
     let file = cluster.path().join("cluster.backup");
     wait_for_success(&["backup", "save", text(&file), "--config", text(&seed_list_path(cluster.path()))]);
     file
 }
 
 /// Kills the running seeds and deletes their data directories.
-fn lose_seeds(cluster: &mut TestCluster) {
+pub(crate) fn lose_seeds(cluster: &mut TestCluster) {
     for seed in cluster.seeds() {
         if cluster.cluster.is_alive(seed) {
             cluster.kill(seed);
@@ -56,7 +56,7 @@ fn lose_seeds(cluster: &mut TestCluster) {
 }
 
 /// Restores `file` into the first seed's directory, starts that seed, and returns the first epoch.
-fn restore(cluster: &mut TestCluster, file: &Path) -> u64 {
+pub(crate) fn restore(cluster: &mut TestCluster, file: &Path) -> u64 {
     let address = cluster.address(0).to_string();
     let data = data_dir(cluster, 0);
     let printed =
@@ -84,7 +84,9 @@ fn add_other_seeds(cluster: &mut TestCluster) {
         wait_for_success(&[&["seed-add", &address], &at_first[..], &key].concat());
         cluster.start(seed);
         let voters = format!("{0} of {0} voters", seed + 1);
-        wait_until(&voters, || succeed(&[&["status"], &at_first[..]].concat()).contains(&voters));
+        let status = || succeed(&[&["status"], &at_first[..]].concat());
+        let does_vote = crate::common::became_true(|| status().contains(&voters));
+        assert!(does_vote, "waited for {voters}:\n{}\n{}\n{}", status(), cluster.stderr(), cluster.format_events(0));
     }
 }
 
@@ -111,7 +113,7 @@ fn peers_rejoin_a_restored_cluster() {
     let before = json(http, "/v1/view");
     let former = before["cluster_id"].as_str().unwrap();
     let verified = succeed(&["backup", "verify", text(&file)]);
-    for part in [&format!("cluster {former}, version 2, insecure"), "2 members", "confirmed by a quorum"] {
+    for part in [&format!("cluster {former}, version 3, insecure"), "2 members", "confirmed by a quorum"] {
         assert!(former.len() == 32 && verified.contains(part), "{verified}");
     }
 

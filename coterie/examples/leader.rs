@@ -1,20 +1,31 @@
-//! Leader election: the oldest member leads. It sends its epoch with each write, so that `fenced_store.rs` can reject a
-//! stale leader.
+//! Leader election: one of the running copies writes to the store. It sends its fencing token with each write, so that
+//! `fenced_store.rs` can reject a former leader.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
-use coterie::Epoch;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
 /// Sends one write to the store and returns the reply.
-fn write(store: &str, epoch: Epoch, value: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(store)?;
-    stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-    writeln!(stream, "{epoch} {value}")?;
+async fn write(store: &str, token: u64, value: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(store).await?;
+    stream.write_all(format!("{token} {value}\n").as_bytes()).await?;
     let mut answer = String::new();
-    BufReader::new(stream).read_line(&mut answer)?;
+    BufReader::new(stream).read_line(&mut answer).await?;
     Ok(answer.trim().to_owned())
+}
+
+/// Does the leader's work until the future is dropped.
+async fn work(store: &str, token: u64, value: &str) {
+    loop {
+        match timeout(Duration::from_secs(1), write(store, token, value)).await {
+            Ok(Ok(answer)) => println!("{answer}"),
+            Ok(Err(error)) => eprintln!("cannot write to {store}: {error}"),
+            Err(_) => eprintln!("no answer from {store}"),
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 #[tokio::main]
@@ -22,17 +33,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let store = std::env::args().nth(1).ok_or("usage: leader STORE_ADDRESS")?;
     let member = coterie::join("127.0.0.1:0").await?;
     println!("{} joined the cluster", member.address());
-    let mut interval = tokio::time::interval(Duration::from_millis(100));
+    let value = format!("by {}", member.address());
     loop {
-        interval.tick().await;
-        // Take the leader and the epoch from the same view.
-        let view = member.view();
-        let oldest = view.members().min_by_key(|member| member.id.incarnation);
-        if oldest.is_some_and(|oldest| oldest.id.address == member.address()) {
-            match write(&store, view.epoch, &format!("by {}", member.address())) {
-                Ok(answer) => println!("{answer}"),
-                Err(error) => eprintln!("cannot write to {store}: {error}"),
-            }
+        let leadership = member.election("writer").campaign().await?;
+        println!("leading with token {}", leadership.token());
+        tokio::select! {
+            () = work(&store, leadership.token(), &value) => {}
+            reason = leadership.lost() => println!("lost the leadership: {reason}"),
         }
     }
 }

@@ -179,17 +179,33 @@ async fn chat_example_delivers_messages_and_changes() {
 
 #[tokio::test]
 async fn ring_example_moves_only_dead_members_keys() {
-    let cluster = ExampleCluster::new().await;
-    let one = cluster.run("ring", &[]);
-    assert_eq!(one.wait_for_output("epoch ").matches(" to ").count(), 8, "the first member owns all keys");
-    let other = cluster.run("ring", &[]);
-    let gone = one.wait_for_output("epoch ");
-    drop(other);
-    let back = one.wait_for_output("epoch ");
-    let names = |moves: &str| -> Vec<String> {
-        moves.split(' ').filter(|word| word.chars().all(char::is_alphabetic)).map(str::to_owned).collect()
+    // Returns the shards and the lowest token in the next `count` lines, which must start with `verb`.
+    let read = |example: &Example, verb: &str, count: usize| {
+        let event = |_| {
+            let line = example.wait_for_output("");
+            let words: Vec<&str> = line.split([' ', ',']).collect();
+            assert_eq!(words[0], verb, "{line}");
+            (words[2].parse::<u32>().unwrap(), words[5].parse::<u64>().unwrap())
+        };
+        let (shards, tokens): (Vec<u32>, Vec<u64>) = (0..count).map(event).unzip();
+        (shards, tokens.into_iter().min().unwrap())
     };
-    assert_eq!(names(&gone), names(&back));
+    // The hash is fixed, so the name `b` always takes these shards from `a`.
+    let moved = [0, 2, 3, 4, 6, 8, 11, 13, 14, 15];
+    let cluster = ExampleCluster::new().await;
+    let one = cluster.run("ring", &["a"]);
+    let (all, mut token) = read(&one, "gained", 16);
+    assert_eq!(all, Vec::from_iter(0..16), "the first member owns all shards");
+    for _restart in 0..2 {
+        let other = cluster.run("ring", &["b"]);
+        let (gained, others_token) = read(&other, "gained", moved.len());
+        let (lost, _) = read(&one, "lost", moved.len());
+        drop(other);
+        let (regained, next_token) = read(&one, "gained", moved.len());
+        assert_eq!([gained, lost, regained], [moved; 3]);
+        assert!(token < others_token && others_token < next_token);
+        token = next_token;
+    }
 }
 
 #[tokio::test]
@@ -203,17 +219,24 @@ async fn fenced_store_rejects_former_leader() {
         .split_once(' ')
         .map(|(own, rest)| (own.to_owned(), rest.to_owned()))
         .unwrap();
-    first.wait_for_output(&format!("by {own}"));
+    let stale = first.wait_for_output("leading with token ");
+    first.wait_for_output(&format!("stored with token {stale}: by {own}"));
     let second = cluster.run("leader", &[&address]);
     second.wait_for_output(" joined the cluster");
     first.signal(Signal::STOP);
     // The second process leads once the first is declared dead. Whether the first writes again before it learns of its
     // removal depends on timing, so the test sends the stale write itself.
-    let kept = second.wait_for_output("stored at epoch ");
-    let epoch: u64 = kept.split(':').next().unwrap().parse().unwrap();
-    assert!(send_lines(&address, &format!("{} too late\n", epoch - 1)).starts_with("rejected: epoch "));
+    let token = |leader: &Example| leader.wait_for_output("leading with token ").parse::<u64>().unwrap();
+    let kept = token(&second);
+    second.wait_for_output(&format!("stored with token {kept}: "));
+    assert!(send_lines(&address, &format!("{stale} too late\n")).starts_with("rejected: token "));
     first.signal(Signal::CONT);
-    assert!(send_lines(&address, "none\n").starts_with("rejected: expected EPOCH VALUE"));
+    assert_eq!(first.wait_for_output("lost the leadership: "), "removed");
+    // The former leader campaigns again, and takes over when its successor is killed.
+    drop(second);
+    assert!(token(&first) > kept);
+    first.wait_for_output("stored with token ");
+    assert!(send_lines(&address, "none\n").starts_with("rejected: expected TOKEN VALUE"));
 }
 
 #[tokio::test]

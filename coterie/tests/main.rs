@@ -3,11 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod deaths;
+mod elections;
 mod examples;
 mod leases;
 mod member;
 mod outages;
 mod secure;
+mod shards;
 #[rustfmt::skip]
 #[path = "../../released/ca2e877/api.rs"]
 mod released_api;

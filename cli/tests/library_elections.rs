@@ -1,0 +1,126 @@
+//! The library's elections against seeds and candidates that run as processes.
+
+use std::time::Duration;
+
+use coterie::{Error, Leadership, LocalMember, LossReason};
+use coterie_local_cluster::directory::seed_list_path;
+use tokio::task::JoinHandle;
+
+use crate::backup::{lose_seeds, restore, save};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_for_success};
+
+const JOBS: &str = "jobs";
+
+async fn with_deadline<T>(work: impl IntoFuture<Output = T>) -> T {
+    tokio::time::timeout(DEADLINE, work).await.expect("the call completes")
+}
+
+fn form(seeds: usize, seed_args: &[&str]) -> TestCluster {
+    let mut cluster = TestCluster::prepare(seeds, 0, seed_args, &["--messages", "0", "--campaign", JOBS]);
+    cluster.start_all();
+    cluster
+}
+
+async fn join(cluster: &TestCluster) -> LocalMember {
+    let join = coterie::join(format!("{}:0", cluster.ip)).seed_list(seed_list_path(cluster.path()));
+    with_deadline(join).await.unwrap()
+}
+
+async fn lead(member: &LocalMember) -> Leadership {
+    with_deadline(member.election(JOBS).campaign()).await.unwrap()
+}
+
+/// Starts a campaign behind the current leader, and returns it when it is committed.
+async fn queue(member: &LocalMember) -> JoinHandle<Result<Leadership, Error>> {
+    let mut campaign = Box::pin(member.election(JOBS).campaign());
+    assert!(tokio::time::timeout(Duration::ZERO, &mut campaign).await.is_err());
+    // Every update lists all campaigns of the member, so this one commits the first too.
+    drop(with_deadline(member.election("uncontested").campaign()).await.unwrap());
+    tokio::spawn(campaign)
+}
+
+/// Waits until a peer process leads after `mark`, and returns its token.
+fn token_of(cluster: &mut TestCluster, mark: usize, peer: usize) -> u64 {
+    cluster.wait_for("the leadership", mark, &[peer], |_, event| event.event == "LEADING");
+    let events = cluster.events_of(mark, peer);
+    events.iter().find(|event| event.event == "LEADING").unwrap().number("token").unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_leader_is_succeeded_and_queues_last_after_its_restart() {
+    let mut cluster = form(3, &[]);
+    let peer = cluster.add_peer();
+    let killed = token_of(&mut cluster, 0, peer);
+    let member = join(&cluster).await;
+    let next = queue(&member).await;
+    cluster.kill(peer);
+    let mark = cluster.mark();
+    // The restart at the same address races with the detection of the death.
+    cluster.start(peer);
+    let leadership = with_deadline(next).await.unwrap().unwrap();
+    let token = leadership.token();
+    assert!(token > killed);
+    cluster.wait_for("the restart", mark, &[peer], |_, event| event.event == "JOINED");
+    assert!(leadership.is_leader());
+    leadership.resign().await.unwrap();
+    assert!(token_of(&mut cluster, mark, peer) > token);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_ends_campaigns_and_tokens_rise() {
+    let mut cluster = form(1, &[]);
+    let [first, second] = [join(&cluster).await, join(&cluster).await];
+    // The backup names a leader that has resigned by the time of the restore.
+    let saved = lead(&second).await;
+    let file = save(&cluster);
+    saved.resign().await.unwrap();
+    let leadership = lead(&first).await;
+    let next = queue(&second).await;
+    lose_seeds(&mut cluster);
+    let epoch = restore(&mut cluster, &file);
+    assert_eq!(with_deadline(leadership.lost()).await, LossReason::ClusterChanged);
+    let next = with_deadline(next).await.unwrap().unwrap();
+    assert!(next.token() > epoch && epoch > leadership.token(), "{next:?}");
+    assert!(next.is_leader() && !leadership.is_leader());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forced_recovery_ends_campaigns_and_tokens_rise() {
+    let mut cluster = form(3, &[]);
+    let [first, second] = [join(&cluster).await, join(&cluster).await];
+    let leadership = lead(&first).await;
+    let next = queue(&second).await;
+    let former = first.view().cluster().unwrap().to_string();
+    // The surviving seed must have both members, so the test keeps the Raft leader.
+    let survivor = cluster.leader();
+    cluster.seeds().into_iter().for_each(|seed| cluster.kill(seed));
+    cluster.cluster.layout.seed_args = vec!["--force-new-cluster".to_owned(), former];
+    cluster.start(survivor);
+    assert_eq!(with_deadline(leadership.lost()).await, LossReason::ClusterChanged);
+    let next = with_deadline(next).await.unwrap().unwrap();
+    assert!(next.token() > leadership.token() + 1_000_000, "{next:?}");
+    assert_eq!(first.id(), Some(leadership.id()), "the member stays, and only its campaign ends");
+    next.resign().await.unwrap();
+    assert!(lead(&first).await.is_leader());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn campaign_in_an_older_cluster_asks_for_an_upgrade() {
+    for version in ["1", "2"] {
+        let mut cluster = form(1, &["--max-cluster-version", version]);
+        let member = join(&cluster).await;
+        let rejection = async || match with_deadline(member.election(JOBS).campaign()).await {
+            Err(Error::NeedsUpgrade(text)) if text.contains("`coterie upgrade`") => text,
+            other => panic!("version {version}: {other:?}"),
+        };
+        assert!(rejection().await.contains("install a newer release"));
+        // The seed now supports elections, but the cluster version is still too low.
+        cluster.stop(0);
+        cluster.cluster.layout.seed_args.clear();
+        cluster.start(0);
+        with_deadline(member.set_tags([("seed", "restarted")])).await.unwrap();
+        assert!(rejection().await.contains(&format!("the cluster is at version {version}")));
+        wait_for_success(&["upgrade", "--seed", &cluster.address(0).to_string()]);
+        assert!(lead(&member).await.is_leader());
+    }
+}
