@@ -15,8 +15,8 @@ use coterie_common::message::{
     SeedRecord, Stages, Subject, TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey, Timestamp,
-    Token, Version, Wire,
+    Address, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
+    Timestamp, Token, Version, Wire,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
@@ -108,14 +108,24 @@ fn second_version_entries() -> Vec<Entry> {
     vec![bootstrap, Entry::new(Body::Upgrade(Version::SECOND))]
 }
 
+fn campaigns(member: MemberId, sequence: u64, campaigns: &[(u64, &str)]) -> Entry {
+    let campaigns = campaigns.iter().map(|(number, name)| (*number, (*name).to_owned())).collect();
+    Entry::new(own_request(OwnAction::Campaigns(CampaignUpdate { member, sequence, campaigns })))
+}
+
+/// Returns the entries that need the third cluster version.
+fn third_version_entries() -> Vec<Entry> {
+    vec![Entry::new(Body::Upgrade(Version::THIRD)), campaigns(id(6001), 4, &[(1, "jobs"), (3, "backup")])]
+}
+
 fn read_stored(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
 }
 
 #[test]
 fn entry_encoding_is_unchanged() {
-    let released = read_stored("entries.txt") + &read_stored("entries-2.txt");
-    let entries = [entries(), second_version_entries()].concat();
+    let released = ["entries.txt", "entries-2.txt", "entries-3.txt"].map(read_stored).concat();
+    let entries = [entries(), second_version_entries(), third_version_entries()].concat();
     assert_eq!(entries.len(), released.lines().count());
     for (entry, line) in entries.iter().zip(released.lines()) {
         // The name is only a label: renaming a variant does not change the format.
@@ -129,8 +139,7 @@ fn entry_encoding_is_unchanged() {
     let (_, count) = unknown.rsplit_once("i < ").unwrap();
     let count: usize = count.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap();
     let kinds: BTreeSet<&str> = released.lines().filter_map(|line| line.split(' ').next()).collect();
-    assert_eq!(kinds.len() + 1, count, "only `Upgrade` is not in the released file");
-    assert_eq!(hex(&to_bytes(&Entry::new(Body::Upgrade(Version(2))))), "02000b02");
+    assert_eq!(kinds.len(), count);
 }
 
 /// Returns a registry to snapshot, which has seen joins, a tag update, a leave, a death and a seed change.
@@ -200,6 +209,21 @@ fn second_version_snapshot_encoding_is_unchanged() {
     assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
 
+#[test]
+fn third_version_snapshot_encoding_is_unchanged() {
+    let mut registry = registry();
+    let member = MemberId { address: at(6001), incarnation: Incarnation(2) };
+    registry.apply(9, &Entry::new(Body::Upgrade(Version::THIRD)));
+    registry.apply(10, &campaigns(member, 1, &[(1, "jobs")]));
+    registry.apply(11, &campaigns(member, 4, &[(1, "jobs"), (3, "backup"), (4, "jobs")]));
+    let tokens: Vec<u64> = registry.leaders().elections.values().map(|leader| leader.token).collect();
+    assert_eq!(tokens, [11, 10]);
+    let bytes = to_bytes(&registry);
+    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
+    let released = read_stored("registry-3.txt").replace('\n', "");
+    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+}
+
 fn copy_of(name: &str) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name);
@@ -254,6 +278,26 @@ async fn second_version_store_opens() {
     assert_eq!(sizes, [1, 0]);
 }
 
+/// A single seed wrote the store in `format-7.redb`. It bootstrapped a cluster at version 3, and a peer led the election
+/// `jobs` and left. After a restart with `--force-new-cluster`, which wrote the snapshot, another peer joined, led that
+/// election and was killed.
+#[tokio::test]
+async fn third_version_store_opens() {
+    let directory = copy_of("format-7.redb");
+    let mut store = Store::open(directory.path()).unwrap();
+    let mut registry = store.snapshot().unwrap().unwrap();
+    assert_eq!(registry.version(), Version::THIRD);
+    assert!(registry.leaders_epoch() > Epoch(0), "the snapshot records the first election");
+    let mut leads = Vec::new();
+    for entry in store.try_get_log_entries(..).await.unwrap() {
+        if let EntryPayload::Normal(normal) = entry.payload {
+            registry.apply(entry.log_id.index, &normal);
+            leads.push(registry.leaders().elections.get("jobs").map(|it| it.token == entry.log_id.index));
+        }
+    }
+    assert_eq!(leads, [None, Some(true), None]);
+}
+
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
 /// Overwrites or removes a store's format version.
@@ -277,16 +321,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-6; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-7; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&7_u32)));
+    set_format(directory.path(), Some(&to_bytes(&8_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 3 (format 7), but this program supports versions 1-2; run a release \
-             that supports version 3"
+            "the store is at cluster version 4 (format 8), but this program supports versions 1-3; run a release \
+             that supports version 4"
         )
     );
     set_format(directory.path(), None);

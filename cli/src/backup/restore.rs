@@ -75,6 +75,9 @@ impl RestoreArgs {
         }
         if !registry.lease().is_zero() {
             print(&format!("the seed admits no member for {:?} after it starts", registry.lease()))?;
+            if registry.version() == coterie_common::Version::FIRST {
+                print("a seed of release 0.1.0 does not wait; if you run one, wait that long before you start it")?;
+            }
         }
         print(&format!("start seed {}, then add the other seeds with `coterie seed-add`", self.address))
             .map(drop)
@@ -94,11 +97,15 @@ impl RestoreArgs {
     }
 }
 
+/// How far a backup's epochs may be ahead of its time, in microseconds. It allows for clock skew and for the gap that
+/// each recovery adds.
+const AHEAD_MICROS_MAX: u64 = 5_000_000;
+
 /// Returns the first epoch of a cluster that is restored at `now` from a backup with entries up to `applied`.
 ///
 /// The result grows by one per microsecond, which is far faster than any log grows. It therefore exceeds the epochs of
-/// the former cluster, and those of every earlier restore. That holds too if the backup or `above` is ahead of the
-/// clock, because the backup's age is then added.
+/// the former cluster, and those of every earlier restore. If the backup is ahead of the clock, the restore of another
+/// backup may have gone higher, so the operator must give `above`.
 fn first_epoch(
     applied: u64,
     saved_at: Timestamp,
@@ -109,6 +116,12 @@ fn first_epoch(
         return Err(Failure::running(format!(
             "the backup was saved at {saved_at}, but this host's clock shows {now}; correct the clock, or pass \
              --epoch-above with a number above every epoch in use"
+        )));
+    }
+    if applied > saved_at.as_micros().saturating_add(AHEAD_MICROS_MAX) && above.is_none() {
+        return Err(Failure::running(format!(
+            "the backup's epochs are ahead of the clock (at {applied}), so the clock cannot show which epochs were \
+             issued since; pass --epoch-above with a number above every epoch in use"
         )));
     }
     let age = now.as_micros().saturating_sub(saved_at.as_micros());
@@ -137,11 +150,18 @@ mod tests {
     #[test]
     fn first_epoch_grows_with_the_clock() {
         assert_eq!(epoch(9, SAVED + 5, None), Ok(SAVED + 5));
-        for (applied, above) in [(9, None), (9, Some(7)), (2 * SAVED, None), (9, Some(2 * SAVED))] {
+        for (applied, above) in [(9, None), (9, Some(7)), (2 * SAVED, Some(0)), (9, Some(2 * SAVED))] {
             let [first, second] = [5, 6_000_005].map(|age| epoch(applied, SAVED + age, above).unwrap());
             assert!(first > applied && Some(first) > above, "{first}");
             assert_eq!(second - first, 6_000_000);
         }
+    }
+
+    /// Otherwise the older of two such backups would get the higher epoch.
+    #[test]
+    fn backup_ahead_of_the_clock_needs_an_explicit_epoch() {
+        assert!(epoch(SAVED + AHEAD_MICROS_MAX, SAVED, None).is_ok());
+        assert!(epoch(SAVED + AHEAD_MICROS_MAX + 1, SAVED, None).unwrap_err().contains("--epoch-above"));
     }
 
     #[test]
@@ -156,7 +176,7 @@ mod tests {
         let highest = FIRST_EPOCH_MAX - SUCCESSOR_INDEX_GAP;
         assert_eq!(epoch(9, SAVED, Some(highest)), Ok(FIRST_EPOCH_MAX));
         for result in
-            [epoch(9, SAVED, Some(highest + 1)), epoch(u64::MAX, SAVED, None), epoch(9, u64::MAX, None)]
+            [epoch(9, SAVED, Some(highest + 1)), epoch(u64::MAX, SAVED, Some(0)), epoch(9, u64::MAX, None)]
         {
             assert!(result.unwrap_err().contains("exceeds the limit"));
         }

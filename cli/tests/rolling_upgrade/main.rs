@@ -89,7 +89,7 @@ impl Mixed {
         };
         let layout = Layout {
             ip: unique_ip(),
-            seed_args: args(&[]),
+            seed_args: args(if secure { &["--lease", "5s"] } else { &[] }),
             peer_args: args(&["--messages", "0"]),
             program: old.clone(),
             secure,
@@ -263,6 +263,6 @@ fn insecure_cluster_upgrades_without_removals() {
 }
 
 #[test]
-fn secure_cluster_upgrades_without_removals() {
+fn secure_cluster_with_leases_upgrades_without_removals() {
     upgrade_from_ca2e877(true);
 }

@@ -11,7 +11,9 @@ use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Identity, Stream};
 use coterie_common::seed_list::SeedList;
-use coterie_common::{Address, Finding, Incarnation, MemberId, Message, SecretKey, Timestamp, Wire};
+use coterie_common::{
+    Address, Build, Finding, Incarnation, MemberId, Message, SecretKey, Timestamp, Version, Wire,
+};
 
 use super::baseline::Baseline;
 use super::shared::{parse_counter, wait_for_links};
@@ -68,6 +70,10 @@ impl HostileSeed {
         for other in cluster.seeds().into_iter().filter(|other| *other != seed) {
             let name = cluster.address(other).to_string();
             let mut stream = auth.dial_named(&name, Identity::Seed(&name), DEADLINE).await.unwrap();
+            stream
+                .send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me)
+                .await
+                .unwrap();
             send(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
             let answer = read_hello(&mut stream).await;
             let history = answer.history.clone().expect("the honest seed belongs to a cluster");

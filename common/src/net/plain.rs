@@ -18,6 +18,9 @@ const TLS_FIRST_BYTE: u8 = 0x16;
 /// The size of a frame's length prefix. The next byte identifies the encoding.
 const FRAME_HEAD: usize = 4;
 
+/// The start of the JSON frame with which a native client states its versions.
+const VERSIONS_START: &[u8] = br#"{"type":"COTERIE_VERSIONS""#;
+
 /// How long a rejected client has to read the error.
 const LINGER: Duration = Duration::from_millis(500);
 
@@ -26,13 +29,13 @@ const TLS_REQUIRED: &str =
 
 /// Returns the connection if it begins with TLS. Otherwise sends the client an error and fails.
 pub(super) async fn reject_plaintext(mut stream: TcpStream) -> io::Result<TcpStream> {
-    let mut first = [0; FRAME_HEAD + 1];
+    let mut first = [0; FRAME_HEAD + VERSIONS_START.len()];
     let count = stream.peek(&mut first).await?;
     if count == 0 || first[0] == TLS_FIRST_BYTE {
         return Ok(stream);
     }
     let (message, wire) = match first[..count].get(FRAME_HEAD) {
-        Some(b'{') => {
+        Some(b'{') if !first.ends_with(VERSIONS_START) => {
             let rejection = Rejection::new(RejectReason::BadRequest, TLS_REQUIRED);
             (Message::Session(SessionMessage::Registered(Registration::Rejected(rejection))), Wire::Json)
         }

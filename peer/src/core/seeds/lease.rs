@@ -66,7 +66,7 @@ impl LeaseGrants {
         self.held.retain(|from, grant| *from != slot || grant.outlasts_session);
     }
 
-    /// Drops the grant from a slot whose seed now belongs to another cluster.
+    /// Drops the grant from a slot whose seed was removed or now belongs to another cluster.
     pub(super) fn discard(&mut self, slot: SeedSlot) {
         self.held.remove(&slot);
     }

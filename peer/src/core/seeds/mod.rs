@@ -92,7 +92,11 @@ impl SeedSessions {
     /// Adopts the seed list committed at log index `since`, if it is newer than the known one.
     pub(crate) fn handle_seed_list(&mut self, cx: &mut Context, since: u64, seeds: &[String]) {
         if let Some(to_close) = self.slots.apply_seed_list(cx, since, seeds) {
-            to_close.into_iter().for_each(|seed| self.close_gracefully(cx, seed));
+            for seed in to_close {
+                self.close_gracefully(cx, seed);
+                // The grant of a removed seed names the former voters, and would cut the lease short.
+                self.leases.discard(seed);
+            }
         }
     }
 

@@ -54,7 +54,12 @@ impl Node {
     pub(super) fn send_history_if_changed(&mut self) {
         if self.log.store.has_other_history(self.handshakes.sent_history.as_ref()) {
             self.handshakes.sent_history = self.log.store.history();
-            self.mesh.send_to_all(&MeshMessage::Hello(Box::new(self.hello())));
+            // This includes the connections whose first hello is still unanswered, because that hello is now stale. A
+            // new seed would otherwise wait forever for the history that records its directory.
+            let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
+            for id in self.connections.ids_where(|kind| matches!(kind, ConnectionKind::MeshOut(_))) {
+                self.send(id, &hello);
+            }
             for seed in self.handshakes.hellos.keys().copied().collect::<Vec<_>>() {
                 self.update_raft_gate(seed);
             }
