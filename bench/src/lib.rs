@@ -10,6 +10,7 @@
 
 mod crowd;
 mod detect;
+mod election;
 mod failover;
 mod fault;
 mod figures;
@@ -28,6 +29,7 @@ mod register;
 mod results;
 mod returns;
 mod sessions;
+mod shards;
 mod stub_members;
 pub mod stub_peer;
 mod tool;
@@ -66,6 +68,19 @@ enum Benchmark {
     /// on the PATH, the time until its next committed write is measured too, with its default settings.
     #[command(after_help = "Example:\n  coterie bench failover --rounds 30")]
     Failover(failover::FailoverArgs),
+    /// Measure how long a leader election takes to fail over
+    ///
+    /// Runs candidates as separate processes, and measures the time from the leader's fault or resignation until its
+    /// successor's code runs. The kill case also runs the detect benchmark. Fails if two candidates lead at once or a
+    /// token does not rise.
+    ///
+    /// If etcd is on the PATH, its election is measured in the same way, with its default settings and its shortest
+    /// lease. It runs --compare rounds for each fault, and --rounds resignations.
+    #[command(after_help = "Example:\n  coterie bench election --cases kill,resign --rounds 50")]
+    Election(election::ElectionArgs),
+    /// Campaign until killed; used by the election benchmark
+    #[command(hide = true)]
+    Candidate(election::candidate::CandidateArgs),
     /// Count false suspicions while many peers are starved of CPU
     ///
     /// Starts 3 seeds and many peers as separate processes, lets them idle, then overloads every core and kills one
@@ -124,6 +139,12 @@ enum Benchmark {
     /// needed to notify every session of a join.
     #[command(after_help = "Example:\n  coterie bench sessions --sessions 9000")]
     Sessions(sessions::SessionsArgs),
+    /// Measure how long it takes to assign shards after one death
+    ///
+    /// Starts no nodes. Removes one member from a view in each round, and measures both an incremental update of the
+    /// previous assignment and a full assignment. Fails if they differ or a live member loses a shard.
+    #[command(after_help = "Example:\n  coterie bench shards --shards 4096 --members 1000")]
+    Shards(shards::ShardsArgs),
 }
 
 /// Calls `measure` with the requested directory, or with a temporary one.
@@ -148,6 +169,8 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
     match args.benchmark {
         Benchmark::Detect(args) => detect::run(&args),
         Benchmark::Failover(args) => failover::run(&args),
+        Benchmark::Election(args) => election::run(&args),
+        Benchmark::Candidate(args) => election::candidate::run(&args),
         Benchmark::Crowd(args) => crowd::run(&args),
         Benchmark::Form(args) => form::run(&args),
         Benchmark::Hold(args) => held_process::hold(&args),
@@ -158,5 +181,6 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Benchmark::Register(args) => register::run(&args),
         Benchmark::Return(args) => returns::run(&args),
         Benchmark::Sessions(args) => sessions::run(&args),
+        Benchmark::Shards(args) => shards::run(&args),
     }
 }

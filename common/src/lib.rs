@@ -41,6 +41,7 @@ pub mod proof;
 pub mod rejection;
 pub mod rng;
 pub mod seed_list;
+pub mod shards;
 pub mod timeouts;
 pub mod token;
 pub mod version;

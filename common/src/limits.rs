@@ -304,6 +304,11 @@ pub const APPEND_BYTES_MAX: usize = 256 << 10;
 /// The bytes of a snapshot that are sent in one frame.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
+// ---- shards ----
+
+/// The maximum number of shards. A full assignment scores every shard against every member.
+pub const SHARDS_MAX: u32 = 65_536;
+
 // ---- elections ----
 
 /// The maximum length of an election's name, in bytes. It is that of a DNS label.

@@ -1,48 +1,27 @@
-//! Consistent hashing. Members with the same epoch compute the same ring, and a death moves only the dead member's
-//! keys.
+//! Shards. Each copy prints the shards that it gains and loses, and a death moves only the dead member's shards.
+//!
+//! A copy that restarts under the same name gets the same shards back.
 
-use std::collections::BTreeMap;
+use coterie::{ShardEvent, Shards};
 
-use coterie::{Address, View};
-use sha2::{Digest, Sha256};
-
-/// Virtual nodes per member. More of them spread the keys more evenly.
-const VIRTUAL_NODES: usize = 64;
-
-struct Ring(BTreeMap<[u8; 32], Address>);
-
-impl Ring {
-    fn from_view(view: &View) -> Self {
-        let points = |member: Address| {
-            (0..VIRTUAL_NODES).map(move |index| (hash(&format!("{member} {index}")), member))
-        };
-        Ring(view.members().flat_map(|member| points(member.id.address)).collect())
-    }
-
-    /// Returns the owner of `key`: the next member on the ring, wrapping around at the end.
-    fn owner(&self, key: &str) -> Option<Address> {
-        self.0.range(hash(key)..).chain(&self.0).next().map(|(_, member)| *member)
-    }
-}
-
-fn hash(text: &str) -> [u8; 32] {
-    Sha256::digest(text).into()
-}
+const KEYS: [&str; 8] = ["apple", "pear", "plum", "cherry", "quince", "fig", "grape", "lemon"];
 
 #[tokio::main]
 async fn main() -> Result<(), coterie::Error> {
-    let keys = ["apple", "pear", "plum", "cherry", "quince", "fig", "grape", "lemon"];
-    let member = coterie::join("127.0.0.1:0").await?;
-    let mut changes = member.changes();
-    let mut view = member.view();
-    let mut before = Ring(BTreeMap::new());
-    loop {
-        let ring = Ring::from_view(&view);
-        let moved = keys.into_iter().filter(|key| ring.owner(key) != before.owner(key));
-        let moves = moved.filter_map(|key| ring.owner(key).map(|owner| format!(" {key} to {owner}")));
-        println!("epoch {}:{}", view.epoch, moves.collect::<String>());
-        before = ring;
-        let Some(change) = changes.next().await else { return Ok(()) };
-        view = change.view;
+    // A member with an empty name is identified by its address.
+    let name = std::env::args().nth(1).unwrap_or_default();
+    let member = coterie::join("127.0.0.1:0").tag("role", "ring").tag("name", name).await?;
+    let shards = Shards::new(16)?.tag("role", "ring");
+    let mut events = member.shards(&shards);
+    while let Some(event) = events.next().await {
+        match event {
+            // The previous owner may still be running, so send the token with every request to a store.
+            ShardEvent::Gained { shard, token } => {
+                let keys: Vec<&str> = KEYS.into_iter().filter(|key| shards.shard_of(key) == shard).collect();
+                println!("gained shard {shard} with token {token}, keys {keys:?}");
+            }
+            ShardEvent::Lost { shard, token } => println!("lost shard {shard} with token {token}"),
+        }
     }
+    Ok(())
 }

@@ -13,6 +13,7 @@ mod messages;
 mod node_config;
 #[cfg(feature = "seed")]
 mod seed;
+mod shards;
 #[cfg(all(feature = "testing", coterie_simulated))]
 mod simulated;
 #[cfg(feature = "testing")]
@@ -24,6 +25,7 @@ pub use changes::{Changes, ViewChange, ViewEvent};
 pub use coterie_common::RunId as Life;
 pub use coterie_common::message::ClusterId;
 pub use coterie_common::network::NetworkKind;
+pub use coterie_common::shards::{Assignment, InvalidShardCount, Shards};
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
 pub use coterie_peer::core::LossReason;
 pub use deaths::{DeathEvent, Deaths};
@@ -34,3 +36,4 @@ pub use member::LocalMember;
 pub use messages::{Delivery, Messages};
 #[cfg(feature = "seed")]
 pub use seed::{LocalSeed, StartSeed, seed};
+pub use shards::{ShardEvent, ShardEvents};

@@ -30,6 +30,21 @@ fn failover_times_every_round() {
 }
 
 #[test]
+fn election_times_every_takeover() {
+    let output = Command::new(crate::common::program())
+        .args(["bench", "election", "--cases", "kill,resign", "--candidates", "3", "--rounds", "2"])
+        .env("PATH", "")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", stderr(&output));
+    for start in ["etcd is not on the PATH; skipping", "kill  ", "detect  ", "the takeover takes", "resign  "]
+    {
+        assert!(text.lines().any(|line| line.starts_with(start)), "no line starts with {start:?}:\n{text}");
+    }
+}
+
+#[test]
 fn missing_serf_and_etcd_are_reported() {
     for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {
         let output = Command::new(crate::common::program())
@@ -51,6 +66,17 @@ fn registrations_are_counted() {
     for path in ["commit path", "complete"] {
         assert!(number(&results, path, "per_second") > 0.0, "{results:?}");
     }
+}
+
+#[test]
+fn shards_times_incremental_and_full_assignment() {
+    let text = text_results(&["shards", "--shards", "64", "--members", "3", "--rounds", "4", "--json"]);
+    let document: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(document["complete"], true, "{text}");
+    let results = document["results"].as_array().unwrap().clone();
+    assert_eq!(["incremental", "full"].map(|name| number(&results, name, "count")), [4.0; 2]);
+    let ratio = number(&results, "full", "median_ms") / number(&results, "incremental", "median_ms");
+    assert!((number(&results, "ratio", "median") / ratio - 1.0).abs() < 1e-3, "{results:?}");
 }
 
 #[test]
@@ -114,6 +140,7 @@ fn instruction_count_requires_valgrind() {
 fn impossible_options_are_rejected_before_anything_starts() {
     for (args, reason) in [
         ("bench detect --lease=1h", "must be between 200ms and 60s"),
+        ("bench election --candidates 2", "at least three candidates"),
         ("bench failover --seeds=2", "three seeds"),
         ("bench form --peers 3 --stopped 4", "coterie: --stopped 4 must not exceed --peers 3\n"),
         ("bench return --members 0", "coterie: --members must be greater than zero\n"),
