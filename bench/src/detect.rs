@@ -109,6 +109,23 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Runs the benchmark with `kill -9` and default timeouts, and returns the times until all nodes had confirmed.
+pub(super) fn kills(
+    directory: &Path,
+    seeds: usize,
+    peers: usize,
+    rounds: usize,
+    pause: Duration,
+) -> Result<Series, Failure> {
+    let peer_args = vec!["--messages".to_owned(), "0".to_owned()];
+    let layout = Layout { peer_args, ..Layout::for_current_exe(seeds, peers)? };
+    let rounds = with_cluster(Some(directory), layout, |cluster| {
+        let floor = Floor::prepare(cluster.directory.path()).map_err(Failure::running)?;
+        Bench { cluster, floor, fault: Fault::Kill, pause }.measure(rounds, 0)
+    })?;
+    Ok(Series::new(rounds.iter().map(|round| round.last_peer.max(round.last_seed)).collect()))
+}
+
 /// Opens a node's HTTP event stream and discards it in a background thread.
 fn read_events(address: &str) -> io::Result<()> {
     let mut stream = TcpStream::connect(address)?;

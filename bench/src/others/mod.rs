@@ -24,6 +24,19 @@ pub(super) struct CompareArgs {
 }
 
 impl CompareArgs {
+    /// Returns the number of rounds to run against `program`, or `None` to skip it. Says so if it is not on the `PATH`.
+    pub(super) fn rounds_against(self, results: &Results, program: &str) -> Option<usize> {
+        if self.compare == 0 {
+            return None;
+        }
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
+            results.print_line(format_args!("{program} is not on the PATH; skipping the comparison"));
+            return None;
+        }
+        Some(self.compare)
+    }
+
     /// Measures `program` if it is on the `PATH`, and adds its times and their ratio to `ours` to `results`.
     ///
     /// `measure` receives a temporary directory and the number of rounds.
@@ -34,24 +47,16 @@ impl CompareArgs {
         ours: &Series,
         measure: impl FnOnce(&Path, usize) -> Result<Vec<Duration>, Failure>,
     ) -> Result<(), Failure> {
-        if self.compare == 0 {
-            return Ok(());
-        }
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
-            results.print_line(format_args!("{program} is not on the PATH; skipping the comparison"));
-            return Ok(());
-        }
+        let Some(rounds) = self.rounds_against(results, program) else { return Ok(()) };
         let theirs = Series::new(in_directory(None, |directory| {
             std::fs::create_dir_all(directory)?;
-            measure(directory, self.compare).map_err(|problem| {
+            measure(directory, rounds).map_err(|problem| {
                 Failure::running(format!("{program}: {problem}; its logs are in {}", directory.display()))
             })
         })?);
         results.add_series(program, &theirs);
         let ratio = theirs.quantile(0.5).div_duration_f64(ours.quantile(0.5));
-        let line =
-            format_args!("{program} takes {ratio:.1} times as long (median of {} rounds)", self.compare);
+        let line = format_args!("{program} takes {ratio:.1} times as long (median of {rounds} rounds)");
         results.add("compared", line, &[("times_as_long", ratio)]);
         Ok(())
     }

@@ -62,3 +62,26 @@ fn serf_and_etcd_are_measured_in_the_same_run() {
         assert!(number(&results, "compared", "times_as_long") > 0.0, "{results:?}");
     }
 }
+
+/// `etcd` must be on the `PATH`.
+#[test]
+fn every_election_case_is_measured_beside_etcd() {
+    // With more rounds than candidates, a former leader leads again.
+    let text = text_results(&["election", "--candidates", "3", "--rounds", "4", "--compare", "2", "--json"]);
+    let document: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(document["complete"], true, "{text}");
+    let results = document["results"].as_array().unwrap().clone();
+    for (case, etcd_rounds) in [("kill", 2.0), ("resign", 4.0), ("lease", 2.0), ("stop", 2.0)] {
+        let (etcd, compared) = (format!("{case} etcd"), format!("{case} compared"));
+        assert_eq!((number(&results, case, "count"), number(&results, &etcd, "count")), (4.0, etcd_rounds));
+        let ratio = number(&results, &etcd, "median_ms") / number(&results, case, "median_ms");
+        assert!((number(&results, &compared, "times_as_long") / ratio - 1.0).abs() < 1e-3, "{results:?}");
+        assert_eq!(number(&results, &compared, "etcd_lease_ms"), 2000.0);
+    }
+    // These wait for a lease or a timeout. A shorter time means that the wrong event or setting was measured.
+    for (name, least_ms) in [("lease", 100.0), ("stop", 100.0), ("kill etcd", 500.0), ("stop etcd", 500.0)] {
+        assert!(number(&results, name, "max_ms") > least_ms, "{results:?}");
+    }
+    let ratio = number(&results, "kill", "median_ms") / number(&results, "detect", "median_ms");
+    assert!((number(&results, "kill in detects", "median") / ratio - 1.0).abs() < 1e-3, "{results:?}");
+}
