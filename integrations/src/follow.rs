@@ -1,4 +1,4 @@
-//! Follows a seed's view through an observer session.
+//! Follows a seed's view and the elections' leaders through an observer session.
 //!
 //! A seed opens such a session to itself, because it publishes view changes only to its sessions.
 
@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::Leaders;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
@@ -17,11 +18,16 @@ use crate::known::KnownMembers;
 /// The pause before a session is reopened. A seed rejects sessions until it has known a leader.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Keeps `known` equal to the view of `seed`. Never returns.
-pub async fn follow_seed(auth: Authenticator, seed: String, known: Arc<watch::Sender<KnownMembers>>) {
+/// Keeps `known` equal to the view of `seed`, and `leaders` equal to its leaders. Never returns.
+pub async fn follow_seed(
+    auth: Authenticator,
+    seed: String,
+    known: Arc<watch::Sender<KnownMembers>>,
+    leaders: watch::Sender<Arc<Leaders>>,
+) {
     loop {
         if let Ok(mut session) = Observer::open(&auth, &seed).await {
-            let Err(failure) = follow_session(&mut session, &known).await;
+            let Err(failure) = follow_session(&mut session, &known, &leaders).await;
             tracing::debug!("the session that follows the view ended; reconnecting: {failure}");
         }
         sleep(RECONNECT_INTERVAL).await;
@@ -31,29 +37,44 @@ pub async fn follow_seed(auth: Authenticator, seed: String, known: Arc<watch::Se
 async fn follow_session(
     session: &mut Observer,
     known: &watch::Sender<KnownMembers>,
+    leaders: &watch::Sender<Arc<Leaders>>,
 ) -> Result<Infallible, Failure> {
     session.send(SessionMessage::Cluster(None));
     session.send(SessionMessage::Observe { linearizable: false });
+    // The leaders follow the view, but only if an election was ever held. The status marks the end of both, so that
+    // the HTTP server never has the view without the leaders.
+    let mut first_messages = Vec::new();
+    let collect = |message| {
+        let is_status = matches!(message, SessionMessage::Status(_));
+        first_messages.push(message);
+        is_status.then_some(())
+    };
+    session.request(SessionMessage::StatusRequest, collect).await?;
+    leaders.send_replace(Arc::default());
     let mut cluster = None;
+    let mut handle_message = |session: &Observer, message| match message {
+        SessionMessage::Cluster(id) => cluster = id,
+        SessionMessage::Whole { roster, .. } => {
+            known.send_modify(|known| known.reset(roster.view().with_cluster(cluster)));
+        }
+        SessionMessage::Changes { previous, epoch, changes } => {
+            let known_epoch = known.borrow().view().epoch;
+            if previous > known_epoch {
+                session.send(SessionMessage::ChangesSince(known_epoch));
+            } else {
+                known.send_modify(|known| known.apply(epoch, &changes));
+            }
+        }
+        SessionMessage::Leaders { leaders: newest, .. } => drop(leaders.send_replace(newest)),
+        _ => {}
+    };
+    for message in first_messages {
+        handle_message(session, message);
+    }
     loop {
-        let Ok(message) = timeout(PING_EVERY, session.next()).await else {
-            session.ping()?;
-            continue;
-        };
-        match message? {
-            SessionMessage::Cluster(id) => cluster = id,
-            SessionMessage::Whole { roster, .. } => {
-                known.send_modify(|known| known.reset(roster.view().with_cluster(cluster)));
-            }
-            SessionMessage::Changes { previous, epoch, changes } => {
-                let known_epoch = known.borrow().view().epoch;
-                if previous > known_epoch {
-                    session.send(SessionMessage::ChangesSince(known_epoch));
-                } else {
-                    known.send_modify(|known| known.apply(epoch, &changes));
-                }
-            }
-            _ => {}
+        match timeout(PING_EVERY, session.next()).await {
+            Ok(message) => handle_message(session, message?),
+            Err(_) => session.ping()?,
         }
     }
 }

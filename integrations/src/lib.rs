@@ -25,6 +25,7 @@ mod versions;
 pub use confirmed::query_confirmation_times;
 pub use follow::follow_seed;
 pub use http::deaths::EvidenceJson;
+pub use http::elections::{ElectionJson, ElectionsJson, elections_unsupported};
 pub use http::members::MemberJson;
 pub use http::metrics::common_metric_catalog;
 pub use known::KnownMembers;

@@ -58,12 +58,17 @@ pub struct Metric {
     value: MetricValue,
 }
 
+/// The name and value of each label of a series.
+type Labels = Vec<(&'static str, String)>;
+
 #[derive(Clone, Debug, PartialEq)]
 enum MetricValue {
     Counter(u64),
     Gauge(u64),
     /// A gauge that is always 1 and has its information in labels.
-    Info(Vec<(&'static str, String)>),
+    Info(Labels),
+    /// A gauge with one series for each set of labels.
+    Family(Vec<(Labels, u64)>),
     Histogram(Histogram),
 }
 
@@ -91,6 +96,12 @@ impl Metric {
         Metric { name: name.to_owned(), help: help.to_owned(), value: MetricValue::Gauge(value) }
     }
 
+    /// Creates a gauge with one series for each set of labels. Without a series, it is not exported.
+    pub fn gauge_family(name: &str, help: &str, series: impl IntoIterator<Item = (Labels, u64)>) -> Self {
+        let value = MetricValue::Family(series.into_iter().collect());
+        Metric { name: name.to_owned(), help: help.to_owned(), value }
+    }
+
     /// Creates the gauge whose labels give a node's release and supported versions.
     pub fn build_info(build: Build) -> Self {
         let help = "Always 1; the labels `release`, `min_version` and `max_version` give this node's release and the \
@@ -113,7 +124,7 @@ impl Metric {
     pub fn describe(&self) -> MetricDescription {
         let (kind, suffix) = match self.value {
             MetricValue::Counter(_) => ("counter", "_total"),
-            MetricValue::Gauge(_) | MetricValue::Info(_) => ("gauge", ""),
+            MetricValue::Gauge(_) | MetricValue::Info(_) | MetricValue::Family(_) => ("gauge", ""),
             MetricValue::Histogram(_) => ("histogram", "_seconds"),
         };
         let exported = |name: &str| format!("{PREFIX}_{name}{suffix}");
@@ -145,6 +156,14 @@ impl Metric {
             MetricValue::Info(labels) => {
                 let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
                 ConstGauge::new(1_i64).encode(family.encode_family(labels)?)
+            }
+            MetricValue::Family(series) if series.is_empty() => Ok(()),
+            MetricValue::Family(series) => {
+                let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+                series.iter().try_for_each(|(labels, value)| {
+                    let gauge = ConstGauge::new(i64::try_from(*value).unwrap_or(i64::MAX));
+                    gauge.encode(family.encode_family(labels)?)
+                })
             }
             MetricValue::Histogram(times) => {
                 // The encoder makes the counts cumulative, and writes infinity as `+Inf`.

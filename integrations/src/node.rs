@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coterie_common::Leaders;
 use tokio::sync::watch;
 
 use crate::known::KnownMembers;
@@ -18,6 +19,9 @@ pub type NodeFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     /// Keeps `known` up to date, for as long as the node runs.
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()>;
+
+    /// Returns a receiver of the elections' leaders. It is current while [`follow`](Self::follow) runs.
+    fn leaders(&self) -> watch::Receiver<Arc<Leaders>>;
 
     /// Returns the node's current metrics.
     fn metrics(&self) -> NodeFuture<Vec<Metric>>;

@@ -122,14 +122,15 @@ pub(super) fn draw_line(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
     buffer[(row.x + width, row.y)].set_symbol("…");
 }
 
-/// Picks a line's colour: red for deaths and lost quorum, yellow for suspicions and pauses, green for joins.
+/// Picks a line's colour: red for deaths and lost quorum, yellow for suspicions and pauses, green for joins
+/// and takeovers.
 fn colour(line: &str) -> Color {
     let contains_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
     if contains_any(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) {
         Color::Red
     } else if contains_any(&["SUSPICION", " paused ", "SEED_LOST"]) {
         Color::Yellow
-    } else if contains_any(&[" JOINED "]) {
+    } else if contains_any(&[" JOINED ", ", leads ", " took over "]) {
         Color::Green
     } else {
         Color::Reset

@@ -3,6 +3,14 @@
 /// The one-line help above the prompt.
 pub(super) const HELP: &str = "kill|stop|resume|restart|leave NODE.., why [NODE], send TEXT, help, quit";
 
+/// The one-line help with `--election`.
+pub(super) const ELECTION_HELP: &str =
+    "kill leader, kill|stop|resume|restart|leave NODE.., why, send TEXT, help, quit";
+
+/// The line that `--election` adds to the output of the `help` command.
+pub(super) const ELECTION_LONG_HELP: &str =
+    "leader names the peer that leads the election, as in: kill leader";
+
 /// The output of the `help` command.
 pub(super) const LONG_HELP: &str = "\
 kill NODE..     kill the process (SIGKILL)
@@ -87,7 +95,7 @@ mod tests {
         assert!(
             matches!(&parse("dance")[..], [Action::Invalid(text)] if text.starts_with("unknown command \"dance\""))
         );
-        for line in LONG_HELP.lines().chain([HELP]) {
+        for line in LONG_HELP.lines().chain([HELP, ELECTION_HELP, ELECTION_LONG_HELP]) {
             assert!(line.len() <= 80, "too wide for an 80-column terminal: {line}");
         }
     }

@@ -4,6 +4,7 @@
 //! seeds, from the web page.
 
 mod command;
+mod election;
 mod options;
 mod remote_commands;
 mod startup;
@@ -25,6 +26,7 @@ use crate::screen::Screen;
 use crate::seed_client::print;
 use command::Action;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
+use election::{Election, LEADER};
 pub use options::UpArgs;
 use remote_commands::RemoteCommands;
 use status::StatusBoard;
@@ -47,7 +49,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     let layout = Layout {
         base_port: args.base_port,
         seed_args: args.times.for_seeds(),
-        peer_args: args.times.for_peers(),
+        peer_args: args.for_peers(),
         secure: args.secure,
         is_demo: true,
         ..Layout::for_current_exe(usize::from(seeds), usize::from(peers))?
@@ -58,7 +60,11 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     cluster.start_all()?;
     let clock = Clock::start();
     let names = cluster.nodes.iter().map(|node| (node.record.address.to_string(), node.name.clone()));
-    let screen = Screen::open(names.collect(), &command::COMMANDS, command::HELP)?;
+    let election = args.election.clone().map(Election::new);
+    // Tab completes `leader` like a node's name.
+    let names = names.chain(election.iter().map(|_| (LEADER.to_owned(), LEADER.to_owned())));
+    let help = if election.is_some() { command::ELECTION_HELP } else { command::HELP };
+    let screen = Screen::open(names.collect(), &command::COMMANDS, help)?;
     let mut up = Up {
         board: StatusBoard::new(&cluster),
         cluster,
@@ -71,6 +77,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
         death: None,
         timelines: Vec::new(),
         killed: false,
+        election,
         args,
         resumed,
     };
@@ -107,6 +114,8 @@ struct Up {
     timelines: Vec<Timeline>,
     /// Whether `--kill-after` has fired.
     killed: bool,
+    /// The election of `--election`.
+    election: Option<Election>,
 }
 
 impl Up {
@@ -139,11 +148,12 @@ impl Up {
             self.handle_event(index, &event)?;
         }
         let now = self.clock.now();
+        self.poll_leader_process();
         self.poll_startup(now)?;
         self.poll_timeline(now)?;
         if self.args.kill_after.is_some_and(|at| now >= Instant::START + at) && self.is_formed && !self.killed
         {
-            self.kill_random_peer(now)?;
+            self.kill_on_schedule(now)?;
         }
         while let Some(request) = self.remote_commands.next() {
             let Some(result) = self.execute_line(&request.line)? else { return Ok(false) };
@@ -155,7 +165,7 @@ impl Up {
                     return Ok(false);
                 }
             }
-            self.screen.draw(&table(&mut self.cluster, &self.board))?;
+            self.screen.draw(&table(&mut self.cluster, &self.board, self.election.as_ref()))?;
         }
         match self.args.limit {
             Some(limit) if now >= Instant::START + limit => self.handle_time_limit(limit).map(|()| false),
@@ -186,7 +196,30 @@ impl Up {
                 if self.screen.is_terminal() { status::format_short(event) } else { event.line.clone() };
             self.print_line(line)?;
         }
+        if let Some(election) = &mut self.election
+            && election.handle_event(&self.cluster.nodes[index].name, event)
+        {
+            let line = election.summary();
+            self.print_line(line)?;
+        }
         Ok(())
+    }
+
+    /// Forgets the election's leader if its process has ended, because a killed process logs nothing.
+    fn poll_leader_process(&mut self) {
+        if let Ok(index) = self.find_node(LEADER)
+            && !self.cluster.is_alive(index)
+            && let Some(election) = &mut self.election
+        {
+            election.handle_exit(&self.cluster.nodes[index].name);
+        }
+    }
+
+    /// Starts timing a takeover if the node leads the election. The caller must then inject `fault`.
+    fn begin_takeover(&mut self, index: usize, fault: &str) {
+        if let Some(election) = &mut self.election {
+            election.handle_fault(wall(), &self.cluster.nodes[index].name, fault);
+        }
     }
 
     fn print_line(&mut self, line: String) -> Result<(), Failure> {
@@ -197,7 +230,13 @@ impl Up {
         print(&line).map(drop)
     }
 
-    fn kill_random_peer(&mut self, now: Instant) -> Result<(), Failure> {
+    /// Carries out `--kill-after`: kills the election's leader once there is one, or else a random peer.
+    fn kill_on_schedule(&mut self, now: Instant) -> Result<(), Failure> {
+        if self.election.is_some() {
+            let Ok(leader) = self.find_node(LEADER) else { return Ok(()) };
+            self.killed = true;
+            return self.kill(now, leader);
+        }
         self.killed = true;
         let members: Vec<usize> =
             (0..self.cluster.nodes.len()).filter(|&index| self.board.is_member(index)).collect();
@@ -209,6 +248,7 @@ impl Up {
 
     fn kill(&mut self, now: Instant, victim: usize) -> Result<(), Failure> {
         self.begin_timeline(now, victim, Fault::Kill);
+        self.begin_takeover(victim, "kill");
         let node = &mut self.cluster.nodes[victim];
         let Some(process) = &mut node.process else { return Ok(()) };
         process.kill();
@@ -264,6 +304,10 @@ impl Up {
     }
 
     fn find_node(&self, name: &str) -> Result<usize, String> {
+        let name = match &self.election {
+            Some(election) if name == LEADER => election.leader().ok_or("no peer leads the election now")?,
+            Some(_) | None => name,
+        };
         self.cluster.find(name).ok_or_else(|| format!("unknown node {name:?}; use a name such as s1 or p3"))
     }
 
@@ -291,6 +335,9 @@ impl Up {
             Action::Quit => return Ok(None),
             Action::Empty => Ok(String::new()),
             Action::Invalid(problem) => Err(problem),
+            Action::Help if self.election.is_some() => {
+                Ok(format!("{}\n{}", command::LONG_HELP, command::ELECTION_LONG_HELP))
+            }
             Action::Help => Ok(command::LONG_HELP.to_owned()),
             Action::Kill(name) => running(self, &name).and_then(|index| {
                 self.kill(now, index).map_err(|failure| format!("cannot write to stdout: {failure}"))?;
@@ -310,6 +357,7 @@ impl Up {
         if self.board.is_member(index) {
             self.begin_timeline(now, index, Fault::Stop);
         }
+        self.begin_takeover(index, "pause");
         if let Some(process) = &mut self.cluster.nodes[index].process {
             process.pause();
         }
@@ -327,10 +375,14 @@ impl Up {
         let address = self.cluster.nodes[index].record.address.to_string();
         self.death.take_if(|(_, timeline)| timeline.dead() == address && !timeline.is_confirmed());
         self.board.mark_resumed(index);
+        if let Some(election) = &mut self.election {
+            election.handle_resumed(&self.cluster.nodes[index].name);
+        }
         format!("{} resumed", self.cluster.nodes[index].name)
     }
 
     fn leave(&mut self, index: usize) -> String {
+        self.begin_takeover(index, "shutdown");
         if let Some(process) = &mut self.cluster.nodes[index].process {
             process.terminate();
         }
@@ -339,10 +391,12 @@ impl Up {
     }
 
     fn restart(&mut self, index: usize) -> Result<String, String> {
+        self.begin_takeover(index, "restart");
         if let Some(mut process) = self.cluster.nodes[index].process.take() {
             process.kill();
             process.wait_or_kill(Duration::from_secs(1));
         }
+        self.poll_leader_process();
         self.board.mark_restarted(index);
         self.disrupted.remove(&index);
         self.cluster.start(index).map_err(|e| e.to_string())?;

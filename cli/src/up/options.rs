@@ -35,6 +35,12 @@ pub struct UpArgs {
     /// Kill a random peer after this time, such as 5s, and print a timeline of the detection
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Demo")]
     pub(super) kill_after: Option<Duration>,
+    /// Make every peer campaign in this election, and show who leads
+    ///
+    /// At the prompt, `leader` then names the election's leader, as in `kill leader`. --kill-after kills the leader
+    /// in place of a random peer.
+    #[arg(long, value_name = "NAME", value_parser = crate::elections::parse_name, help_heading = "Demo")]
+    pub(super) election: Option<String>,
     #[command(flatten)]
     pub(super) times: TimesArgs,
     /// Create a secure cluster, with TLS, signed votes and a join token
@@ -62,9 +68,7 @@ impl UpArgs {
                 "--base-port {base}: {count} consecutive ports would exceed 65535; use a lower port"
             )));
         }
-        if self.kill_after.is_some() && self.peers == Some(0) {
-            return Err(no_peer_to_kill());
-        }
+        self.check_peer_count(self.counts().1.into())?;
         match (self.limit, self.kill_after) {
             (Some(limit), Some(at)) if at >= limit => {
                 Err(Failure::usage(format!("--kill-after {at:?} must be shorter than --for {limit:?}")))
@@ -90,12 +94,22 @@ impl UpArgs {
                 )));
             }
         }
-        if self.kill_after.is_some() && count(Role::Peer) == 0 { Err(no_peer_to_kill()) } else { Ok(()) }
+        self.check_peer_count(count(Role::Peer))
     }
-}
 
-fn no_peer_to_kill() -> Failure {
-    Failure::usage("--kill-after needs at least one peer")
+    fn check_peer_count(&self, peers: usize) -> Result<(), Failure> {
+        match peers {
+            0 if self.kill_after.is_some() => Err(Failure::usage("--kill-after needs at least one peer")),
+            0 if self.election.is_some() => Err(Failure::usage("--election needs at least one peer")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the options that every peer gets.
+    pub(super) fn for_peers(&self) -> Vec<String> {
+        let campaign = self.election.iter().flat_map(|name| ["--campaign".to_owned(), name.clone()]);
+        self.times.for_peers().into_iter().chain(campaign).collect()
+    }
 }
 
 #[cfg(test)]

@@ -73,7 +73,8 @@ impl StatusBoard {
         let node = &mut self.nodes[index];
         // Events from before the pause may be read after it. They must not clear the paused state.
         let is_paused = node.state == NodeState::Paused;
-        if let Some(epoch) = event.number("epoch") {
+        // The epoch of an election's event is not that of a view.
+        if let Some(epoch) = event.number("epoch").filter(|_| event.get("election").is_empty()) {
             node.epoch = node.epoch.max(epoch);
         }
         match event.event.as_str() {
@@ -167,6 +168,7 @@ pub(super) fn is_notable(event: &LogEvent) -> bool {
             | "QUORUM_LOST"
             | "QUORUM"
             | "CLUSTER_CHANGED"
+            | "LEADERSHIP_ENDED"
     )
 }
 

@@ -2,12 +2,13 @@
 
 use coterie_common::{Role, majority};
 
+use super::election::Election;
 use super::status::{NodeState, StatusBoard};
 use crate::screen::Dashboard;
 use coterie_local_cluster::Cluster;
 
 /// Builds the table. With loopback addresses it fits in 80 columns.
-pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard) -> Dashboard {
+pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard, election: Option<&Election>) -> Dashboard {
     let columns = format!(
         "{:<4} {:<4} {:<15} {:>7} {:<17} {:>5} {:<6} {:>6} {:>8}",
         "node", "role", "address", "pid", "state", "epoch", "leader", "links", "messages"
@@ -18,7 +19,9 @@ pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard) -> Dashboard {
     let has_quorum = up >= majority(seeds.len());
     let alarm = (!has_quorum)
         .then(|| format!("NO QUORUM: {up} of {} seeds are running; membership cannot change", seeds.len()));
-    let head = vec![summary_line(cluster, board, has_quorum), columns];
+    let mut head = vec![summary_line(cluster, board, has_quorum)];
+    head.extend(election.map(Election::summary));
+    head.push(columns);
     let mut rows = Vec::new();
     for index in 0..cluster.nodes.len() {
         let alive = cluster.is_alive(index);
@@ -33,7 +36,8 @@ pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard) -> Dashboard {
         };
         let state = if alive || status.state == NodeState::Killed { status.state } else { NodeState::Exited };
         let removed = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
-        let state = format!("{}{removed}", state.as_str());
+        let leads = if election.and_then(Election::leader) == Some(&node.name) { ", leads" } else { "" };
+        let state = format!("{}{}", state.as_str(), if removed.is_empty() { leads } else { removed });
         rows.push(format!(
             "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {messages:>8}",
             node.name,

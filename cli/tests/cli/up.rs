@@ -290,3 +290,32 @@ fn up_passes_network_and_lease_options() {
     }
     stop_up(up);
 }
+
+#[test]
+fn up_shows_the_takeover_of_an_election() {
+    let directory = tempfile::tempdir().unwrap();
+    let run_dir = directory.path().join("run");
+    let options = ["--seeds", "1", "--peers", "3", "--election", "jobs", "--kill-after", "1ms"];
+    let (up, lines) = spawn(&run_dir, &options);
+    let mut summaries = lines.filter_map(|line| Some(line.strip_prefix("election jobs: ")?.to_owned()));
+    let first = summaries.next().unwrap();
+    assert!(first.contains(" leads (token "), "{first}");
+    let second = summaries.next().unwrap();
+    assert!(second.contains(&format!(" ms after the kill of {} ", &first[..2])), "{second}");
+    assert!(send_control(&run_dir, "leave leader").starts_with("done\n"));
+    let third = summaries.next().unwrap();
+    assert!(third.contains(&format!(" ms after the shutdown of {} ", &second[..2])), "{third}");
+    assert_eq!(send_control(&run_dir, "kill leader"), "done\n");
+    wait_until("no leader", || {
+        send_control(&run_dir, "kill leader") == "refused\nno peer leads the election now"
+    });
+    stop_up(up);
+
+    for (options, error) in [
+        (&["--election", "a b"][..], "invalid election name"),
+        (&["--election", "jobs", "--peers", "0"], "--election needs at least one peer"),
+    ] {
+        let output = run(&[&["up", "--dir", run_dir.to_str().unwrap()], options].concat());
+        assert!(output.status.code() == Some(2) && stderr(&output).contains(error), "{output:?}");
+    }
+}

@@ -23,7 +23,7 @@ const story = async () => {
   window.fetch = (path) => new Promise((resolve) => {
     const answer = (said) => resolve({ ok: true, json: async () => said });
     if (path === '/v1/ended') say = answer;
-    else answer([]);
+    else answer(path === '/v1/versions' ? { members: [] } : []);
   });
   const tell = (what, data) => source.dispatchEvent(new MessageEvent(what, { data: JSON.stringify(data) }));
   const answer = async (ended) => {

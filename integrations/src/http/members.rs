@@ -1,12 +1,11 @@
 //! The `/v1/view` and `/v1/members` routes.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
-use axum::http::header::{ETAG, IF_NONE_MATCH};
+use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::message::ClusterId;
@@ -15,14 +14,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-use crate::cursor::Cursor;
 use crate::http::deaths::EndedJson;
+use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::known::KnownMembers;
-
-/// How long a request may wait for a newer view.
-const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A member of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
@@ -104,17 +100,13 @@ pub(crate) async fn view(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let Query(query) = query?;
-    // A proxy that compresses the response makes the ETag weak, as in `W/"9-4f"`.
-    let parse_tag = |tag: &str| tag.trim_start_matches("W/").trim_matches('"').parse().ok();
-    let tag: Option<Cursor> = headers.get(IF_NONE_MATCH).and_then(|tag| parse_tag(tag.to_str().ok()?));
+    let tag = if_none_match(&headers);
     let mut known = shared.known.subscribe();
     // The client has this node's present view. If the seeds are restored meanwhile, the next epoch may be any number.
     let current = Some(known.borrow().cursor()).filter(|newest| query.epoch == Some(newest.epoch.0));
     let has_changed = |known: &KnownMembers| current.is_some_and(|current| known.cursor() != current);
     if let Some(wait) = query.wait {
-        let wait = humantime::parse_duration(&wait).map_err(|error| {
-            Problem::bad_request(format!("invalid wait={wait}: {error}; use a duration such as 30s"))
-        })?;
+        let wait = parse_wait(&wait)?;
         let _reader = shared.acquire_reader_permit()?;
         let is_newer = |known: &KnownMembers| match (query.epoch, &tag) {
             // Compare whole cursors, because epochs restart if the seeds lose their data.
@@ -122,7 +114,7 @@ pub(crate) async fn view(
             (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default() || has_changed(known),
         };
         // A timeout is not an error. If the client's view is still current, it gets a 304 below.
-        let _ = timeout(wait.min(WAIT_MAX), known.wait_for(is_newer)).await;
+        let _ = timeout(wait, known.wait_for(is_newer)).await;
     }
     let view = shared.view()?;
     let newest = shared.known.borrow().cursor();

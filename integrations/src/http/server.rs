@@ -27,7 +27,9 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::{HttpOptions, HttpState};
 use crate::http::write_timeout::WriteTimeoutStream;
-use crate::http::{agreement, deaths, epochs, events, members, metrics, orders, overlay, seeds, versions};
+use crate::http::{
+    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, seeds, versions,
+};
 use crate::known::KnownMembers;
 use crate::node::NodeApi;
 use crate::ui;
@@ -94,6 +96,8 @@ fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(members::members))
         .routes(routes!(members::member))
         .routes(routes!(events::events))
+        .routes(routes!(elections::elections))
+        .routes(routes!(elections::election))
         .routes(routes!(deaths::deaths))
         .routes(routes!(deaths::death))
         .routes(routes!(deaths::ended))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use coterie_common::message::ClusterId;
 use coterie_common::net::check::check;
 use coterie_common::net::{Authenticator, Identity};
 use coterie_common::{Role, View, Wire, majority};
@@ -47,6 +48,8 @@ pub(crate) struct HttpState {
     pub(crate) options: Arc<HttpOptions>,
     pub(crate) node: Arc<dyn NodeApi>,
     pub(crate) known: Arc<watch::Sender<KnownMembers>>,
+    /// The cluster whose version is known to support elections.
+    pub(crate) cluster_with_elections: watch::Sender<Option<ClusterId>>,
     /// The permits for event streams and long polls.
     readers: Arc<Semaphore>,
 }
@@ -57,7 +60,13 @@ impl HttpState {
         node: Arc<dyn NodeApi>,
         known: Arc<watch::Sender<KnownMembers>>,
     ) -> Self {
-        HttpState { options: Arc::new(options), node, known, readers: Arc::new(Semaphore::new(READERS_MAX)) }
+        HttpState {
+            options: Arc::new(options),
+            node,
+            known,
+            cluster_with_elections: watch::Sender::default(),
+            readers: Arc::new(Semaphore::new(READERS_MAX)),
+        }
     }
 
     /// Returns a client for the node's seeds.

@@ -23,7 +23,7 @@ const D3: &str = concat!(
 );
 
 /// The URL path, media type and content of each file.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -32,6 +32,7 @@ const FILES: [(&str, &str, &str); 13] = [
     ("/page/death.js", SCRIPT, include_str!("page/death.js")),
     ("/page/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/page/drawing.js", SCRIPT, include_str!("page/drawing.js")),
+    ("/page/elections.js", SCRIPT, include_str!("page/elections.js")),
     ("/page/layout.js", SCRIPT, include_str!("page/layout.js")),
     ("/page/main.js", SCRIPT, include_str!("page/main.js")),
     ("/page/orders.js", SCRIPT, include_str!("page/orders.js")),

@@ -16,7 +16,7 @@ use std::time::Duration;
 use coterie_common::election::check_name;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::{
-    Backoff, CampaignUpdate, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
+    Backoff, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
 };
 
 use crate::core::context::Context;
@@ -75,6 +75,15 @@ impl Elections {
         &self.leaders
     }
 
+    /// Returns the elections in which this peer campaigns, each with whether it leads.
+    pub(crate) fn campaigns(&self) -> BTreeMap<String, bool> {
+        let mut elections = BTreeMap::new();
+        for campaign in self.campaigns.values() {
+            *elections.entry(campaign.election.clone()).or_default() |= campaign.token.is_some();
+        }
+        elections
+    }
+
     /// Returns whether there is neither a campaign nor an update to send, which is the case for most peers.
     pub(crate) fn is_idle(&self) -> bool {
         self.campaigns.is_empty() && self.confirmed == self.sequence
@@ -125,6 +134,23 @@ impl Elections {
         if leaders.epoch > self.leaders.epoch {
             self.leaders = Arc::clone(&leaders);
             cx.emit(Effect::Leaders(leaders));
+        }
+    }
+
+    /// Handles the linearizable read of a history check. A restore of all seeds can discard campaigns and resignations
+    /// without changing the view.
+    ///
+    /// `known` is the epoch of the leaders when the read was sent. `announced` are the leaders that its seed has
+    /// announced, which are no older unless the seeds were restored.
+    pub(crate) fn handle_history_read(&mut self, cx: &mut Context, known: Epoch, announced: Arc<Leaders>) {
+        if announced.epoch < known || (announced.epoch == self.leaders.epoch && announced != self.leaders) {
+            self.interrupt(cx, LossReason::ClusterChanged);
+            self.leaders = Arc::clone(&announced);
+            cx.emit(Effect::Leaders(announced));
+        }
+        // The leaders do not show whether the seeds still have the campaigns that wait, so send the set again.
+        if self.sequence > 0 {
+            self.change_set();
         }
     }
 
@@ -203,10 +229,20 @@ impl Elections {
 
     /// Adds the campaigns that are not submitted to the current set.
     pub(crate) fn submit(&mut self) {
-        while let Some(campaign) = self.campaigns.values_mut().find(|campaign| campaign.number.is_none()) {
-            campaign.number = Some(self.sequence + 1);
+        while let Some(id) = self.next_to_submit() {
             self.change_set();
+            self.campaigns.entry(id).and_modify(|campaign| campaign.number = Some(self.sequence));
         }
+    }
+
+    /// Returns the first campaign that is not submitted and may be. A campaign waits while another in its election is
+    /// unconfirmed, because one log entry would give both the same token.
+    fn next_to_submit(&self) -> Option<CampaignId> {
+        let has_unconfirmed = |election: &str| {
+            self.campaigns.values().any(|it| it.election == election && it.number > Some(self.confirmed))
+        };
+        let mut campaigns = self.campaigns.iter();
+        campaigns.find(|(_, it)| it.number.is_none() && !has_unconfirmed(&it.election)).map(|(id, _)| *id)
     }
 
     /// Starts the leadership of each campaign of `me` that the seeds name as a leader. Ends any that they no longer

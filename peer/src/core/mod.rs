@@ -172,6 +172,11 @@ impl Peer {
         self.elections.leaders()
     }
 
+    /// Returns the elections in which this peer campaigns, each with whether it leads.
+    pub fn campaigns(&self) -> BTreeMap<String, bool> {
+        self.elections.campaigns()
+    }
+
     /// Returns this peer's incarnation while it is a member, including while it leaves.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.membership.incarnation()

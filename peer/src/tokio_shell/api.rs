@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::Epoch;
+use coterie_common::{Epoch, Leaders};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -41,6 +41,10 @@ impl coterie_integrations::NodeApi for PeerApi {
                 }
             }
         })
+    }
+
+    fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
+        self.0.elections().leaders()
     }
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {

@@ -1,5 +1,7 @@
 //! The metrics that a peer exports.
 
+use std::collections::BTreeMap;
+
 use coterie_common::{Build, Histogram, Version};
 use coterie_integrations::Metric;
 
@@ -20,6 +22,13 @@ const GAUGES: [Gauge; 4] = [
 
 const HISTOGRAMS: [&str; 2] = ["wake_delay", "link_round_trip"];
 
+/// Returns the gauge that shows which elections the peer leads. It has at most `CAMPAIGNS_PER_MEMBER_MAX` series.
+fn leading_gauge(campaigns: &BTreeMap<String, bool>) -> Metric {
+    let help = "For each `election` in which this peer campaigns: 1 if it leads, otherwise 0";
+    let series = campaigns.iter().map(|(name, leads)| (vec![("election", name.clone())], u64::from(*leads)));
+    Metric::gauge_family("election_leading", help, series)
+}
+
 /// Converts a peer's status to metrics.
 pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
     let counters = status.counters.iter();
@@ -29,7 +38,7 @@ pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status) as u64));
     let histograms = status.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
     let build = Metric::build_info(Build::own(Version::LATEST));
-    counters.chain(gauges).chain(histograms).chain([build]).collect()
+    counters.chain(gauges).chain(histograms).chain([build, leading_gauge(&status.campaigns)]).collect()
 }
 
 /// Returns the metrics that a peer can export beside the common ones, with zero values.
@@ -38,5 +47,5 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    counters.chain(gauges).chain(histograms).collect()
+    counters.chain(gauges).chain(histograms).chain([leading_gauge(&BTreeMap::new())]).collect()
 }

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Build, Version};
+use coterie_common::{Build, Leaders, Version};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
 use tokio::sync::watch;
 
-use super::metrics::metrics;
+use super::metrics::{election_leader_gauge, metrics};
 use super::node::Handle;
 
 /// The `via` label of a broadcast that was submitted through this API.
@@ -26,23 +26,30 @@ pub(super) struct SeedApi {
     pub(super) auth: Authenticator,
     /// The highest version that the seed accepts.
     pub(super) max_version: Version,
+    /// The leaders of the elections, which `follow` keeps up to date.
+    pub(super) leaders: watch::Sender<Arc<Leaders>>,
 }
 
 impl coterie_integrations::NodeApi for SeedApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
-        Box::pin(follow_seed(self.auth.clone(), self.local.to_string(), known))
+        Box::pin(follow_seed(self.auth.clone(), self.local.to_string(), known, self.leaders.clone()))
+    }
+
+    fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
+        self.leaders.subscribe()
     }
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
         let auth = self.auth.clone();
         let local = self.local.to_string();
         let build = Metric::build_info(Build::own(self.max_version));
+        let local_metrics = [build, election_leader_gauge(&self.leaders.borrow())];
         let queried = async move {
             let mut session = Observer::open(&auth, &local).await?;
             let status = session.status().await?;
             Ok::<_, Failure>(metrics(&status, session.cluster_version()))
         };
-        Box::pin(async move { queried.await.unwrap_or_default().into_iter().chain([build]).collect() })
+        Box::pin(async move { queried.await.unwrap_or_default().into_iter().chain(local_metrics).collect() })
     }
 
     fn seeds(&self) -> NodeFuture<Vec<String>> {

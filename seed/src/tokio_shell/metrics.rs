@@ -1,7 +1,7 @@
 //! The metrics that a seed exports.
 
 use coterie_common::message::SeedStatus;
-use coterie_common::{Histogram, Version};
+use coterie_common::{Histogram, Leaders, Version};
 use coterie_integrations::Metric;
 
 use crate::core::Counter;
@@ -33,6 +33,16 @@ fn cluster_version_gauge(version: Version) -> Metric {
     Metric::gauge("cluster_version", help, version.0.into())
 }
 
+/// Returns the gauge that names the leader of each election. It has at most `ELECTIONS_MAX` series.
+pub(super) fn election_leader_gauge(leaders: &Leaders) -> Metric {
+    let help =
+        "Always 1; the labels `election` and `address` name each election that has a leader, and that leader";
+    let series = leaders.elections.iter().map(|(name, leader)| {
+        (vec![("election", name.clone()), ("address", leader.member.address.to_string())], 1)
+    });
+    Metric::gauge_family("election_leader", help, series)
+}
+
 /// Converts a seed's status and its cluster version to metrics.
 pub(super) fn metrics(status: &SeedStatus, cluster_version: Version) -> Vec<Metric> {
     let counters = status.metrics.counters.iter();
@@ -52,5 +62,6 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    counters.chain(gauges).chain(histograms).chain([cluster_version_gauge(Version(0))]).collect()
+    let others = [cluster_version_gauge(Version(0)), election_leader_gauge(&Leaders::default())];
+    counters.chain(gauges).chain(histograms).chain(others).collect()
 }

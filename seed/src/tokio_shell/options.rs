@@ -270,7 +270,9 @@ impl SeedArgs {
         }
         let max_version = options.max_version;
         run(listener, options, stop_signal(), |handle| {
-            let requested = SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version };
+            let leaders = tokio::sync::watch::Sender::default();
+            let requested =
+                SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders };
             integrations.start(Role::Seed, local, auth, Arc::new(requested))
         })
         .await

@@ -1,5 +1,10 @@
 // The cluster, as the node behind this page tells it.
 
+import { Elections } from './elections.js';
+
+/** The first cluster version with elections. */
+const ELECTIONS_VERSION = 3;
+
 /** How long the node may take. A browser has six questions under way at most, so that one may wait for others. */
 export const ANSWER_MS_MAX = 10_000;
 
@@ -78,6 +83,8 @@ export class Cluster extends EventTarget {
   hasLinks = false;
   /** The error of the last request for `/v1/seeds`, if it failed. */
   seedsError = null;
+  /** The leaders of the elections. */
+  elections = new Elections();
   /** When the running poll of the seeds began. */
   #pollBegan = null;
   #source = null;
@@ -85,7 +92,9 @@ export class Cluster extends EventTarget {
   #news = [];
   /** The newest epoch of which the past was asked for: it changes with the epoch alone. */
   #pastUntil = null;
-  #questions = [() => this.#askNode(), () => this.#askSeeds(), () => this.#askPastAndLinks()].map(inTurn);
+  #questions = [
+    () => this.#askNode(), () => this.#askSeeds(), () => this.#askPastAndLinks(), () => this.#fetchLeaders(),
+  ].map(inTurn);
 
   /** Whether the running poll of the seeds is overdue. */
   get isOverdue() {
@@ -165,6 +174,15 @@ export class Cluster extends EventTarget {
     this.links = links ?? this.links;
     this.#tell();
     await this.#fetchBuilds();
+  }
+
+  /** Runs after each view change and on the timer. A long poll would hold one of the browser's six connections. */
+  async #fetchLeaders() {
+    if (!this.hasView || (this.version > 0 && this.version < ELECTIONS_VERSION)) return;
+    const answer = await json('/v1/elections', ANSWER_MS_MAX).catch(() => null);
+    if (!answer?.elections || this.lost) return;
+    this.elections.update(answer.elections);
+    this.#tell();
   }
 
   /** Fetches the members' builds if one is missing. The build of an incarnation never changes. */
@@ -272,6 +290,7 @@ export class Cluster extends EventTarget {
     this.#source?.close();
     this.hasView = false;
     this.hasLinks = false;
+    this.elections.clear();
     this.agreement = null;
     this.seedsError = null;
     this.seeds &&= unheard(this.seeds);

@@ -58,9 +58,10 @@ export class Drawing {
    * `from` whom `to` whom, which `part` of the way, and of what `kind`. Of the past no links are known: they only give
    * places. Whoever is missing since the last scene fades, unless `fades` is false; `left` has those who went in order.
    * `dead` lists former members, each with `name` and `label`, that are drawn without fading.
+   * A peer's optional `fadingLabel` replaces its label once it is gone.
    */
   show(scene) {
-    const before = new Map(this.#scene.peers.map((peer) => [peer.name, peer.label]));
+    const before = new Map(this.#scene.peers.map((peer) => [peer.name, peer.fadingLabel ?? peer.label]));
     const now = new Set(scene.peers.map((peer) => peer.name));
     for (const [name, label] of before) {
       const node = this.#layout.nodes.get(name);

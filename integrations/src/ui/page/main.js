@@ -155,9 +155,14 @@ const show = () => {
   // The first label of a long DNS name is the part that differs between seeds.
   const withoutDomain = (name) => (name.length > LABEL_LENGTH_MAX ? name.replace(/^([a-z][\w-]*)\..*/i, '$1') : name);
   const doubted = new Set(past === null ? cluster.seeds?.suspected : []);
+  const leadership = (life) => {
+    const led = past === null ? cluster.elections.ledBy(life) : [];
+    return led.length === 0 ? '' : ` leads ${led.length === 1 ? abbreviate(led[0], LABEL_LENGTH_MAX) : `${led.length} elections`}`;
+  };
   const peers = members.map((life) => ({
     name: life.address,
-    label: short(nameOf(life)),
+    label: short(nameOf(life)) + leadership(life),
+    fadingLabel: short(nameOf(life)),
     life,
     state: doubted.has(life.address) ? 'suspected' : 'well',
     isFound: isFound(life),
@@ -180,6 +185,8 @@ const show = () => {
   const scene = { epoch, past: past !== null, peers, seeds, dead, links, lit: marked, left, isSearched: words !== '' };
   drawing.show(scene);
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
+  const labelOf = ({ name, address }) => abbreviate(name || address);
+  cluster.elections.show({ isHidden: past !== null, labelOf, select: choose });
 
   const [state, text] = agreement();
   the('agreement').dataset.state = state;

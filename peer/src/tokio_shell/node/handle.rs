@@ -61,6 +61,8 @@ pub struct PeerStatus {
     pub health_score: u32,
     /// The number of running probes that count against the budget.
     pub full_probes: usize,
+    /// The elections in which the peer campaigns, each with whether it leads.
+    pub campaigns: BTreeMap<String, bool>,
     /// The counters by name.
     pub counters: BTreeMap<&'static str, u64>,
     /// The latency histograms by name.

@@ -41,6 +41,7 @@ impl Node {
                     epoch_resets: self.app.epoch_resets,
                     incarnation: self.core.incarnation(),
                     neighbours: self.core.neighbours().collect(),
+                    campaigns: self.core.campaigns(),
                     counters: self.core.counters().clone(),
                     health_score: self.core.health_score(),
                     full_probes: self.core.full_probes(),

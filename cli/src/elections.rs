@@ -1,0 +1,115 @@
+//! `coterie elections`: lists the leaders of the elections.
+
+use std::sync::Arc;
+
+use clap::{Args, ValueEnum};
+use coterie_common::election::{InvalidName, check_name};
+use coterie_common::message::{SeedStatus, SessionMessage};
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Failure, diagnostics};
+use coterie_common::{Campaign, Leaders, Version, View, format_tags};
+use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
+
+use crate::seed_client::{AnySeed, print, staleness_warning};
+
+/// Command-line options of `coterie elections`.
+#[derive(Args, Debug)]
+pub struct ElectionsArgs {
+    /// Show only this election [default: all that have a leader]
+    #[arg(value_name = "NAME", value_parser = parse_name)]
+    name: Option<String>,
+    #[command(flatten)]
+    seed: AnySeed,
+    /// Confirm with the leader of the seeds that the answer includes every change committed so far; needs a quorum
+    #[arg(long, help_heading = "Connection")]
+    linearizable: bool,
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = "Output")]
+    format: ElectionsFormat,
+}
+
+/// Output formats of `coterie elections`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ElectionsFormat {
+    /// One line per election
+    Text,
+    /// The JSON of `/v1/elections` in the HTTP API, or of `/v1/elections/NAME`
+    Json,
+}
+
+/// Parses the name of an election on the command line.
+pub(crate) fn parse_name(name: &str) -> Result<String, InvalidName> {
+    check_name(name).map(|()| name.to_owned())
+}
+
+/// One seed's answer.
+struct Answer {
+    view: View,
+    leaders: Arc<Leaders>,
+    status: SeedStatus,
+    cluster_version: Version,
+}
+
+/// Prints the leaders that one seed knows.
+pub async fn elections(args: ElectionsArgs) -> Result<(), Failure> {
+    let ElectionsArgs { name, seed, linearizable, format } = args;
+    let Answer { view, leaders, status, cluster_version } =
+        seed.query(async |session| fetch(session, linearizable).await).await?;
+    if let Some(warning) = staleness_warning(&status) {
+        diagnostics::print_line(&warning);
+    }
+    if let Some(reason) = elections_unsupported(cluster_version) {
+        return Err(Failure::running(reason));
+    }
+    let line = |name: &String| format_election(name, &leaders, &view);
+    let output = match (format, &name) {
+        (ElectionsFormat::Text, Some(name)) => Ok(line(name)),
+        (ElectionsFormat::Text, None) if leaders.elections.is_empty() => {
+            Ok("no election has a leader".to_owned())
+        }
+        (ElectionsFormat::Text, None) => {
+            Ok(leaders.elections.keys().map(line).collect::<Vec<_>>().join("\n"))
+        }
+        (ElectionsFormat::Json, Some(name)) => {
+            serde_json::to_string(&ElectionJson::new(name, &leaders, &view))
+        }
+        (ElectionsFormat::Json, None) => serde_json::to_string(&ElectionsJson::new(&leaders, &view)),
+    };
+    print(&output.map_err(Failure::running)?).map(drop)
+}
+
+async fn fetch(mut session: Observer, linearizable: bool) -> Result<Answer, Failure> {
+    let is_view = |message| match message {
+        SessionMessage::Whole { roster, .. } => Some(roster.view()),
+        _ => None,
+    };
+    let view = session.request(SessionMessage::Observe { linearizable }, is_view).await?;
+    // The leaders follow the view, but only if an election was ever held. The status arrives after them.
+    let mut leaders = None;
+    let is_status = |message| match message {
+        SessionMessage::Status(status) => Some(*status),
+        SessionMessage::Leaders { leaders: sent, .. } => {
+            // Only the first message matches the view.
+            leaders.get_or_insert(sent);
+            None
+        }
+        _ => None,
+    };
+    let status = session.request(SessionMessage::StatusRequest, is_status).await?;
+    Ok(Answer {
+        view,
+        leaders: leaders.unwrap_or_default(),
+        status,
+        cluster_version: session.cluster_version(),
+    })
+}
+
+fn format_election(election: &str, leaders: &Leaders, view: &View) -> String {
+    let Some(&Campaign { member, token, .. }) = leaders.elections.get(election) else {
+        return format!("{election} leader=none");
+    };
+    let mut tags = view.get(member).map(|member| member.tags.clone()).unwrap_or_default();
+    tags.retain(|key, _| key == "name");
+    let name = format_tags(&tags);
+    format!("{election} leader={} incarnation={} token={token}{name}", member.address, member.incarnation)
+}

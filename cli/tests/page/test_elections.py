@@ -1,0 +1,67 @@
+"""The page shows who leads each election, and each takeover."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+
+from browser import d3, serve, wait
+from page_checks import PageCase
+from test_degraded import P1, P2, RECORD_LABELS, STUB, view
+from test_page import AXE, PROGRAM
+
+
+def leaders(*elections):
+    """Builds an answer of `/v1/elections` from each election's name, address, incarnation, token and `name` tag."""
+    keys = ("address", "incarnation", "token", "name")
+    entries = [{"election": name, "leader": dict(zip(keys, rest, strict=True))} for name, *rest in elections]
+    return {"elections": entries}
+
+
+class ElectionsTest(PageCase):
+    def visit(self, elections):
+        """Opens the page of a stubbed node."""
+        answers = {"/health": "ok", "/v1/view": view({}, {}), "/v1/orders": {"names": {}}, "/v1/elections": elections}
+        source = f"{d3()}\nwindow.answers = {json.dumps(answers)};{STUB}"
+        self.browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
+        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}page/index.html")
+
+    def answer(self, path, body):
+        self.browser.execute_script("answers[arguments[0]] = arguments[1]", path, body)
+
+    def test_killing_the_leader_shows_the_takeover(self):
+        directory = self.enterContext(tempfile.TemporaryDirectory())
+        command = [PROGRAM, "up", "--dir", directory, "--peers", "3", "--election", "scheduler"]
+        up = self.enterContext(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True))
+        self.addCleanup(up.terminate)
+        self.browser.get(next(line for line in up.stdout if line.startswith("web page: ")).split()[-1])
+        self.expect("#elections", r"^Elections scheduler: p\d leads with token \d+$")
+        first = self.browser.text("#elections button")
+        self.browser.execute_script(RECORD_LABELS)
+        self.browser.execute_script("document.querySelector('#elections button').click()")
+        self.browser.all("#orders button[value=kill]")[0].click()
+        self.expect("#elections .changed", rf"^scheduler: (?!{first})p\d leads .* took over from {first} at \d")
+        label = f"{self.browser.text('#elections button')} leads scheduler"
+        # A selected member is drawn with its plain name, so clear the selection.
+        self.open_tab("events")
+        script = "return labels.filter((label) => label.includes('leads'))"
+        wait("only the new leader's label", lambda: self.browser.execute_script(script) == [label], deadline=5)
+        self.browser.execute_script(AXE.read_text())
+        self.assertEqual(self.browser.execute_async_script("axe.run().then(arguments[0])")["violations"], [])
+        self.assertEqual(self.browser.get_log("browser"), [])
+        self.assert_readable("takeover", tabs=["events"])
+
+    def test_names_are_text_and_a_vacancy_is_shown(self):
+        self.visit(leaders(("jobs", P1, 1, 20, "<img src=x>"), ("mail", P2, 2, 21, None)))
+        self.expect("#elections", f"jobs: <img src=x> leads with token 20 mail: {P2} leads with token 21$")
+        self.answer("/v1/elections", leaders(("mail", P2, 2, 21, None)))
+        self.expect("#elections .changed", r"^jobs: no leader <img src=x> led until \d")
+        self.assertEqual(self.browser.all("#elections img"), [])
+        self.answer("/health", None)
+        wait("the stale list to be hidden", lambda: not self.browser.all("#elections")[0].is_displayed())
+
+    def test_many_long_names_leave_room_for_the_panel(self):
+        self.visit(leaders(*((f"{number:063}", P1, 1, 2**53 - 1, "n" * 200) for number in range(256))))
+        wait("all elections", lambda: len(self.browser.all("#elections li")) == 256)
+        self.assert_readable("many-elections", tabs=["members"])

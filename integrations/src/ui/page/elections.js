@@ -1,0 +1,62 @@
+// The leaders of the elections, and the takeovers that the page has seen.
+
+import { make, the } from './dom.js';
+
+/** How long a change of leader is highlighted, in milliseconds. */
+const HIGHLIGHT_MS = 10_000;
+
+/** How long an election stays in the list after it has lost its last candidate. */
+const VACANT_MS = 60_000;
+
+const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
+
+export class Elections {
+  /** Each election's `leader`, its `former` leader and the time at which the page saw the change, by name. */
+  #all = new Map();
+
+  /** Applies the list of `/v1/elections`. */
+  update(elections, now = Date.now()) {
+    const leaders = new Map(elections.map(({ election, leader }) => [election, leader]));
+    for (const name of new Set([...this.#all.keys(), ...leaders.keys()])) {
+      const leader = leaders.get(name) ?? null;
+      const known = this.#all.get(name);
+      if (!known) this.#all.set(name, { leader, former: null, changedAt: null });
+      else if (known.leader?.token !== leader?.token) {
+        this.#all.set(name, { leader, former: known.leader ?? known.former, changedAt: now });
+      } else if (leader) known.leader = { ...leader, name: leader.name ?? known.leader.name };
+      else if (now - known.changedAt > VACANT_MS) this.#all.delete(name);
+    }
+  }
+
+  /** Forgets everything, because the page has lost its node and may miss changes. */
+  clear() {
+    this.#all.clear();
+  }
+
+  /** Returns the names of the elections that a member leads. */
+  ledBy({ incarnation }) {
+    return [...this.#all].filter(([, { leader }]) => leader?.incarnation === incarnation).map(([name]) => name);
+  }
+
+  /** Lists the elections, the latest change first. `labelOf` names a leader, and `select` receives a clicked address. */
+  show({ isHidden, labelOf, select }) {
+    const section = the('elections');
+    section.hidden = isHidden || this.#all.size === 0;
+    const row = ([name, { leader, former, changedAt }]) => {
+      let state = ['no leader'];
+      if (leader) {
+        const button = make('button', { title: leader.address, onclick: () => select(leader.address) }, labelOf(leader));
+        button.dataset.election = name;
+        state = [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
+      }
+      const change = former && (leader ? `took over from ${labelOf(former)} at` : `${labelOf(former)} led until`);
+      return make('li', { className: former && Date.now() - changedAt < HIGHLIGHT_MS ? 'changed' : '' },
+        make('b', {}, name), ': ', ...state,
+        change && make('p', { className: 'quiet' }, `${change} ${CLOCK.format(changedAt)}`));
+    };
+    const sorted = [...this.#all].sort(([a, one], [b, other]) => other.changedAt - one.changedAt || a.localeCompare(b));
+    const focused = document.activeElement?.dataset.election;
+    section.querySelector('ul').replaceChildren(...sorted.map(row));
+    if (focused) [...section.querySelectorAll('button')].find(({ dataset }) => dataset.election === focused)?.focus();
+  }
+}
