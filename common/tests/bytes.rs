@@ -19,9 +19,9 @@ use coterie_common::message::{
     Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::{
-    Address, Build, Certainty, Change, Ended, Ending, Epoch, Event, Finding, Histogram, HostEvidence,
-    Incarnation, Member, MemberId, Message, Past, RejectReason, Rejection, RunId, SecretKey, SeedKey,
-    Timestamp, Token, Version, VersionRange, Wire,
+    Address, Build, Campaign, CampaignUpdate, Certainty, Change, Ended, Ending, Epoch, Event, Finding,
+    Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId, Message, Past, RejectReason, Rejection,
+    RunId, SecretKey, SeedKey, Timestamp, Token, Version, VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -435,13 +435,45 @@ fn second_version() -> Vec<(Message, &'static str)> {
     sessions.chain([(Message::Mesh(request), "050501030502")]).collect()
 }
 
+/// Returns the messages that version 3 adds, each with its bytes. These are never rewritten either.
+fn third_version() -> Vec<(Message, &'static str)> {
+    let leader = Campaign { member: id(6001), number: 3, token: 8 };
+    let leaders = Arc::new(Leaders { epoch: Epoch(9), elections: [("jobs".to_owned(), leader)].into() });
+    let update = CampaignUpdate { member: id(6001), sequence: 4, campaigns: [(3, "jobs".to_owned())].into() };
+    let campaigns = own(OwnAction::Campaigns(update));
+    let session_bytes = "05040c02007f000001fb7117fb7117040103046a6f6273fd1724385aa0c75b64fb78cd602fa1d991\
+        fdebf76b13c58ed702eac835e9f61823cbaa5c3fa0b3a4fefac353f0e8e96e082094f4e1846c30d5\
+        c365f84e34937d6565901d9ecd0c99071d4045aa253386a164a9aecd93b6a9e89cbfab4bee2c0e";
+    let mesh_bytes = "050501030102007f000001fb7117fb7117040103046a6f6273fd1724385aa0c75b64fb78cd602fa1\
+        d991fdebf76b13c58ed702eac835e9f61823cbaa5c3fa0b3a4fefac353f0e8e96e082094f4e1846c\
+        30d5c365f84e34937d6565901d9ecd0c99071d4045aa253386a164a9aecd93b6a9e89cbfab4bee2c\
+        0e";
+    let sessions = [
+        (
+            SessionMessage::Leaders { leaders, needs_lease: true },
+            "0504320901046a6f6273007f000001fb7117fb7117030801",
+        ),
+        (SessionMessage::CampaignsUpdated { sequence: 4, result: Ok(()) }, "0504330400"),
+        (
+            SessionMessage::CampaignsUpdated { sequence: 4, result: Err(rejection()) },
+            "0504330401020673696c656e74",
+        ),
+        (SessionMessage::Own(campaigns.clone()), session_bytes),
+    ];
+    let request = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Own(campaigns) };
+    let sessions = sessions.into_iter().map(|(message, bytes)| (Message::Session(message), bytes));
+    sessions.chain([(Message::Mesh(request), mesh_bytes)]).collect()
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
     let encoded = |(message, _): &(Message, &str)| hex(&codec::encode(message, Wire::Native, at(1))[4..]);
-    let recorded: Vec<&str> = second_version().into_iter().map(|(_, bytes)| bytes).collect();
-    assert_eq!(second_version().iter().map(encoded).collect::<Vec<_>>(), recorded);
-    assert!(second_version().iter().all(|(message, _)| message.version() == Version::SECOND));
+    for (version, added) in [(Version::SECOND, second_version()), (Version::THIRD, third_version())] {
+        let recorded: Vec<&str> = added.iter().map(|(_, bytes)| *bytes).collect();
+        assert_eq!(added.iter().map(encoded).collect::<Vec<_>>(), recorded);
+        assert!(added.iter().all(|(message, _)| message.version() == version));
+    }
 }
 
 #[test]
@@ -463,7 +495,7 @@ fn encodings_match_released_bytes() {
 #[test]
 fn every_message_kind_is_covered() {
     let count = |prefix: &str| {
-        let later = second_version().into_iter().map(|(message, _)| message);
+        let later = second_version().into_iter().chain(third_version()).map(|(message, _)| message);
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()
