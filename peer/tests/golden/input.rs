@@ -166,6 +166,17 @@ impl Player {
                 tags: tags(words.at(1)),
                 rejection: parse_rejection(words.from(2)),
             },
+            "leaders" => SessionMessage::Leaders {
+                leaders: Arc::new(leaders(words.from(1))),
+                needs_lease: words.has("needs-lease"),
+            },
+            "campaigns-updated" => {
+                SessionMessage::CampaignsUpdated { sequence: number(words.at(1)), result: Ok(()) }
+            }
+            "campaigns-rejected" => SessionMessage::CampaignsUpdated {
+                sequence: number(words.at(1)),
+                result: Err(parse_rejection(words.from(2))),
+            },
             "dial" => SessionMessage::Dial(address(words.at(1))),
             "seeds" => SessionMessage::Seeds {
                 since: number(words.at(1)),

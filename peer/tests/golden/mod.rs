@@ -13,9 +13,13 @@
 //! c1 hello 6002#3 | c1 json gossip 6005 hello | c1 ended | ...   input on a connection
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
+//! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
+//! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch; the peer needs max-version=3
+//! s0 campaigns-updated 2 | s0 campaigns-rejected 2 limit ...     the answer to the update with that sequence number
 //! ```
-//! The trace omits three kinds of automatic answer. A seed answers pings until `mute s0`. A neighbour answers pings
-//! after `auto-pong c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`.
+//! The trace omits four kinds of automatic answer. A seed answers pings until `mute s0`. A neighbour answers pings
+//! after `auto-pong c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`. After
+//! `s0 auto-versions`, a seed states the peer's own versions on each new session, before its cluster ID.
 
 mod input;
 mod script;
@@ -31,7 +35,9 @@ use coterie_common::message::{
     CloseReason, ClusterId, Lease, LinkMessage, Registration, Roster, Rumor, RumorId, SeedId, SessionMessage,
 };
 use coterie_common::{Address, Epoch, Incarnation, Instant, Member, Message, RunId, Timeouts, Wire};
-use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, OverlayKind, Peer, SeedSlot};
+use coterie_peer::core::{
+    CampaignId, Config, ConnectionId, DialFailure, Effect, Input, OverlayKind, Peer, SeedSlot,
+};
 
 use script::Player as _;
 use words::*;
@@ -62,6 +68,8 @@ struct Player {
     unready_seeds: BTreeSet<usize>,
     /// The seeds whose answers to reads are in the script. The others answer with the peer's own view.
     scripted_reads: BTreeSet<usize>,
+    /// The seeds that answer the peer's versions with the same range. The others' versions are in the script.
+    echoing_versions: BTreeSet<usize>,
 }
 
 impl Player {
@@ -79,6 +87,7 @@ impl Player {
             recovered_seeds: BTreeSet::new(),
             unready_seeds: BTreeSet::new(),
             scripted_reads: BTreeSet::new(),
+            echoing_versions: BTreeSet::new(),
         }
     }
 
@@ -240,6 +249,11 @@ impl Player {
                     self.answer_read(request)
                         .map(|answer| Input::Session { seed: *seed, message: Message::Session(answer) })
                 }
+                Effect::SendToSeed { seed, message: message @ Message::Versions(_) }
+                    if self.echoing_versions.contains(&seed.0) =>
+                {
+                    Some(Input::Session { seed: *seed, message: message.clone() })
+                }
                 Effect::SendToSeed { seed, message: Message::Ping { nonce } }
                     if !self.silent_seeds.contains(&seed.0) =>
                 {
@@ -305,6 +319,10 @@ impl Player {
             }
             "scripted-reads" => {
                 self.scripted_reads.insert(seed.0);
+                None
+            }
+            "auto-versions" => {
+                self.echoing_versions.insert(seed.0);
                 None
             }
             "not-ready" => {
@@ -375,6 +393,8 @@ impl script::Player for Player {
             ("broadcast", ..) => Input::Broadcast(content(words.from(1))),
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
             ("set-tags", ..) => Input::SetTags(tags(words.at(1))),
+            ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),
+            ("resign", ..) => Input::Resign(CampaignId(number(words.at(1)))),
             ("dialled", ..) => Input::Dialled {
                 address: address(words.at(1)),
                 connection: ConnectionId(number(&words.at(2)[1..])),

@@ -2,10 +2,23 @@
 
 use coterie_common::message::{CloseReason, LinkMessage, RumorId, SessionMessage};
 use coterie_common::{Message, RunId};
-use coterie_peer::core::{ConnectionId, Effect, SeedSlot};
+use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 
 use super::Player;
-use super::words::{show_change, show_own_request, show_report, show_time, show_wire, strip_host};
+use super::words::{
+    show_change, show_leaders, show_own_request, show_report, show_time, show_wire, strip_host,
+};
+
+fn show_campaign_state(state: &CampaignState) -> String {
+    match state {
+        CampaignState::Waiting => "waits".to_owned(),
+        CampaignState::Leading { member, token, needs_lease } => {
+            format!("leads as {member} token={token}{}", if *needs_lease { " needs-lease" } else { "" })
+        }
+        CampaignState::Lost(reason) => format!("lost {reason}"),
+        CampaignState::Rejected(rejection) => format!("rejected {rejection}"),
+    }
+}
 
 impl Player {
     fn show_run_id(&self, run_id: RunId) -> String {
@@ -66,8 +79,8 @@ impl Player {
                 format!("changed {epoch} {}", changes.join(" ")).trim_end().to_owned()
             }
             Effect::ChangesSkipped => "changes skipped".to_owned(),
-            Effect::Campaign(id, state) => format!("campaign {} {state:?}", id.0),
-            Effect::Leaders(leaders) => format!("leaders epoch={}", leaders.epoch),
+            Effect::Campaign(id, state) => format!("campaign {} {}", id.0, show_campaign_state(state)),
+            Effect::Leaders(leaders) => show_leaders(leaders),
             Effect::EpochsReset => "epochs reset".to_owned(),
             Effect::Active(activity) => {
                 activity.map_or("inactive".to_owned(), |it| format!("active until {}", show_time(it.until)))
@@ -151,6 +164,7 @@ impl Player {
             SessionMessage::Open { member, run_id, epoch } => {
                 format!("open {member} run_id={} epoch={epoch}", self.show_run_id(*run_id))
             }
+            SessionMessage::ViewDigest(digest) => format!("view-digest {}", digest.epoch),
             SessionMessage::Confirm(member) => format!("confirm {member}"),
             SessionMessage::ListRequest { .. } => "list-request".to_owned(),
             SessionMessage::ChangesSince(epoch) => format!("changes-since {epoch}"),

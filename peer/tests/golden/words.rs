@@ -7,7 +7,8 @@
 //! - `s` derives the run ID from a secret key that the script knows.
 //! - `j` marks a JSON peer, whose run ID is 0.
 //!
-//! `died=6002#3@7` is a change at epoch 7.
+//! `died=6002#3@7` is a change at epoch 7. `jobs=6002#3.1@8` says that campaign 1 of that member leads the election
+//! `jobs` with token 8.
 #![allow(dead_code, reason = "the peer and seed scripts use different parts of the syntax")]
 
 use std::sync::Arc;
@@ -17,8 +18,9 @@ use coterie_common::message::{
     Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnAction, Roster, TagUpdate,
 };
 use coterie_common::{
-    Address, Build, Certainty, Change, Ended, Ending, Epoch, Event, Finding, HostEvidence, Incarnation,
-    Member, MemberId, RejectReason, Rejection, RunId, SecretKey, Tags, Version, VersionRange, Wire,
+    Address, Build, Campaign, CampaignUpdate, Certainty, Change, Ended, Ending, Epoch, Event, Finding,
+    HostEvidence, Incarnation, Leaders, Member, MemberId, RejectReason, Rejection, RunId, SecretKey, Tags,
+    Version, VersionRange, Wire,
 };
 
 pub(crate) const HOST: &str = "127.0.0.1:";
@@ -193,10 +195,47 @@ pub(crate) fn show_own_request(request: &OwnAction) -> String {
     match request {
         OwnAction::Leave(member) => format!("leave {member}"),
         OwnAction::Update(update) => show_update(update),
-        OwnAction::Campaigns(update) => {
-            format!("campaigns {} sequence={} {:?}", update.member, update.sequence, update.campaigns)
-        }
+        OwnAction::Campaigns(update) => show_campaigns(update),
     }
+}
+
+/// Parses a member's campaigns by number: `6002#3 sequence=2 1:jobs 2:backup`. `1..4:jobs` stands for four campaigns.
+pub(crate) fn campaigns(words: Words<'_>) -> CampaignUpdate {
+    let expand = |text: &&str| {
+        let (numbers, name) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not a campaign"));
+        let (first, last) = numbers.split_once("..").unwrap_or((numbers, numbers));
+        (number(first)..=number(last)).map(|number| (number, name.to_owned())).collect::<Vec<_>>()
+    };
+    CampaignUpdate {
+        member: id(words.at(0)),
+        sequence: words.number("sequence").unwrap_or_else(|| panic!("the update needs sequence=N")),
+        campaigns: words.from(1).0.iter().filter(|word| !word.contains('=')).flat_map(expand).collect(),
+    }
+}
+
+fn show_campaigns(update: &CampaignUpdate) -> String {
+    let campaigns = update.campaigns.iter().map(|(number, name)| format!(" {number}:{name}"));
+    format!("campaigns {} sequence={}{}", update.member, update.sequence, campaigns.collect::<String>())
+}
+
+/// Parses an epoch and its leaders: `9 jobs=6002#3.1@8 backup=6001#5.2@9`.
+pub(crate) fn leaders(words: Words<'_>) -> Leaders {
+    let leader = |text: &&str| {
+        let (name, rest) = text.split_once('=')?;
+        let parts = rest.split_once('@').and_then(|(rest, token)| Some((rest.rsplit_once('.')?, token)));
+        let ((member, campaign), token) = parts.unwrap_or_else(|| panic!("{text:?} is not a leader"));
+        Some((
+            name.to_owned(),
+            Campaign { member: id(member), number: number(campaign), token: number(token) },
+        ))
+    };
+    Leaders { epoch: Epoch(number(words.at(0))), elections: words.0.iter().filter_map(leader).collect() }
+}
+
+pub(crate) fn show_leaders(leaders: &Leaders) -> String {
+    let elections = leaders.elections.iter();
+    let elections = elections.map(|(name, it)| format!(" {name}={}.{}@{}", it.member, it.number, it.token));
+    format!("leaders {}{}", leaders.epoch, elections.collect::<String>())
 }
 
 pub(crate) fn show_update(update: &TagUpdate) -> String {

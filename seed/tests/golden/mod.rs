@@ -10,7 +10,8 @@
 //!                                       s0 leads in term 1, and s1 and s2 are connected; s1 holds all members'
 //!                                       sessions unless `no-sessions`; the overlay is a ring unless `unlinked`;
 //!                                       `lease=500ms` enables leases; `version=2` sets the cluster version (default 1);
-//!                                       `max-version=1` limits this seed, also after `seed`
+//!                                       `max-version=1` limits this seed, also after `seed`; `elections=N`
+//!                                       lets the first members lead N elections
 //! given follower members=...            the same, but s1 leads
 //! at 3s | wait                          advance to a time; to the next deadline
 //! 1 cluster abab | 1 register 6001 run_id=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...
@@ -26,6 +27,8 @@
 //! probed 6001/7 alive | stop            the result of a probe; a shutdown
 //! 1 versions 1-2 | s1 versions 1-2      the versions that a client or a seed states
 //! 1 upgrade 2 | s1 request 4 upgrade 2  a request to raise the cluster version
+//! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
+//!                                       a member's campaigns; also after `request` and `commit`
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
 //! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
@@ -41,16 +44,18 @@ mod show;
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Links,
     LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, SeedChange, SeedId,
     SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
 };
 use coterie_common::{
-    Epoch, Finding, Incarnation, Instant, MemberId, Message, ProbeTarget, RunId, Timeouts, Timestamp,
-    Version, Wire,
+    CampaignUpdate, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, ProbeTarget, RunId,
+    Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -129,6 +134,17 @@ fn vote(seed: u64, ballot: BallotId, subject: &Subject, finding: Finding) -> Vot
     Vote::new(SeedId(seed), ballot, subject.clone(), finding)
 }
 
+/// Returns the entries that start `count` elections. Each member in turn runs as many campaigns as it may.
+fn campaign_entries(members: &[Arc<Member>], count: u64) -> Vec<Entry> {
+    let all: Vec<(u64, String)> = (1..=count).map(|number| (number, format!("e{number}"))).collect();
+    let entry = |(share, member): (&[(u64, String)], &Arc<Member>)| {
+        let update =
+            CampaignUpdate { member: member.id, sequence: 1, campaigns: share.iter().cloned().collect() };
+        Entry::new(Body::Own(OwnRequest::new(&key(&member.id.to_string()), OwnAction::Campaigns(update))))
+    };
+    all.chunks(CAMPAIGNS_PER_MEMBER_MAX).zip(members).map(entry).collect()
+}
+
 /// The ballot ID for entries that this seed did not propose.
 const FOREIGN_BALLOT: BallotId = BallotId { term: 77, number: 1 };
 
@@ -176,6 +192,10 @@ impl Player {
             let index = log.last().map_or(0, |last| last.index) + 1;
             log.push(Commit { index, payload: Payload::Entry(Entry::new(Body::Lease(lease))) });
         }
+        for entry in campaign_entries(&members, words.number("elections").unwrap_or(0)) {
+            let index = log.last().map_or(0, |last| last.index) + 1;
+            log.push(Commit { index, payload: Payload::Entry(entry) });
+        }
         self.core.step(self.now, Input::Committed(log));
         for seed in [1, 2] {
             let directory_id = 100 + seed;
@@ -214,7 +234,7 @@ impl Player {
         vec![format!("a seed that {leads} at 200ms: applied {applied}, epoch {epoch}, {count} members")]
     }
 
-    fn given_session(&mut self, session: SessionId, member: &coterie_common::Member, leader: SeedId) {
+    fn given_session(&mut self, session: SessionId, member: &Member, leader: SeedId) {
         let id = member.id;
         if member.wire == Wire::Native {
             self.send_handshake(session);
@@ -356,7 +376,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
     });
     match words.at(0) {
         "register" => ForwardedRequest::Register(candidate(words.from(1))),
-        "leave" | "update" => ForwardedRequest::Own(input::own_request(words)),
+        "leave" | "update" | "campaigns" => ForwardedRequest::Own(input::own_request(words)),
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
         "upgrade" => ForwardedRequest::Upgrade(version(words.at(1))),
         "seeds" => ForwardedRequest::Seeds {

@@ -9,7 +9,9 @@ use coterie_seed::core::Entry;
 use coterie_seed::core::entry::{Body, DeathRecord};
 
 use super::show_ids;
-use super::words::{show_change, show_cluster, show_ended, show_own_request, show_report, show_roster};
+use super::words::{
+    show_change, show_cluster, show_ended, show_leaders, show_own_request, show_report, show_roster,
+};
 
 pub(super) fn show_message(message: &Message) -> String {
     match message {
@@ -84,6 +86,15 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::ClusterVersion(version) => format!("cluster-version {version}"),
         SessionMessage::Upgraded(Ok(version)) => format!("upgraded {version}"),
         SessionMessage::Upgraded(Err(rejection)) => format!("not-upgraded {}", show_rejection(rejection)),
+        SessionMessage::Leaders { leaders, needs_lease } => {
+            format!("{}{}", show_leaders(leaders), if *needs_lease { " needs-lease" } else { "" })
+        }
+        SessionMessage::CampaignsUpdated { sequence, result: Ok(()) } => {
+            format!("campaigns-updated {sequence}")
+        }
+        SessionMessage::CampaignsUpdated { sequence, result: Err(rejection) } => {
+            format!("campaigns-rejected {sequence} {}", show_rejection(rejection))
+        }
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(rejection)) => {
             format!("seeds-not-changed {}", show_rejection(rejection))
