@@ -55,6 +55,14 @@ impl Lab {
         self.cut(b, a)
     }
 
+    /// Answers every TCP packet from `from` to `to` with a reset, as a firewall can. To `from`, the node at `to` seems
+    /// to have exited.
+    pub fn forge_resets(&mut self, from: usize, to: usize) -> io::Result<()> {
+        let target = self.hosts[to].address.ip().to_string();
+        let reset = ["-p", "tcp", "-j", "REJECT", "--reject-with", "tcp-reset"];
+        self.iptables(from, &[&["-A", "OUTPUT", "-d", &target][..], &reset].concat())
+    }
+
     /// Drops all packets that arrive at a host.
     pub fn deafen(&mut self, index: usize) -> io::Result<()> {
         self.iptables(index, &["-A", "INPUT", "-i", "eth0", "-j", "DROP"])

@@ -2,10 +2,11 @@
 //!
 //! Seeds and peers run in their own network namespaces, and each seed has its own disk. Clients register, leave, exit
 //! and read through any seed, while the nemesis kills, pauses, partitions and fills disks. The test records every call
-//! and answer. It then checks each address for linearizability, and the epochs across all addresses.
+//! and answer. It then checks each address for linearizability, and the epochs across all addresses. The
+//! module `elections` has its own clusters, faults and checks.
 //!
 //! Run `cargo test --profile optimized -p coterie-lab --features hosts --test nemesis` as root.
-//! `COTERIE_NEMESIS_SECONDS` sets the duration for each of the two clusters (default 60).
+//! `COTERIE_NEMESIS_SECONDS` sets the duration for each cluster (default 60).
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
@@ -14,6 +15,7 @@ mod checker_tests;
 mod clients;
 #[path = "../../../../cli/tests/common/mod.rs"]
 mod common;
+mod elections;
 mod faults;
 mod history;
 mod key;
@@ -70,12 +72,7 @@ fn stays_linearizable(seeds: usize) {
         let _ = writeln!(std::io::stderr(), "not run: network namespaces require root");
         return;
     }
-    let time = std::env::var("COTERIE_NEMESIS_SECONDS").map_or(60, |text| text.parse().expect("seconds"));
-    let number = std::env::var("COTERIE_NEMESIS_NUMBER").map_or_else(
-        |_| u64::from_be_bytes(entropy()[..8].try_into().unwrap()) >> 32,
-        |text| text.parse().expect("a number"),
-    );
-    println!("COTERIE_NEMESIS_NUMBER={number} repeats the same faults");
+    let (time, number) = duration_and_number();
     let mut trial = Trial::new(seeds);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| trial.run(number, time)));
     if let Err(failure) = outcome {
@@ -84,6 +81,17 @@ fn stays_linearizable(seeds: usize) {
         println!("the history is in {}", kept.join("history.txt").display());
         std::panic::resume_unwind(failure);
     }
+}
+
+/// Returns the duration of a trial in seconds, and the seed of its random faults.
+fn duration_and_number() -> (u64, u64) {
+    let time = std::env::var("COTERIE_NEMESIS_SECONDS").map_or(60, |text| text.parse().expect("seconds"));
+    let number = std::env::var("COTERIE_NEMESIS_NUMBER").map_or_else(
+        |_| u64::from_be_bytes(entropy()[..8].try_into().unwrap()) >> 32,
+        |text| text.parse().expect("a number"),
+    );
+    println!("COTERIE_NEMESIS_NUMBER={number} repeats the same faults");
+    (time, number)
 }
 
 /// A lab and the history that its clients recorded.
