@@ -20,8 +20,13 @@ impl Peer {
         if self.membership.id() != Some(member) {
             return;
         }
+        let leaders = self.seeds.leaders_of_read(seed);
         match self.seeds.handle_confirmed(&mut self.cx, seed, self.membership.view(), epoch, is_member) {
-            Comparison::Consistent => {}
+            Comparison::Consistent => {
+                if let Some((known, announced)) = leaders {
+                    self.elections.handle_history_read(&mut self.cx, known, announced);
+                }
+            }
             Comparison::Removed => self.handle_own_removal(epoch, member.incarnation, 1),
             Comparison::Diverged => self.reset_epochs(epoch),
         }

@@ -124,6 +124,7 @@ impl Peer {
             }
             SessionMessage::ClusterVersion(version) => self.seeds.set_cluster_version(seed, version),
             SessionMessage::Leaders { leaders, needs_lease } => {
+                self.seeds.record_leaders(seed, leaders.clone());
                 let needs_lease = self.seeds.record_needs_lease(seed, needs_lease);
                 self.elections.handle_leaders(&mut self.cx, leaders, needs_lease);
             }
@@ -253,6 +254,7 @@ impl Peer {
         self.elections.handle_cluster_changed(&mut self.cx);
         if is_successor {
             self.membership.switch_cluster(&mut self.cx, cluster);
+            self.seeds.forget_former_cluster(cluster);
             return self.seeds.restart_sessions(&mut self.cx);
         }
         if self.membership.is_member() {

@@ -93,6 +93,12 @@ impl Clusters {
         self.claims.insert(seed, ClusterClaim { cluster, successor_of, at });
     }
 
+    /// Forgets the claims of all clusters but `successor`, to which this peer moves. The last claims of the lost seeds
+    /// would otherwise form a majority for their cluster as soon as the successor is unreachable.
+    pub(super) fn keep_only(&mut self, successor: ClusterId) {
+        self.claims.retain(|_, claim| claim.cluster == successor);
+    }
+
     /// Records a warning that `seed` belongs to another cluster. Returns whether it is the first for this pair.
     #[must_use]
     pub(super) fn mark_reported(&mut self, seed: SeedSlot, cluster: ClusterId) -> bool {

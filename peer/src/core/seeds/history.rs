@@ -19,12 +19,13 @@
 //! Each step starts after a random delay that grows with the cluster, which bounds the load on the seeds. A verified
 //! session vouches for other sessions, so a failover or a rolling restart usually needs no check.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::REGISTRATION_TIME_MAX;
 use coterie_common::message::SessionMessage;
-use coterie_common::{Address, Epoch, Instant, MemberId, Message, View};
+use coterie_common::{Address, Epoch, Instant, Leaders, MemberId, Message, View};
 use rand::RngExt;
 
 use super::SeedSessions;
@@ -61,10 +62,11 @@ enum Step {
     ReadDue {
         at: Instant,
     },
-    /// The read was sent when the view was at `epoch`.
+    /// The read was sent when the view was at `epoch` and the leaders of the elections were at `leaders`.
     Reading {
         seed: SeedSlot,
         epoch: Epoch,
+        leaders: Epoch,
         until: Instant,
     },
     ListDue {
@@ -169,8 +171,15 @@ impl SeedSessions {
         self.slots.reset_to_initial_list();
     }
 
-    /// Starts or continues the history check. `own` is `None` while this peer joins or leaves.
-    pub(crate) fn poll_history(&mut self, cx: &mut Context, own: Option<MemberId>, view: &View) {
+    /// Starts or continues the history check. `own` is `None` while this peer joins or leaves. `leaders` is the
+    /// epoch of the known leaders.
+    pub(crate) fn poll_history(
+        &mut self,
+        cx: &mut Context,
+        own: Option<MemberId>,
+        view: &View,
+        leaders: Epoch,
+    ) {
         let Some(own) = own.filter(|_| !self.open().any(|seed| self.is_verified(seed))) else {
             self.history.step = Step::Idle;
             return;
@@ -189,7 +198,7 @@ impl SeedSessions {
             (Step::ReadDue { .. }, Some(seed)) => {
                 cx.count(Counter::HistoryChecks);
                 self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
-                self.history.step = Step::Reading { seed, epoch: view.epoch, until };
+                self.history.step = Step::Reading { seed, epoch: view.epoch, leaders, until };
             }
             (Step::ListDue { seed, .. }, _) => {
                 // The seed omits the requester from the list. No member has this address, so the list is complete.
@@ -203,6 +212,13 @@ impl SeedSessions {
             }
             (Step::ReadDue { .. } | Step::Idle, _) => self.history.step = Step::Idle,
         }
+    }
+
+    /// If a read is pending at `from`, returns the epoch that the known leaders had when it was sent, and the leaders
+    /// that the seed has announced.
+    pub(crate) fn leaders_of_read(&self, from: SeedSlot) -> Option<(Epoch, Arc<Leaders>)> {
+        let Step::Reading { seed, leaders, .. } = self.history.step else { return None };
+        (seed == from).then(|| (leaders, Arc::clone(&self.slots.get(seed).leaders)))
     }
 
     /// Compares a seed's answer to the linearizable read with the view.

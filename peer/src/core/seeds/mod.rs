@@ -408,6 +408,11 @@ impl SeedSessions {
         true
     }
 
+    /// Forgets the clusters that the seeds have named, except for the `successor` to which this peer moves.
+    pub(crate) fn forget_former_cluster(&mut self, successor: ClusterId) {
+        self.clusters.keep_only(successor);
+    }
+
     /// Records that `seed` has a quorum, if it belongs to this peer's cluster.
     pub(crate) fn record_quorum(&mut self, cx: &Context, own: ClusterId, seed: SeedSlot) {
         let is_identified = matches!(self.slots.get(seed).state, SessionState::Up { identified: true, .. });

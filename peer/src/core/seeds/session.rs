@@ -1,11 +1,12 @@
 //! The state of one session with one seed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::PINGS_PER_LEASE;
 use coterie_common::message::ClusterId;
-use coterie_common::{Backoff, Instant, LocalHealth, Version};
+use coterie_common::{Backoff, Instant, Leaders, LocalHealth, Version};
 
 use super::digests::DigestProgress;
 
@@ -53,6 +54,8 @@ pub(super) struct Slot {
     pub(super) cluster_version: Version,
     /// Whether the seed last announced that the leaders of elections must hold a lease.
     pub(super) needs_lease: bool,
+    /// The leaders that the seed last announced on this session.
+    pub(super) leaders: Arc<Leaders>,
     /// The earliest time of the next dial.
     pub(super) not_before: Instant,
     /// Grows with each failed session, and resets on a frame from the seed.
@@ -91,6 +94,7 @@ impl Slot {
             version: Version::FIRST,
             cluster_version: Version::FIRST,
             needs_lease: false,
+            leaders: Arc::default(),
             not_before: Instant::START,
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
@@ -148,6 +152,7 @@ impl Slot {
         self.version = Version::FIRST;
         self.cluster_version = Version::FIRST;
         self.lease = Duration::ZERO;
+        self.leaders = Arc::default();
         self.is_leader = false;
         self.sent_health_score = LocalHealth::HEALTHY;
         self.digests = DigestProgress::default();

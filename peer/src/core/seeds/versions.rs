@@ -1,6 +1,8 @@
 //! Queries about what the connected seeds support.
 
-use coterie_common::Version;
+use std::sync::Arc;
+
+use coterie_common::{Leaders, Version};
 
 use super::SeedSessions;
 use crate::core::effect::SeedSlot;
@@ -20,6 +22,11 @@ impl SeedSessions {
             .map(|seed| self.slots.get(seed).version)
             .max()
             .is_some_and(|newest| newest < version)
+    }
+
+    /// Records the leaders that `seed` has announced, for the history check.
+    pub(crate) fn record_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>) {
+        self.slots.get_mut(seed).leaders = leaders;
     }
 
     /// Records whether `seed` requires leaders to hold a lease. Returns whether any connected seed does.
