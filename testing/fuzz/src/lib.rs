@@ -5,6 +5,7 @@
 
 mod ballots;
 mod codecs;
+mod elections;
 mod frames;
 mod peer;
 mod registry;

@@ -8,12 +8,13 @@ use coterie_common::codec::{decode, from_bytes};
 use coterie_common::limits::{LINKS_MAX, SUSPICIONS_MAX};
 use coterie_common::message::{ClusterId, Registration, Roster, SessionMessage};
 use coterie_common::{
-    Address, Epoch, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message, RunId, Tags, Wire,
+    Address, Build, Epoch, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message, RunId,
+    Tags, Version, Wire,
 };
-use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
+use coterie_peer::core::{CampaignId, Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
 
 use crate::stream::Stream;
-use crate::versions;
+use crate::{elections, versions};
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const WAKES_MAX: usize = 100;
@@ -86,11 +87,17 @@ impl Connections {
     }
 }
 
-fn input(stream: &mut Stream<'_>, connections: &mut Connections) -> Option<Input> {
+/// Generates an input. `campaigns` counts the campaigns so far, because a shell reuses no ID.
+fn input(stream: &mut Stream<'_>, connections: &mut Connections, campaigns: &mut u64) -> Option<Input> {
     let connection = connections.any(stream);
     let seed = SeedSlot(stream.below(3) as usize);
     let other = id(stream.below(8));
-    Some(match stream.below(12) {
+    // The twelve oldest kinds keep most of their byte values, so that the corpus keeps its meaning.
+    let kind = match stream.byte() {
+        byte @ ..216 => byte % 12,
+        byte => 12 + byte % 5,
+    };
+    Some(match kind {
         0 => Input::Wake,
         1 => Input::Dialled { address: other.address, connection: connections.allocate() },
         2 => Input::DialFailed { address: other.address, failure: DialFailure::Refused },
@@ -106,7 +113,14 @@ fn input(stream: &mut Stream<'_>, connections: &mut Connections) -> Option<Input
             Input::Probed { target: other, finding, host: HostEvidence::Unknown }
         }
         10 => Input::Broadcast(Bytes::copy_from_slice(stream.slice())),
-        _ => Input::Console(String::from_utf8_lossy(stream.slice()).into_owned()),
+        11 => Input::Console(String::from_utf8_lossy(stream.slice()).into_owned()),
+        12 => {
+            *campaigns += 1;
+            Input::Campaign(CampaignId(*campaigns), elections::name(stream))
+        }
+        13 => Input::Resign(CampaignId(campaigns.saturating_sub(stream.below(4)))),
+        14 => Input::Session { seed, message: Message::Versions(Build::own(Version::LATEST)) },
+        _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
     })
 }
 
@@ -114,10 +128,11 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut stream = Stream::new(bytes);
     let mut peer = member();
     let mut connections = Connections::default();
+    let mut campaigns = 0;
     let mut now = Instant::START + Duration::from_secs(1);
     while !stream.is_empty() {
         now = now + Duration::from_millis(u64::from(stream.byte()) * 8);
-        if let Some(input) = input(&mut stream, &mut connections) {
+        if let Some(input) = input(&mut stream, &mut connections, &mut campaigns) {
             let effects = peer.step(now, input);
             peer.verify();
             if effects.iter().any(|effect| matches!(effect, Effect::Exit(_))) {

@@ -1,5 +1,6 @@
 //! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, a
-//! removed member must never return, and the cluster version must never decrease.
+//! removed member must never return, and the cluster version must never decrease. Only members may have campaigns, and
+//! the leaders must change exactly when their epoch does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
 
 use crate::stream::Stream;
-use crate::versions;
+use crate::{elections, versions};
 
 fn address(number: u64) -> Address {
     Address::new([10, 0, 0, number as u8].into(), 7_000)
@@ -90,6 +91,34 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
     }))
 }
 
+/// Admits a member at `index`, if the cluster accepts the votes. Returns the next index.
+fn add_candidate(registry: &mut Registry, stream: &mut Stream<'_>, index: u64) -> u64 {
+    let number = stream.below(6);
+    let ballot = BallotId { term: 1, number: index };
+    let candidate = Candidate::new(address(number), RunId(index));
+    let replaces = Incarnation::NONE;
+    let vote = |seed| Vote::new(seed, ballot, Subject::admission(&candidate, replaces), Finding::Alive);
+    let votes = registry.voters().into_iter().map(vote).collect();
+    registry.apply(index, &Entry::new(Body::Join { ballot, candidate, replaces, votes }));
+    index + 1
+}
+
+/// Generates an update of campaigns, for a member if the chosen address has one.
+fn campaigns(stream: &mut Stream<'_>, registry: &Registry) -> Entry {
+    let number = stream.below(6);
+    let stranger = MemberId { address: address(number), incarnation: Incarnation(1) };
+    let member = registry.at(stranger.address).map_or(stranger, |member| member.id);
+    Entry::new(Body::Own(OwnRequest::new(&key_of(number), elections::update(stream, member))))
+}
+
+fn check_elections(before: &Registry, after: &Registry, is_rejected: bool) {
+    assert!(!is_rejected || after.campaigns() == before.campaigns(), "a rejected entry changed a campaign");
+    assert!(after.campaigns().values().flatten().all(|campaign| after.member(campaign.member).is_some()));
+    assert!(after.campaigns().is_empty() || after.version() >= Version::THIRD);
+    let has_changed = after.leaders().elections != before.leaders().elections;
+    assert_eq!(after.leaders_epoch() > before.leaders_epoch(), has_changed);
+}
+
 pub(crate) fn target(bytes: &[u8]) {
     let mut stream = Stream::new(bytes);
     let mut registry = Registry::default();
@@ -104,7 +133,11 @@ pub(crate) fn target(bytes: &[u8]) {
             registry.set_voter_sets(index, vec![seeds]);
             continue;
         }
+        if kind == 13 {
+            index = add_candidate(&mut registry, &mut stream, index);
+        }
         let entry = match kind {
+            12 | 13 => Some(campaigns(&mut stream, &registry)),
             14 => Some(Entry::new(Body::Upgrade(versions::version(&mut stream)))),
             _ => entry(&mut stream, index),
         };
@@ -121,6 +154,7 @@ pub(crate) fn target(bytes: &[u8]) {
             assert!(outcome.changes.is_empty() && registry.epoch() == before.epoch());
             assert!(registry.members().eq(before.members()) && registry.seeds() == before.seeds());
         }
+        check_elections(&before, &registry, matches!(outcome.applied, Applied::Rejected(_)));
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
         if before.cluster().is_some() {
             let requested = if let Body::Upgrade(version) = entry.body { version } else { before.version() };

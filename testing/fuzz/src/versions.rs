@@ -4,6 +4,7 @@ use bytes::Bytes;
 use coterie_common::message::{ForwardedRequest, MemberReport, MeshMessage, SessionMessage, ViewDigest};
 use coterie_common::{Address, Build, Epoch, Incarnation, MemberId, Message, Version, VersionRange};
 
+use crate::elections;
 use crate::stream::Stream;
 
 /// Generates a version, which may be one below the first or one above the latest.
@@ -23,7 +24,7 @@ fn digest(stream: &mut Stream<'_>) -> ViewDigest {
 
 /// Generates a statement of versions, or a message that the first version does not have.
 pub(crate) fn message(stream: &mut Stream<'_>) -> Message {
-    Message::Session(match stream.below(12) {
+    Message::Session(match stream.below(18) {
         0..=2 => return Message::Versions(build(stream)),
         3 => {
             let forwarded = ForwardedRequest::Upgrade(version(stream));
@@ -41,6 +42,7 @@ pub(crate) fn message(stream: &mut Stream<'_>) -> Message {
             SessionMessage::Reports(vec![report])
         }
         10 => SessionMessage::BackupRequest { linearizable: stream.below(2) == 1 },
-        _ => SessionMessage::Backup(Ok(Bytes::copy_from_slice(stream.slice()))),
+        11 => SessionMessage::Backup(Ok(Bytes::copy_from_slice(stream.slice()))),
+        _ => elections::message(stream),
     })
 }

@@ -86,6 +86,10 @@ impl Elections {
         Leaders { epoch: self.epoch, elections: leaders.collect() }
     }
 
+    pub(super) fn queues(&self) -> &BTreeMap<String, Vec<Campaign>> {
+        &self.queues
+    }
+
     /// Checks that each queue is in commit order and holds only campaigns of members.
     pub(super) fn check(&self, is_member: impl Fn(MemberId) -> bool) -> Result<(), String> {
         if let Some(former) = self.sequences.keys().find(|member| !is_member(**member)) {

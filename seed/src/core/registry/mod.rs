@@ -31,7 +31,7 @@ use coterie_common::message::{
     TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member, MemberId, Past,
+    Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member, MemberId, Past,
     PublicKey, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
@@ -323,6 +323,11 @@ impl Registry {
     /// Returns the leader of each election.
     pub fn leaders(&self) -> Leaders {
         self.header.elections.leaders()
+    }
+
+    /// Returns the campaigns of each election, oldest first.
+    pub fn campaigns(&self) -> &BTreeMap<String, Vec<Campaign>> {
+        self.header.elections.queues()
     }
 
     /// Returns the epoch of [`leaders`](Self::leaders) without building them.

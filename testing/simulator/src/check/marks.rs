@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 82] = [
+pub const MARKS: [&str; 94] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -85,6 +85,19 @@ pub const MARKS: [&str; 82] = [
     "outdated_seeds_closed",
     "outdated_seeds_stopped",
     "outdated_seeds_upgraded",
+    // elections among members
+    "campaigns_led",
+    "campaigns_led_with_lease",
+    "campaigns_led_after_rejection",
+    "campaigns_rejected",
+    "campaigns_lost_resigned",
+    "campaigns_lost_left",
+    "campaigns_lost_removed",
+    "campaigns_lost_lease_lapsed",
+    "campaigns_lost_cluster_changed",
+    "leaders_paused",
+    "leaders_killed",
+    "clusters_recovered",
     // elections and fault sequences
     "elections_without_winner",
     "sequence_mass_return",

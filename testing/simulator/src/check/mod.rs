@@ -1,5 +1,6 @@
 //! Checks a run: observations, the ground truth, and the interface of invariants.
 
+pub(crate) mod campaigns;
 pub mod checker;
 pub mod invariant;
 pub mod marks;

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
 use coterie_common::{
-    Address, Epoch, EventLine, Finding, Incarnation, Instant, MemberId, Message, RunId, Version,
+    Address, Epoch, EventLine, Finding, Incarnation, Instant, Leaders, MemberId, Message, RunId, Version,
     VersionRange, View,
 };
-use coterie_peer::core::Effect;
+use coterie_peer::core::{CampaignId, CampaignState, Effect};
 use coterie_seed::core::entry::{Entry, Outcome};
 use coterie_seed::core::{Payload, Registry};
 
@@ -135,6 +135,14 @@ pub enum Observed<'a> {
     VersionsStated { by: Host, seed: SeedId, versions: VersionRange },
     /// The seed with this ID and registry proposes a bootstrap or an upgrade.
     VersionProposed { by: Host, id: SeedId, registry: &'a Registry, entry: &'a Entry },
+    /// The application of a peer starts a campaign. No other campaign of the run has this ID.
+    Campaigning { peer: Address, id: CampaignId, election: &'a str },
+    /// An application resigns, and stops acting as the leader.
+    Resigning { id: CampaignId },
+    /// A campaign has a new state. The campaigns of a process that ends are lost.
+    CampaignChanged { id: CampaignId, state: &'a CampaignState },
+    /// A peer reports new leaders to its application.
+    LeadersChanged { peer: Address, leaders: &'a Leaders },
 }
 
 /// Returns the member that a log event names in its fields `key` and `incarnation`.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coterie_common::message::SeedId;
 use coterie_common::{
-    Address, Change, Ending, Epoch, Event, Incarnation, Instant, Member, MemberId, RunId, View,
+    Address, Change, Ending, Epoch, Event, Incarnation, Instant, Leaders, Member, MemberId, RunId, View,
 };
 use coterie_seed::core::entry::Outcome;
 use coterie_seed::core::{Commit, Payload, Registry};
@@ -36,6 +36,8 @@ pub(crate) struct History {
     ended: BTreeMap<MemberId, (Epoch, Ending)>,
     /// The member record that each join or change of tags made, by its epoch.
     records: BTreeMap<Epoch, Arc<Member>>,
+    /// The leaders of the elections at each of their epochs.
+    leaders: BTreeMap<Epoch, Leaders>,
 }
 
 /// The ground truth against which invariants compare the nodes.
@@ -58,6 +60,7 @@ impl Truth {
             Payload::Entry(entry) => {
                 let outcome = self.history.registry.apply(*index, entry);
                 self.record_changes(&outcome.changes);
+                self.record_leaders();
                 Some(outcome)
             }
             Payload::Seeds(sets) => {
@@ -69,6 +72,31 @@ impl Truth {
                 None
             }
         }
+    }
+
+    fn record_leaders(&mut self) {
+        let History { registry, leaders, .. } = &mut self.history;
+        leaders.entry(registry.leaders_epoch()).or_insert_with(|| registry.leaders());
+    }
+
+    /// Continues the history with `successor`, the registry that `--force-new-cluster` made from the present one.
+    pub(crate) fn recover(&mut self, successor: Registry) {
+        self.history.sizes.insert(successor.epoch(), successor.members().len());
+        self.history.registry = successor;
+        self.record_leaders();
+    }
+
+    /// Returns the leaders that the log produced at `epoch`.
+    pub fn leaders_at(&self, epoch: Epoch) -> Option<&Leaders> {
+        self.history.leaders.get(&epoch)
+    }
+
+    /// Returns whether the present history has put the campaign of `member` with `token` first in `election`.
+    pub fn has_led(&self, election: &str, member: MemberId, token: u64) -> bool {
+        let later = self.history.leaders.range(Epoch(token)..);
+        later
+            .filter_map(|(_, leaders)| leaders.elections.get(election))
+            .any(|leader| (leader.member, leader.token) == (member, token))
     }
 
     fn record_changes(&mut self, changes: &[Change]) {

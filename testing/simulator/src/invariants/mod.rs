@@ -18,6 +18,10 @@ mod epochs;
 mod evidence;
 mod followers;
 mod frame_versions;
+mod leader_order;
+mod leaders_agree;
+mod leaders_elected;
+mod leaders_exclusive;
 mod leases;
 mod limits;
 mod no_resurrection;
@@ -76,6 +80,10 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<bootstrap_version::BootstrapVersion>::default(),
         Box::<upgrades::Upgrades>::default(),
         Box::<old_members::OldMembers>::default(),
+        Box::<leader_order::LeaderOrder>::default(),
+        Box::<leaders_agree::LeadersAgree>::default(),
+        Box::<leaders_exclusive::LeadersExclusive>::default(),
+        Box::<leaders_elected::LeadersElected>::default(),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! No seed continues after it has forgotten what it acknowledged, and no node mixes two clusters.
 //!
 //! A seed that has seen a state of a data directory never accepts an older state of it. Seeds of different clusters
-//! reject each other's handshakes. A peer takes all its views from one cluster.
+//! reject each other's handshakes. A peer takes all its views from one cluster, or moves on to its successor.
 
 use std::collections::BTreeMap;
 
@@ -26,14 +26,17 @@ impl Invariant for OneHistory {
         "one_history"
     }
 
-    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::HandshakeAccepted { by, clusters: (Some(own), Some(other)), .. } if own != other => {
                 return Err(format!("{by} belongs to cluster {own} but accepted a seed of cluster {other}"));
             }
             Observed::ViewChanged { peer, start, source_cluster: Some(cluster), .. } => {
-                let known = *self.clusters.entry((*peer, *start)).or_insert(*cluster);
-                if known != *cluster {
+                let known = self.clusters.insert((*peer, *start), *cluster).unwrap_or(*cluster);
+                let registry = truth.registry();
+                let is_successor =
+                    registry.cluster() == Some(*cluster) && registry.predecessors().contains(&known);
+                if known != *cluster && !is_successor {
                     return Err(format!(
                         "{peer} took a view from cluster {known} and then from cluster {cluster}"
                     ));

@@ -11,7 +11,7 @@ use coterie_common::message::{
     ClusterId, DirectoryState, History, LogPosition, OwnAction, OwnRequest, SeedId,
 };
 use coterie_common::{SecretKey, Version, majority};
-use coterie_seed::core::bootstrap::update_history_with;
+use coterie_seed::core::bootstrap::{history_of, update_history_with};
 use coterie_seed::core::directories::Acknowledged;
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Entry, Payload, Registry};
@@ -137,8 +137,10 @@ impl ReplicatedLog {
         assert!(len >= self.committed, "a committed entry would be truncated");
         self.entries.truncate(len);
         self.written = self.written.min(len);
-        self.history = None;
-        for (index, slot) in self.entries.iter().enumerate() {
+        // No entry leads from a cluster to its successor, so the history of a successor starts at its snapshot.
+        let successor = self.snapshot.as_ref().filter(|(_, registry)| !registry.predecessors().is_empty());
+        self.history = successor.and_then(|(_, registry)| history_of(registry));
+        for (index, slot) in self.entries.iter().enumerate().skip(successor.map_or(0, |(len, _)| *len)) {
             if let Payload::Entry(entry) = &slot.payload {
                 update_history_with(&mut self.history, index as u64, entry);
             }
@@ -281,6 +283,17 @@ impl ReplicatedLog {
     /// Stores a snapshot on disk.
     pub(crate) fn store_snapshot(&mut self, registry: Registry) {
         self.snapshot = Some((registry.applied() as usize + 1, registry));
+    }
+
+    /// Continues the log in a new term with a snapshot of the `successor` cluster. Blank entries fill the gap.
+    pub(crate) fn continue_with(&mut self, successor: Registry) {
+        self.term += 1;
+        let blank = Rc::new(LogSlot { term: self.term, payload: Payload::Blank });
+        self.entries.resize(successor.applied() as usize, blank);
+        self.append(Payload::Seeds(successor.voter_sets().to_vec()));
+        self.store_snapshot(successor);
+        self.written = self.len();
+        self.crash();
     }
 
     /// Returns the snapshot on disk.

@@ -74,7 +74,7 @@ fn middleboxes(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {
 }
 
 /// Generates a firewall in front of `peer`, against all other hosts or a random part of them.
-fn firewall(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Fault {
+pub(super) fn firewall(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Fault {
     let rule = if rng.random_bool(0.7) { Firewall::ResetsAll } else { Firewall::RefusesNew };
     let share = if rng.random_bool(0.5) { 1.0 } else { rng.random_range(0.2..0.9) };
     let others = all_seeds(swarm).chain((0..swarm.peers).filter(|other| *other != peer).map(Host::Peer));

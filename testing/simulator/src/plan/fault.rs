@@ -76,6 +76,9 @@ pub enum Fault {
     BackUpSeeds,
     /// An operator kills all seeds, restores the latest backup, and starts them after this time.
     RestoreSeeds(Duration),
+    /// All seeds fail, and an operator recovers the cluster from the one with the longest log, as with
+    /// `--force-new-cluster`. That seed starts one lease later and remains the only one.
+    ForceNewCluster,
     /// An operator revokes the member at a peer's address. Does nothing in an insecure cluster.
     Revoke(usize),
     /// An operator adds a seed on a spare host and starts it.
@@ -97,6 +100,11 @@ pub enum Fault {
     Say(usize),
     /// A peer changes its tags.
     Carry(usize),
+    /// A peer's application starts a task that campaigns in the election with this number. The task campaigns again
+    /// after each loss, rejection and restart of the peer. A program without elections does not run it.
+    Campaign(usize, usize),
+    /// The oldest task of a peer's application in the election with this number resigns and ends.
+    Resign(usize, usize),
     /// A temporary disturbance affects many nodes.
     Trigger(Trigger),
 }
@@ -121,7 +129,8 @@ impl Fault {
             Fault::Firewall(peer, ..) | Fault::Impostor(peer) | Fault::Revoke(peer) => {
                 vec![Host::Peer(*peer)]
             }
-            Fault::BackUpSeeds | Fault::RestoreSeeds(_) => Vec::new(),
+            Fault::Campaign(peer, _) | Fault::Resign(peer, _) => vec![Host::Peer(*peer)],
+            Fault::BackUpSeeds | Fault::RestoreSeeds(_) | Fault::ForceNewCluster => Vec::new(),
             Fault::Cut(from, to) => vec![*from, *to],
             Fault::Partition(some, others) => [&some[..], &others[..]].concat(),
             Fault::CopyDirectory(seed, _)

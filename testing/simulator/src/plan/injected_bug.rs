@@ -125,6 +125,20 @@ pub enum InjectedBug {
     PeersStateOneVersion,
     /// Seeds cannot decode the frames and pongs of a peer that does not support the cluster version.
     OldPeersNotUnderstood,
+    /// Seeds name the latest campaign of an election as its leader.
+    LatestCampaignLeads,
+    /// A new campaign leads at once if the known leaders name an earlier campaign of the same member.
+    CampaignNumbersIgnored,
+    /// A peer lists each campaign twice in its updates, so that two campaigns get the same token.
+    CampaignsShareToken,
+    /// A leader does not check its lease.
+    LeadershipIgnoresLease,
+    /// An application that resigns leads until the seeds have confirmed the resignation.
+    ResignsBeforeStopping,
+    /// `--force-new-cluster` does not wait for the leases of the lost seeds to end.
+    RecoveryIgnoresLeases,
+    /// Updates that end the last campaign of a member are dropped.
+    ResignationsDropped,
 }
 
 impl InjectedBug {
@@ -161,7 +175,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 35] = [
+    pub const ALL: [(InjectedBug, &'static str); 40] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -197,7 +211,16 @@ impl InjectedBug {
         (InjectedBug::UpgradeSkipped, "cluster_version"),
         (InjectedBug::PeersStateOneVersion, "old_members"),
         (InjectedBug::OldPeersNotUnderstood, "old_members"),
+        (InjectedBug::LatestCampaignLeads, "leaders_agree"),
+        (InjectedBug::CampaignNumbersIgnored, "leaders_agree"),
+        (InjectedBug::CampaignsShareToken, "leader_order"),
+        (InjectedBug::LeadershipIgnoresLease, "leaders_exclusive"),
+        (InjectedBug::ResignationsDropped, "leaders_elected"),
     ];
+
+    /// The bugs that each let two leaders overlap. The scenarios in `testing/simulator/tests/elections.rs` detect them.
+    pub const HANDOVER_RULES: [InjectedBug; 2] =
+        [InjectedBug::ResignsBeforeStopping, InjectedBug::RecoveryIgnoresLeases];
 
     /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in
     /// `testing/simulator/tests/long/suspicions.rs` detect them.
@@ -285,6 +308,7 @@ impl FromStr for InjectedBug {
                 .into_iter()
                 .chain(InjectedBug::LEASE_RULES)
                 .chain(InjectedBug::HISTORY_CHECK)
+                .chain(InjectedBug::HANDOVER_RULES)
         };
         let all = || InjectedBug::ALL.into_iter().map(|(bug, _)| bug).chain(scenario_bugs());
         all().find(|bug| bug.to_string() == text).ok_or_else(|| {

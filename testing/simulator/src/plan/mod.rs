@@ -1,6 +1,7 @@
 //! Plans: the options and faults that determine a run.
 
 mod additions;
+mod elections;
 pub mod fault;
 pub mod fault_sequence;
 pub mod injected_bug;
@@ -62,6 +63,16 @@ pub struct Restriction {
 impl Plan {
     /// Generates the plan for an RNG seed.
     pub fn generate(rng_seed: u64) -> Self {
+        let mut plan = Plan::without_elections(rng_seed);
+        if plan.swarm.cpu_model.is_none() {
+            plan.faults.extend(elections::generate(&plan));
+            plan.faults.sort_by_key(|(at, _)| *at);
+        }
+        plan
+    }
+
+    /// Generates the plan for an RNG seed without the campaigns and the faults that accompany them.
+    pub fn without_elections(rng_seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
         let mut swarm = Swarm::generate(&mut rng);
         let mut faults = Fault::generate(&mut rng, &swarm);

@@ -50,7 +50,8 @@ impl Simulation {
     /// leader signs everything with its own key.
     pub(super) fn forge_entry(&self, leader: usize, entry: &Entry) -> Option<Entry> {
         let registry = self.checker.truth().registry();
-        let own = self.key_of(leader).filter(|_| leader == BYZANTINE)?;
+        // The only seed of a recovered cluster is a majority, so its own vote would be valid.
+        let own = self.key_of(leader).filter(|_| leader == BYZANTINE && !self.operator.has_recovered())?;
         let cluster = registry.cluster()?;
         let dead = registry.members().next().filter(|_| matches!(entry.body, Body::Join { .. }))?.id;
         if dead.incarnation.0 % 2 == 0 {

@@ -59,6 +59,9 @@ impl Simulation {
             Fault::Heal => self.heal_network(),
             Fault::BackUpSeeds => self.back_up_seeds(),
             Fault::RestoreSeeds(downtime) => self.restore_seeds(*downtime),
+            Fault::ForceNewCluster => self.force_new_cluster(),
+            Fault::Campaign(peer, election) => self.add_candidate(*peer, *election),
+            Fault::Resign(peer, election) => self.resign(*peer, *election),
             Fault::Revoke(peer) => self.revoke(*peer),
             Fault::KillAllSeeds => {
                 (0..self.seeds.len()).for_each(|index| self.end_process(Host::Seed(index)));
@@ -91,7 +94,13 @@ impl Simulation {
         }
         if !matches!(
             fault,
-            Fault::Start(_) | Fault::Say(_) | Fault::Carry(_) | Fault::DeposeLeader | Fault::PacketLoss(_)
+            Fault::Start(_)
+                | Fault::Say(_)
+                | Fault::Carry(_)
+                | Fault::Campaign(..)
+                | Fault::Resign(..)
+                | Fault::DeposeLeader
+                | Fault::PacketLoss(_)
         ) {
             self.arm_keepalive();
         }
@@ -130,10 +139,11 @@ impl Simulation {
     fn affected_hosts(&self, fault: &Fault) -> usize {
         match fault {
             Fault::KillAllSeeds | Fault::DeposeLeader => self.seeds.len(),
-            Fault::PacketLoss(_) | Fault::RestoreSeeds(_) => self.peers.len(),
+            Fault::PacketLoss(_) | Fault::RestoreSeeds(_) | Fault::ForceNewCluster => self.peers.len(),
             Fault::Trigger(Trigger::MassDeath(peers)) => peers.len(),
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
             Fault::Heal | Fault::Say(_) | Fault::Carry(_) | Fault::Upgrade(..) => 0,
+            Fault::Campaign(..) | Fault::Resign(..) => 0,
             other => other.hosts().len(),
         }
     }
@@ -176,6 +186,7 @@ impl Simulation {
                     self.tally.marks.add_counters(core.counters());
                 }
                 self.traffic.forget_dialled(host);
+                self.end_campaigns(index);
                 self.update_reached(index);
             }
             Host::Seed(index) => {
@@ -191,7 +202,10 @@ impl Simulation {
 
     fn pause(&mut self, host: Host, time: Duration) {
         match host {
-            Host::Peer(index) => self.peers[index].is_paused = true,
+            Host::Peer(index) => {
+                self.peers[index].is_paused = true;
+                self.mark_if_leader(index, "leaders_paused");
+            }
             Host::Seed(index) => self.seeds[index].process.is_paused = true,
         }
         self.after(time, SimEvent::Resume(host));

@@ -1,12 +1,14 @@
 //! The simulation and its event loop.
 //!
 //! [`Simulation`] consists of parts that own their state: `queue`, `traffic`, `load`, `seed_host`, `operator`,
-//! `broadcasts` and `tally`. The other submodules handle events, which involves several parts: they perform the cores'
-//! effects, model Raft and apply faults.
+//! `broadcasts`, `applications` and `tally`. The other submodules handle events, which involves several parts: they
+//! perform the cores' effects, model Raft and apply faults.
 
+mod applications;
 mod broadcasts;
 mod byzantine;
 mod connections;
+mod elections;
 mod faults;
 mod load;
 mod mesh;
@@ -18,6 +20,7 @@ mod phases;
 mod probing;
 mod queue;
 mod raft;
+mod recovery;
 mod scheduler;
 mod seed_host;
 mod seeds;
@@ -37,6 +40,7 @@ use coterie_seed::core::Input as SeedInput;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
+use applications::Applications;
 use broadcasts::Broadcasts;
 use load::Load;
 use operator::Operator;
@@ -78,6 +82,7 @@ pub struct Simulation {
     raft: GlobalRaftState,
     operator: Operator,
     broadcasts: Broadcasts,
+    applications: Applications,
     checker: Checker,
     tally: RunTally,
     phase: RunPhase,
@@ -102,6 +107,7 @@ impl Simulation {
             raft: GlobalRaftState::default(),
             operator: Operator::new(swarm.seeds + SPARE_SEEDS),
             broadcasts: Broadcasts::default(),
+            applications: Applications::default(),
             checker,
             tally: RunTally::default(),
             phase: RunPhase::Chaos,
@@ -195,6 +201,7 @@ impl Simulation {
             SimEvent::ImpostorRegisters { peer, run_id } => self.register_impostor(peer, run_id),
             SimEvent::RevocationDue { member, run_id } => self.request_revocation(member, run_id),
             SimEvent::SeedOutdated { seed, needed } => self.upgrade_outdated_seed(seed, needed),
+            SimEvent::CampaignsDue(peer) => self.retry_campaigns(peer),
             SimEvent::LogTick => self.log_tick(),
             SimEvent::Resume(host) => self.resume(host),
             SimEvent::Fault(fault) => self.apply_fault(&fault),

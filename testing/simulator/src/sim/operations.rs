@@ -50,7 +50,7 @@ impl Simulation {
     }
 
     pub(super) fn add_seed(&mut self, index: usize) {
-        if self.seeds[index].is_listed {
+        if self.seeds[index].is_listed || self.operator.has_recovered() {
             return;
         }
         self.seeds[index].is_listed = true;
@@ -166,7 +166,7 @@ impl Simulation {
         let is_other = self.operator.used_foreign_directory_elsewhere(index);
         let is_eligible = seed.is_listed && !seed.is_lost && !seed.has_foreign_directory() && !is_other;
         let other = seed.replica.to_foreign_cluster();
-        let Some(replica) = other.filter(|_| is_eligible) else { return };
+        let Some(replica) = other.filter(|_| is_eligible && !self.operator.has_recovered()) else { return };
         self.end_process(Host::Seed(index));
         self.tally.marks.hit("directories_mistaken");
         self.observe_directory_replaced(index);
@@ -251,7 +251,7 @@ impl Simulation {
                 self.after(downtime, SimEvent::Fault(Fault::Start(Host::Seed(index))));
             }
         }
-        self.raft.roll_back(backup.committed);
+        self.raft.set_committed(backup.committed);
         let running = self.peers.iter().filter(|peer| peer.core.is_some()).map(|peer| peer.address);
         self.checker.truth_mut().restore(backup.history, running);
         self.observe(&Observed::SeedsRestored { entries: backup.committed as u64 });

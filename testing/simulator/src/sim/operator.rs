@@ -33,6 +33,8 @@ pub(super) struct Operator {
     backup: Option<Backup>,
     /// The peers at whose address a second process was started.
     impersonated: BTreeSet<usize>,
+    /// The time at which the latest `--force-new-cluster` ends.
+    recovered_at: Option<Instant>,
 }
 
 impl Operator {
@@ -71,6 +73,21 @@ impl Operator {
 
     pub(super) fn backup(&self) -> Option<&Backup> {
         self.backup.as_ref()
+    }
+
+    /// Records a `--force-new-cluster` that ends at `at`. An earlier backup belongs to the former cluster.
+    pub(super) fn record_recovery(&mut self, at: Instant) {
+        self.recovered_at = Some(at);
+        self.backup = None;
+    }
+
+    pub(super) fn has_recovered(&self) -> bool {
+        self.recovered_at.is_some()
+    }
+
+    /// Returns whether `--force-new-cluster` still waits for the leases to end.
+    pub(super) fn is_recovering(&self, now: Instant) -> bool {
+        self.recovered_at.is_some_and(|at| now < at)
     }
 
     pub(super) fn record_impostor(&mut self, peer: usize) {

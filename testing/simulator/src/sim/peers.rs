@@ -55,6 +55,7 @@ impl Simulation {
         self.observe(&Observed::Started { host });
         let start = self.peers[index].start;
         self.step_peer(index, start, Input::Start);
+        self.start_campaigns(index);
     }
 
     /// Returns an RNG seed for a new process.
@@ -225,13 +226,15 @@ impl Simulation {
             Effect::Log(line) => self.record_line(host, &line),
             Effect::Warn(text) => self.record_warning(host, &text),
             Effect::Active(activity) => self.note_activity(index, activity),
+            Effect::Campaign(id, state) => self.note_campaign(index, id, &state),
+            Effect::Leaders(leaders) => {
+                self.observe(&Observed::LeadersChanged { peer: host.address(), leaders: &leaders });
+            }
             Effect::CancelProbe(_)
             | Effect::Print(_)
             | Effect::Changed { .. }
             | Effect::ChangesSkipped
             | Effect::EpochsReset
-            | Effect::Campaign(..)
-            | Effect::Leaders(_)
             | Effect::TagsRejected { .. } => {}
         }
     }

@@ -108,6 +108,8 @@ pub(super) enum SimEvent {
         seed: usize,
         needed: Version,
     },
+    /// The idle tasks of this peer's application campaign again.
+    CampaignsDue(usize),
     LogTick,
     Resume(Host),
     Fault(Fault),

@@ -50,8 +50,8 @@ impl GlobalRaftState {
         self.committed
     }
 
-    /// Returns to an earlier number of committed entries, when all seeds are restored from a backup.
-    pub(super) fn roll_back(&mut self, committed: usize) {
+    /// Sets the number of committed entries, when all seeds are restored or the cluster is recovered.
+    pub(super) fn set_committed(&mut self, committed: usize) {
         self.committed = committed;
     }
 

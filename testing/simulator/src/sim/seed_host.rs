@@ -4,7 +4,7 @@ use coterie_common::Instant;
 use coterie_common::limits::{DIRECTORY_INTERVAL_MIN, directory_interval_max};
 use coterie_common::message::{DirectoryState, SeedId};
 use coterie_seed::core::directories::{KnownDirectories, StaleReason};
-use coterie_seed::core::{Input as SeedInput, Seed};
+use coterie_seed::core::{Input as SeedInput, Registry, Seed};
 
 use crate::model::host::Host;
 use crate::model::process::Process;
@@ -216,6 +216,16 @@ impl SeedHost {
     pub(super) fn wipe(&mut self, directory_id: u64) {
         self.put_new_directory(directory_id, ReplicatedLog::default());
         self.is_restored = false;
+    }
+
+    /// Rewrites the data directory as `--force-new-cluster` does. `successor` has this host as its only seed.
+    pub(super) fn recover(&mut self, directory_id: u64, successor: Registry) {
+        self.id = successor.seeds().keys().copied().next().unwrap_or(self.id);
+        let mut replica = std::mem::take(&mut self.replica);
+        replica.continue_with(successor);
+        self.put_new_directory(directory_id, replica);
+        self.copy = None;
+        self.is_lost = false;
     }
 
     /// Sets the seed's own data directory aside, and puts one with a foreign cluster's log in its place.

@@ -21,7 +21,11 @@ const MEMBERS_VERIFIED_PER_STEP: u64 = 64;
 impl Simulation {
     pub(super) fn start_seed(&mut self, index: usize) {
         let host = &self.seeds[index];
-        if host.process.core.is_some() || host.is_lost || !host.is_listed {
+        if host.process.core.is_some()
+            || host.is_lost
+            || !host.is_listed
+            || self.operator.is_recovering(self.now)
+        {
             return;
         }
         let registry = self.seeds[index].replica.crash();

@@ -11,7 +11,7 @@ use coterie_common::message::{
 use coterie_common::{
     Address, Build, Change, Event, Finding, MemberId, Message, RejectReason, Version, VersionRange,
 };
-use coterie_peer::core::{Effect, Peer};
+use coterie_peer::core::{CampaignState, Effect, Peer};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Input, Payload};
 use rand::RngExt;
@@ -22,6 +22,9 @@ use crate::plan::injected_bug::InjectedBug;
 
 /// The assumed delay of a grant, for the bug that counts a lease from the grant's arrival.
 const SLOW_ANSWER: Duration = Duration::from_millis(300);
+
+/// The first campaign number of the copies that an injected bug adds to an update.
+const COPIES_FROM: u64 = 1_000_000;
 
 /// The number of intact messages per corrupted message.
 const INTACT_PER_CORRUPT: u32 = 4;
@@ -194,6 +197,9 @@ impl Simulation {
                     lease.nonce = self.peers[peer].local(self.now + SLOW_ANSWER).as_nanos();
                 }
             }
+            (_, SessionMessage::Leaders { .. } | SessionMessage::Own(_)) => {
+                return self.tamper_with_elections(bug, id, message);
+            }
             (InjectedBug::RemovalNotSent, SessionMessage::Changes { changes, .. }) => {
                 let peer =
                     self.traffic.connections.get(id).map(|connection| connection.ends[0].host.address());
@@ -204,6 +210,48 @@ impl Simulation {
             _ => {}
         }
         Some(message)
+    }
+
+    /// Applies the injected bug to an announcement of leaders or an update of campaigns.
+    fn tamper_with_elections(
+        &self,
+        bug: InjectedBug,
+        id: u64,
+        mut message: SessionMessage,
+    ) -> Option<SessionMessage> {
+        match (bug, &mut message) {
+            (InjectedBug::LeadershipIgnoresLease, SessionMessage::Leaders { needs_lease, .. }) => {
+                *needs_lease = false;
+            }
+            (InjectedBug::LatestCampaignLeads, SessionMessage::Leaders { leaders, .. }) => {
+                let queues = self.checker.truth().registry().campaigns();
+                let latest = queues.iter().filter_map(|(name, queue)| Some((name.clone(), *queue.last()?)));
+                Arc::make_mut(leaders).elections = latest.collect();
+            }
+            (
+                InjectedBug::ResignationsDropped,
+                SessionMessage::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }),
+            ) if update.campaigns.is_empty() => return None,
+            (InjectedBug::CampaignsShareToken, SessionMessage::Own(request)) => {
+                if let OwnAction::Campaigns(mut update) = request.action.clone() {
+                    // A copy outlasts its original if the next update has another campaign in that election.
+                    let copies: Vec<_> = update.campaigns.values().cloned().zip(COPIES_FROM..).collect();
+                    update.campaigns.extend(copies.into_iter().map(|(election, number)| (number, election)));
+                    *request = OwnRequest::new(&self.peer_on(id)?.key(), OwnAction::Campaigns(update));
+                }
+            }
+            _ => {}
+        }
+        Some(message)
+    }
+
+    /// Returns the state that the injected bug gives a new campaign of a peer, if it changes that state.
+    pub(super) fn tamper_with_new_campaign(&self, index: usize, election: &str) -> Option<CampaignState> {
+        self.plan.injected_bug.filter(|bug| *bug == InjectedBug::CampaignNumbersIgnored)?;
+        let core = self.peers[index].core.as_ref()?;
+        let leader = core.leaders().elections.get(election).filter(|it| Some(it.member) == core.member())?;
+        let needs_lease = !self.plan.swarm.lease.is_zero();
+        Some(CampaignState::Leading { member: leader.member, token: leader.token, needs_lease })
     }
 
     /// Returns the member ID that the peer of a session believes it has.

@@ -20,6 +20,14 @@ fn assert_passes(rng_seed: u64, peers: usize, chaos_ms: u64, faults: Vec<(u64, F
     assert!(result.is_ok(), "{}", result.unwrap_err());
 }
 
+/// The seed of a recovered cluster restarts just after a peer has moved to it. The last claims of the lost seeds were a
+/// majority of the peer's list, so the peer went back to the former cluster.
+#[test]
+fn peer_stays_with_recovered_cluster() {
+    let marks = run(&Plan::generate(237), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    assert_eq!((marks.get("clusters_recovered"), marks.get("epoch_resets")), (1, 0));
+}
+
 /// The simulated operator must keep intact seeds that a long-isolated peer has in its list. In run 71680 the peer was
 /// left with three addresses that would never answer again, from which no peer can recover.
 #[test]

@@ -4,7 +4,9 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::run::run;
 
 fn assert_passes(number: u64) {
-    let marks = run(&Plan::generate(number), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    // These plans failed without campaigns, which would change their timing.
+    let marks =
+        run(&Plan::without_elections(number), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
     assert!(marks.get("epoch_resets") > 0, "plan {number} no longer has a restore that loses changes");
 }
 

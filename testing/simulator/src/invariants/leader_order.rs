@@ -1,0 +1,96 @@
+//! The log makes candidates lead in the order of their commits. A campaign ends only when its member ends it or is
+//! removed, so a later campaign never displaces a leader. Each new leader has a higher token than the previous one.
+//!
+//! The ground truth runs the seeds' own registry, so this checks each change of that registry against these rules.
+
+use std::collections::BTreeMap;
+
+use coterie_common::message::{OwnAction, OwnRequest};
+use coterie_common::{Campaign, CampaignUpdate, Instant};
+use coterie_seed::core::entry::Body;
+use coterie_seed::core::{Entry, Payload, Registry};
+
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::truth::Truth;
+
+#[derive(Default)]
+pub(super) struct LeaderOrder {
+    /// The campaigns before the entry that is being committed.
+    before: BTreeMap<String, Vec<Campaign>>,
+    /// The update in that entry, if it has one.
+    update: Option<CampaignUpdate>,
+    /// The latest leader of each election, which may be vacant by now.
+    latest: BTreeMap<String, Campaign>,
+    /// Whether all seeds were restored. A member then repeats its lost campaigns in one entry, so they share a token.
+    is_restored: bool,
+}
+
+impl LeaderOrder {
+    /// Checks the campaigns of one election after the entry at `index`.
+    fn check_queue(&self, election: &str, index: u64, registry: &Registry) -> Result<(), String> {
+        let before = self.before.get(election).map_or(&[][..], Vec::as_slice);
+        let after = registry.campaigns().get(election).map_or(&[][..], Vec::as_slice);
+        let is_listed = |campaign: &Campaign| {
+            let update = self.update.as_ref().filter(|update| update.member == campaign.member)?;
+            Some(update.campaigns.contains_key(&campaign.number))
+        };
+        let (kept, ended): (Vec<Campaign>, Vec<Campaign>) = before.iter().partition(|it| after.contains(it));
+        let may_end = |it: &&Campaign| registry.member(it.member).is_none() || is_listed(it) == Some(false);
+        if let Some(campaign) = ended.iter().find(|it| !may_end(it)) {
+            return Err(format!("entry {index} ended {campaign:?} in {election} without cause"));
+        }
+        let is_new = |it: &Campaign| it.token == index && is_listed(it) == Some(true);
+        if after.strip_prefix(kept.as_slice()).is_some_and(|added| added.iter().all(is_new)) {
+            Ok(())
+        } else {
+            Err(format!("entry {index} changed the campaigns of {election} from {before:?} to {after:?}"))
+        }
+    }
+
+    fn check_tokens(&mut self, registry: &Registry) -> Result<(), String> {
+        for (election, leader) in registry.leaders().elections {
+            let Some(previous) = self.latest.insert(election.clone(), leader) else { continue };
+            let is_repeated =
+                self.is_restored && (previous.member, previous.token) == (leader.member, leader.token);
+            if previous != leader && leader.token <= previous.token && !is_repeated {
+                return Err(format!("{leader:?} follows {previous:?} in {election} without a higher token"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Invariant for LeaderOrder {
+    fn name(&self) -> &'static str {
+        "leader_order"
+    }
+
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        let registry = truth.registry();
+        match observed {
+            Observed::Committing { payload, .. } => {
+                self.before.clone_from(registry.campaigns());
+                self.update = match payload {
+                    Payload::Entry(Entry {
+                        body: Body::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }),
+                        ..
+                    }) => Some(update.clone()),
+                    _ => None,
+                };
+            }
+            Observed::Committed { index, .. } => {
+                for election in self.before.keys().chain(registry.campaigns().keys()) {
+                    self.check_queue(election, *index, registry)?;
+                }
+                self.check_tokens(registry)?;
+            }
+            Observed::SeedsRestored { .. } => {
+                self.latest = registry.leaders().elections;
+                self.is_restored = true;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

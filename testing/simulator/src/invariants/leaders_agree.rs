@@ -1,0 +1,84 @@
+//! All nodes name the same leaders at the same epoch of the leaders. A peer leads only with a campaign that the log has
+//! put first, and no two campaigns lead with one token.
+//!
+//! A peer that ran during a restore of all seeds may still act on the leaders of the discarded history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::{Address, Instant, Leaders, MemberId};
+use coterie_peer::core::{CampaignId, CampaignState};
+
+use crate::check::campaigns::OpenCampaigns;
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::truth::Truth;
+
+#[derive(Default)]
+pub(super) struct LeadersAgree {
+    campaigns: OpenCampaigns,
+    /// The campaign that has led with each token of each election.
+    holders: BTreeMap<(String, u64), CampaignId>,
+    /// The peers whose present process ran during a restore of all seeds.
+    survivors: BTreeSet<Address>,
+}
+
+fn compare(node: &str, leaders: &Leaders, truth: &Truth) -> Result<(), String> {
+    let logged = truth.leaders_at(leaders.epoch);
+    if logged == Some(leaders) || *leaders == Leaders::default() {
+        Ok(())
+    } else {
+        Err(format!("{node} names {leaders:?}, but the log has {logged:?}"))
+    }
+}
+
+impl LeadersAgree {
+    fn check_leader(
+        &mut self,
+        id: CampaignId,
+        member: MemberId,
+        token: u64,
+        truth: &Truth,
+    ) -> Result<(), String> {
+        let campaign =
+            self.campaigns.get(id).ok_or_else(|| format!("{member} leads with an ended campaign"))?;
+        let election = &campaign.election;
+        if self.survivors.contains(&campaign.peer) {
+            return Ok(());
+        }
+        if member.address != campaign.peer || !truth.has_led(election, member, token) {
+            return Err(format!(
+                "{member} leads {election} with token {token}, which the log never put first"
+            ));
+        }
+        match self.holders.insert((election.clone(), token), id) {
+            Some(_) => Err(format!("{member} leads {election} with token {token} of an earlier campaign")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Invariant for LeadersAgree {
+    fn name(&self) -> &'static str {
+        "leaders_agree"
+    }
+
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        self.campaigns.observe(observed);
+        match *observed {
+            Observed::LeadersChanged { peer, leaders } if !truth.may_be_stale(peer) => {
+                return compare(&peer.to_string(), leaders, truth);
+            }
+            Observed::Applied { seed, registry, .. } if registry.cluster() == truth.registry().cluster() => {
+                return compare(&format!("seed {seed}"), &registry.leaders(), truth);
+            }
+            Observed::CampaignChanged { id, state: &CampaignState::Leading { member, token, .. } } => {
+                return self.check_leader(id, member, token, truth);
+            }
+            Observed::SeedsRestored { .. } => self.holders.clear(),
+            Observed::SurvivedRestore { peer, .. } => drop(self.survivors.insert(peer)),
+            Observed::Started { host } => drop(self.survivors.remove(&host.address())),
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! After healing, every election with a live candidate has exactly one leader, which knows that it leads. The registry
+//! holds exactly the live campaigns, every resignation is confirmed, and every peer knows the leaders.
+//!
+//! A cluster below the third version rejects every candidate instead. No campaign is rejected for another reason,
+//! because the simulated applications stay within the limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::{Address, Instant, Version};
+use coterie_peer::core::CampaignState;
+use coterie_seed::core::Registry;
+
+use crate::check::campaigns::OpenCampaigns;
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::processes::Processes;
+use crate::check::truth::Truth;
+use crate::check::versions::KnownVersions;
+use crate::model::host::Host;
+
+#[derive(Default)]
+pub(super) struct LeadersElected {
+    campaigns: OpenCampaigns,
+    versions: KnownVersions,
+    /// The peers whose present process has had a campaign rejected.
+    rejected: BTreeSet<Address>,
+}
+
+impl LeadersElected {
+    /// Compares the campaigns of the applications with those in the registry.
+    fn find_mismatch(&self, registry: &Registry) -> Option<String> {
+        // Each candidate is listed with its token if it leads.
+        let mut believed: BTreeMap<&str, Vec<(Address, Option<u64>)>> = BTreeMap::new();
+        for campaign in self.campaigns.iter() {
+            if campaign.has_resigned {
+                return Some(format!("the resignation of {} is not confirmed", campaign.peer));
+            }
+            let token =
+                if let CampaignState::Leading { token, .. } = campaign.state { Some(token) } else { None };
+            believed.entry(&campaign.election).or_default().push((campaign.peer, token));
+        }
+        let mut logged: BTreeMap<&str, Vec<(Address, Option<u64>)>> = BTreeMap::new();
+        for (election, queue) in registry.campaigns() {
+            let places = queue.iter().enumerate();
+            let candidates = places.map(|(place, it)| (it.member.address, (place == 0).then_some(it.token)));
+            logged.insert(election, candidates.collect());
+        }
+        believed.values_mut().chain(logged.values_mut()).for_each(|candidates| candidates.sort_unstable());
+        (believed != logged)
+            .then(|| format!("the applications have the campaigns {believed:?}, but the log has {logged:?}"))
+    }
+}
+
+impl Invariant for LeadersElected {
+    fn name(&self) -> &'static str {
+        "leaders_elected"
+    }
+
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+        self.versions.observe(observed);
+        match *observed {
+            Observed::CampaignChanged { id, state: CampaignState::Rejected(rejection) } => {
+                if !rejection.detail.contains("coterie upgrade") {
+                    return Err(format!("a valid campaign was rejected: {rejection}"));
+                }
+                self.rejected.extend(self.campaigns.get(id).map(|campaign| campaign.peer));
+            }
+            Observed::Started { host } => drop(self.rejected.remove(&host.address())),
+            _ => {}
+        }
+        self.campaigns.observe(observed);
+        Ok(())
+    }
+
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        let registry = truth.registry();
+        if registry.version() < Version::THIRD {
+            let mut candidates = self.campaigns.iter().filter(|campaign| !campaign.has_resigned);
+            let waiting = candidates.find(|campaign| !self.rejected.contains(&campaign.peer))?;
+            return Some(format!("the old cluster has not rejected the campaign of {}", waiting.peer));
+        }
+        let leaders = registry.leaders();
+        let has_elections = |peer: Address| {
+            Host::at(peer).is_none_or(|host| self.versions.max_version(host) >= Version::THIRD)
+        };
+        self.find_mismatch(registry).or_else(|| {
+            processes.peers.iter().find_map(|(peer, core)| {
+                let known = core.filter(|_| has_elections(*peer))?.leaders();
+                (*known != leaders).then(|| format!("{peer} names {known:?}, but the log has {leaders:?}"))
+            })
+        })
+    }
+}

@@ -1,0 +1,104 @@
+//! Passes the campaigns and resignations of the applications to the peers, and reports the results to the invariants.
+
+use std::time::Duration;
+
+use coterie_common::Version;
+use coterie_peer::core::{CampaignId, CampaignState, Input, LossReason};
+
+use super::Simulation;
+use super::queue::SimEvent;
+use crate::check::observed::Observed;
+use crate::model::host::Host;
+use crate::plan::injected_bug::InjectedBug;
+
+/// The pause between a loss and the next campaign.
+const AFTER_LOSS: Duration = Duration::from_millis(1);
+
+/// The pause between a rejection and the next campaign.
+const AFTER_REJECTION: Duration = Duration::from_secs(1);
+
+impl Simulation {
+    pub(super) fn add_candidate(&mut self, peer: usize, election: usize) {
+        self.applications.add_task(peer, election);
+        self.start_campaigns(peer);
+    }
+
+    pub(super) fn retry_campaigns(&mut self, peer: usize) {
+        self.applications.end_retry(peer);
+        self.start_campaigns(peer);
+    }
+
+    /// Makes the idle tasks of a peer campaign, if its program runs and has elections.
+    pub(super) fn start_campaigns(&mut self, index: usize) {
+        let host = Host::Peer(index);
+        if !self.has_process(host) || self.max_version(host) < Version::THIRD {
+            return;
+        }
+        let start = self.peers[index].start;
+        for (id, election) in self.applications.start_campaigns(index) {
+            let election = format!("e{election}");
+            self.observe(&Observed::Campaigning { peer: host.address(), id, election: &election });
+            if let Some(state) = self.tamper_with_new_campaign(index, &election) {
+                self.note_campaign(index, id, &state);
+            }
+            self.step_peer(index, start, Input::Campaign(id, election));
+        }
+    }
+
+    pub(super) fn resign(&mut self, index: usize, election: usize) {
+        let Some(id) = self.applications.end_task(index, election) else { return };
+        if self.plan.injected_bug != Some(InjectedBug::ResignsBeforeStopping) {
+            self.observe(&Observed::Resigning { id });
+        }
+        self.step_peer(index, self.peers[index].start, Input::Resign(id));
+    }
+
+    /// Handles the new state of a campaign. Its task campaigns again after a loss or a rejection.
+    pub(super) fn note_campaign(&mut self, index: usize, id: CampaignId, state: &CampaignState) {
+        self.observe(&Observed::CampaignChanged { id, state });
+        let marks = &mut self.tally.marks;
+        let pause = match state {
+            CampaignState::Waiting => return,
+            CampaignState::Leading { needs_lease, .. } => {
+                if self.applications.take_rejection(index) {
+                    marks.hit("campaigns_led_after_rejection");
+                }
+                return marks.hit(if *needs_lease { "campaigns_led_with_lease" } else { "campaigns_led" });
+            }
+            CampaignState::Lost(reason) => {
+                marks.hit(&format!("campaigns_lost_{reason}"));
+                (!matches!(reason, LossReason::Left | LossReason::Resigned)).then_some(AFTER_LOSS)
+            }
+            CampaignState::Rejected(_) => {
+                marks.hit("campaigns_rejected");
+                self.applications.record_rejection(index);
+                Some(AFTER_REJECTION)
+            }
+        };
+        self.applications.end_campaign(id);
+        if let Some(pause) = pause.filter(|_| self.applications.begin_retry(index)) {
+            self.after(pause, SimEvent::CampaignsDue(index));
+        }
+    }
+
+    /// Ends the campaigns of a peer whose process has ended.
+    pub(super) fn end_campaigns(&mut self, index: usize) {
+        let open = self.applications.open_campaigns(index);
+        if !open.is_empty() {
+            self.mark_if_leader(index, "leaders_killed");
+        }
+        for id in open {
+            self.applications.end_campaign(id);
+            self.observe(&Observed::CampaignChanged { id, state: &CampaignState::Lost(LossReason::Left) });
+        }
+    }
+
+    /// Counts `mark` if the log names a peer as the leader of an election.
+    pub(super) fn mark_if_leader(&mut self, index: usize, mark: &str) {
+        let mut leaders =
+            self.checker.truth().registry().campaigns().values().filter_map(|queue| queue.first());
+        if leaders.any(|leader| leader.member.address == self.peers[index].address) {
+            self.tally.marks.hit(mark);
+        }
+    }
+}
