@@ -86,7 +86,13 @@ fn add_other_seeds(cluster: &mut TestCluster) {
         let voters = format!("{0} of {0} voters", seed + 1);
         let status = || succeed(&[&["status"], &at_first[..]].concat());
         let does_vote = crate::common::became_true(|| status().contains(&voters));
-        assert!(does_vote, "waited for {voters}:\n{}\n{}\n{}", status(), cluster.stderr(), cluster.format_events(0));
+        assert!(
+            does_vote,
+            "waited for {voters}:\n{}\n{}\n{}",
+            status(),
+            cluster.stderr(),
+            cluster.format_events(0)
+        );
     }
 }
 

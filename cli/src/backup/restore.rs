@@ -76,7 +76,9 @@ impl RestoreArgs {
         if !registry.lease().is_zero() {
             print(&format!("the seed admits no member for {:?} after it starts", registry.lease()))?;
             if registry.version() == coterie_common::Version::FIRST {
-                print("a seed of release 0.1.0 does not wait; if you run one, wait that long before you start it")?;
+                print(
+                    "a seed of release 0.1.0 does not wait; if you run one, wait that long before you start it",
+                )?;
             }
         }
         print(&format!("start seed {}, then add the other seeds with `coterie seed-add`", self.address))

@@ -67,7 +67,7 @@ impl Election {
             "LEADERSHIP_ENDED" if token == self.token => self.leader = None,
             // A paused leader logs nothing, so only the seeds report its end.
             "ELECTED" if token > self.token => self.leader = None,
-            "ELECTION_VACANT" if event.number("epoch") > Some(self.token) => self.leader = None,
+            "ELECTION_VACANT" if event.number("leaders_epoch") > Some(self.token) => self.leader = None,
             _ => {}
         }
         false
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(log(election, "s2", "ELECTED election=jobs token=5"), takeover);
         assert_eq!(log(election, "p1", "LEADERSHIP_ENDED election=jobs token=4"), takeover);
         assert_eq!(
-            log(election, "s1", "ELECTION_VACANT election=jobs epoch=9"),
+            log(election, "s1", "ELECTION_VACANT election=jobs leaders_epoch=9"),
             "election jobs: no peer leads"
         );
     }

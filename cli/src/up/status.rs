@@ -73,8 +73,7 @@ impl StatusBoard {
         let node = &mut self.nodes[index];
         // Events from before the pause may be read after it. They must not clear the paused state.
         let is_paused = node.state == NodeState::Paused;
-        // The epoch of an election's event is not that of a view.
-        if let Some(epoch) = event.number("epoch").filter(|_| event.get("election").is_empty()) {
+        if let Some(epoch) = event.number("epoch") {
             node.epoch = node.epoch.max(epoch);
         }
         match event.event.as_str() {

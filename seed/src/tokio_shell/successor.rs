@@ -58,7 +58,8 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     // A longer failure timeout lengthens elections.
     let check_time = options.patience.scale(QUORUM_CHECK_TIME).max(QUORUM_CHECK_TIME);
     // The leader of a member election may act on a lease of the lost seeds. It must end before a new one can lead.
-    let check_time = check_time.max(options.lease);
+    let store_failure = |error| Failure::running(format!("data directory {data}: {error}"));
+    let check_time = check_time.max(store.longest_lease().map_err(store_failure)?);
     if !others.is_empty() {
         let checked = others.join(", ");
         let time = check_time.as_secs();
@@ -79,7 +80,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     // The directory ID 0 is reserved for "no directory".
     let directory_id = u64::from_le_bytes(*directory_id) | 1;
     let forced = store.force_new_cluster(&own, directory_id);
-    let cluster = forced.map_err(|error| Failure::running(format!("data directory {data}: {error}")))?;
+    let cluster = forced.map_err(store_failure)?;
     tracing::warn!(
         "recovered cluster {name} as cluster {cluster}, with its members and only this seed. Changes that \
          the other seeds committed without this seed are lost. To reuse those seeds, empty their data \

@@ -148,12 +148,13 @@ fn documented_options_exist() {
         let Some(arguments) = command.strip_prefix("coterie ") else { continue };
         // Brackets enclose optional arguments, and words in capitals are placeholders.
         let arguments = arguments.split([' ', '[', ']', '\'']).filter(|word| !word.is_empty());
-        let arguments = arguments.take_while(|word| !["then", "it", "--"].contains(word)).map(|word| match word {
-            "N" | "N/10" => "10",
-            "KEY" => "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
-            "IP:PORT" => "10.0.0.1:5011",
-            word => word,
-        });
+        let arguments =
+            arguments.take_while(|word| !["then", "it", "--"].contains(word)).map(|word| match word {
+                "N" | "N/10" => "10",
+                "KEY" => "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
+                "IP:PORT" => "10.0.0.1:5011",
+                word => word,
+            });
         let error =
             Cli::try_parse_from(["coterie"].into_iter().chain(arguments).chain(["--help"])).unwrap_err();
         let is_accepted = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);

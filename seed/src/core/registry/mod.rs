@@ -31,8 +31,8 @@ use coterie_common::message::{
     TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member, MemberId, Past,
-    PublicKey, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
+    Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member,
+    MemberId, Past, PublicKey, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
 

@@ -47,7 +47,7 @@ impl Seed {
                     .with("token", leader.token),
                 None => EventLine::new("ELECTION_VACANT").with("election", name),
             };
-            self.cx.log(line.with("epoch", leaders.epoch));
+            self.cx.log(line.with("leaders_epoch", leaders.epoch));
         }
     }
 }

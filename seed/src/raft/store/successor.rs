@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::time::Duration;
 
 use coterie_common::Version;
 use coterie_common::codec::to_bytes;
@@ -27,6 +28,20 @@ impl Store {
     ///
     /// The rewrite is one commit. After a crash the store holds either the old cluster or the new one.
     pub fn force_new_cluster(&self, address: &str, directory_id: u64) -> io::Result<ClusterId> {
+        let (registry, term) = self.replay()?;
+        let index = registry.applied() + SUCCESSOR_INDEX_GAP;
+        let key = registry.seed_at(address).and_then(|id| registry.seeds().get(&id)?.key);
+        let record = SeedRecord { address: address.to_owned(), directory_id: Some(directory_id), key };
+        self.write_successor(&successor_of(registry, record, index), term + 1)
+    }
+
+    /// Returns the longest lease that any entry on this disk records.
+    pub fn longest_lease(&self) -> io::Result<Duration> {
+        Ok(self.replay()?.0.lease())
+    }
+
+    /// Applies every entry on this disk, committed or not. Returns the registry and the highest term.
+    fn replay(&self) -> io::Result<(Registry, u64)> {
         let snapshot = self.snapshot()?;
         let vote = lock(&self.shared.memory).vote;
         let mut term = vote.map_or(0, |vote| vote.leader_id.term);
@@ -37,10 +52,7 @@ impl Store {
             term = term.max(entry.log_id.committed_leader_id().term);
             apply(&mut registry, entry);
         }
-        let index = registry.applied() + SUCCESSOR_INDEX_GAP;
-        let key = registry.seed_at(address).and_then(|id| registry.seeds().get(&id)?.key);
-        let record = SeedRecord { address: address.to_owned(), directory_id: Some(directory_id), key };
-        self.write_successor(&successor_of(registry, record, index), term + 1)
+        Ok((registry, term))
     }
 
     /// Replaces the contents of this store with the successor cluster in `registry`, which has one seed. Returns the

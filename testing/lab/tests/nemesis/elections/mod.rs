@@ -72,7 +72,7 @@ fn run_trial(options: &[&str], check: impl Fn(&Record) -> Result<(), String>) {
 fn elected(lab: &mut Lab) -> Vec<Elected> {
     let events = lab.events().into_iter().filter(|(_, event)| event.event == "ELECTED");
     let elected = events.map(|(_, event)| Elected {
-        epoch: event.number("epoch").unwrap(),
+        epoch: event.number("leaders_epoch").unwrap(),
         token: event.number("token").unwrap(),
         member: format!("{}#{}", event.get("peer"), event.get("incarnation")),
     });
