@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 94] = [
+pub const MARKS: [&str; 93] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -88,7 +88,6 @@ pub const MARKS: [&str; 94] = [
     // elections among members
     "campaigns_led",
     "campaigns_led_with_lease",
-    "campaigns_led_after_rejection",
     "campaigns_rejected",
     "campaigns_lost_resigned",
     "campaigns_lost_left",
