@@ -16,6 +16,19 @@ fn main() -> ExitCode {
     }
     match parse::<Cli>() {
         Ok(cli) => cli.command.execute(),
-        Err(failure) => exit("coterie", Err(failure)),
+        Err(failure) => exit("coterie", Err(with_separator_hint(failure))),
+    }
+}
+
+/// Extends the usage error of a `coterie lead` whose command has no `--` before it.
+fn with_separator_hint(failure: Failure) -> Failure {
+    let is_lead = std::env::args_os().nth(1).is_some_and(|word| word == "lead");
+    let has_separator = std::env::args_os().any(|word| word == "--");
+    let text = failure.to_string();
+    match text.strip_suffix("; see --help") {
+        Some(problem) if is_lead && !has_separator && problem.starts_with("unexpected argument") => {
+            Failure::usage(format!("{problem}; put `--` before the command; see --help"))
+        }
+        _ => failure,
     }
 }

@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_local_cluster::directory::seed_list_path;
@@ -120,13 +121,17 @@ impl Wrapper {
     }
 
     fn supervisor(&self) -> Pid {
+        self.find_supervisor().expect("the wrapper has a supervisor")
+    }
+
+    fn find_supervisor(&self) -> Option<Pid> {
         let is_supervisor = |entry: std::io::Result<std::fs::DirEntry>| {
             let stat = std::fs::read_to_string(entry.ok()?.path().join("stat")).ok()?;
             let (process, rest) = stat.split_once(" (lead-supervisor) ")?;
             (rest.split(' ').nth(1)? == self.child.id().to_string())
                 .then(|| Pid::from_raw(process.parse().ok()?))?
         };
-        std::fs::read_dir("/proc").unwrap().find_map(is_supervisor).expect("the wrapper has a supervisor")
+        std::fs::read_dir("/proc").unwrap().find_map(is_supervisor)
     }
 
     fn signal(&self, signal: Signal) {
@@ -217,6 +222,42 @@ fn command_is_killed_after_the_grace_time() {
     wrapper.signal(Signal::TERM);
     assert_eq!(wrapper.status(), Some(137));
     assert!(run.is_dead() && wrapper.read("stderr").contains("did not exit within 100ms"));
+}
+
+#[test]
+fn end_of_the_lease_cuts_the_grace_time_short() {
+    let mut cluster = form(&LEASE);
+    let mut wrapper = Wrapper::serve(&cluster, &["--grace", "10m"], "trap 'echo got TERM' TERM");
+    let run = wrapper.wait_for_run(0);
+    wrapper.signal(Signal::TERM);
+    wrapper.wait_for("stdout", "got TERM");
+    assert!(!run.is_dead());
+    cluster.kill(0);
+    let seeds_stopped = Instant::now();
+    wait_until("the command's group to die", || run.is_dead());
+    // The lease lasts 2 s. The rest is slack for a loaded machine.
+    assert!(seeds_stopped.elapsed() < Duration::from_secs(4));
+    assert_eq!(wrapper.status(), Some(137));
+    let stderr = wrapper.read("stderr");
+    assert!(stderr.contains("(lease_lapsed)") && !stderr.contains("did not exit within"), "{stderr}");
+}
+
+#[test]
+fn waiting_wrapper_replaces_a_dead_supervisor() {
+    let cluster = form(&[]);
+    let mut first = Wrapper::serve(&cluster, &[], "");
+    first.wait_for_run(0);
+    let second = Wrapper::serve(&cluster, &[], "");
+    wait_until("the supervisor to start", || second.find_supervisor().is_some());
+    // The supervisor takes its name just before it reports that it is ready, and sleeps only afterwards.
+    let supervisor = second.supervisor();
+    wait_until("the supervisor to be ready", || state(supervisor.as_raw_nonzero().get()) == Some('S'));
+    kill_process(supervisor, Signal::KILL).unwrap();
+    second.wait_for("stderr", "the supervisor died; started a new one");
+    first.type_line("0");
+    let run = second.wait_for_run(0);
+    second.signal(Signal::KILL);
+    wait_until("the new supervisor to kill the group", || run.is_dead());
 }
 
 #[test]
@@ -326,6 +367,7 @@ fn lead_reports_why_it_cannot_run() {
     fails(&cluster, &[], "no-such-program", 2, "command not found");
     fails(&cluster, &[], "./stdout", 2, "not an executable file");
     fails(&cluster, &[], "true", 1, "coterie upgrade");
+    fails(&cluster, &["--address", "127.0.0.1:0"], "true", 1, "cannot campaign in jobs: elections need");
     cluster.kill(0);
     fails(&cluster, &["--join-timeout", "100ms"], "true", 1, "no seed was reachable");
 
@@ -342,6 +384,7 @@ fn invalid_elections_are_usage_errors() {
     for (args, cause) in [
         (&["lead", "a/b", "--", "true"][..], "invalid election name"),
         (&["lead", "jobs"], "COMMAND"),
+        (&["lead", "jobs", "true"], "put `--` before the command"),
         (&["peer", "6001", "--campaign", "a/b"], "invalid election name"),
         (&["peer", "6001", "--campaign", &too_many.join(",")], "the limit is"),
     ] {
@@ -374,6 +417,7 @@ fn peer_retries_a_rejected_campaign() {
     let mut cluster = TestCluster::prepare(1, 1, &["--max-cluster-version", "2"], &["--campaign", "a"]);
     cluster.start_all();
     wait_until("the warning", || cluster.stderr().contains("coterie upgrade"));
+    assert!(!cluster.stderr().contains("retrying later: bad_request"));
     cluster.stop(0);
     cluster.cluster.layout.seed_args.clear();
     cluster.start(0);

@@ -99,6 +99,11 @@ impl Rejection {
     pub fn new(reason: RejectReason, detail: impl Into<String>) -> Self {
         Rejection { reason, detail: detail.into() }
     }
+
+    /// Returns the text for a user: the detail, or the reason if there is no detail.
+    pub fn message(&self) -> &str {
+        if self.detail.is_empty() { self.reason.as_str() } else { &self.detail }
+    }
 }
 
 impl From<RejectReason> for Rejection {

@@ -42,7 +42,7 @@ pub(crate) fn launch(args: LaunchArgs) -> ExitCode {
     ExitCode::from(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })
 }
 
-/// Starts a session, and pauses until the wrapper has told the supervisor about it.
+/// Starts a session, and pauses until the wrapper has sent the process group's ID to the supervisor.
 ///
 /// A mere process group would be a background job, which the kernel stops when it reads from the terminal.
 fn prepare(open_files: Option<u64>) -> io::Result<()> {

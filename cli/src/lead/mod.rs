@@ -61,8 +61,8 @@ pub struct LeadArgs {
 
 /// Turns a node's positional address into an option.
 fn address_option(place: Arg) -> Arg {
-    let help = "Address that other nodes connect to; IP can be a host name or `auto` [default: the local IP address \
-                that reaches a seed, and a free port]";
+    let help = "Address that other nodes connect to; IP can be a host name or `auto`, and port 0 means a free \
+                port [default: the local IP address that reaches a seed, and a free port]";
     let option = place.long("address").value_name("IP:PORT").num_args(1).action(ArgAction::Set);
     option.help(help).help_heading("Network")
 }

@@ -21,7 +21,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use super::signals::Signals;
 use super::{SuperviseArgs, exit_with, own_subcommand};
 
-/// The longest sleep before a deadline. Timers stand still while the machine is suspended, but the lease does not.
+/// The longest sleep before a deadline. Timers do not count time in system suspend, but the lease does.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
 
 /// The wrapper's handle to a supervisor. Dropping it ends the supervisor, which kills the group that it was given.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coterie_common::clock::time_including_suspend;
 use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
-use coterie_common::net::options::HostPort;
+use coterie_common::net::options::{HostPort, parse_host_port};
 use coterie_common::net::process::block_on;
 use coterie_common::{MemberId, Role};
 use coterie_peer::core::{CampaignState, LossReason};
@@ -47,11 +47,15 @@ pub(crate) fn lead(args: LeadArgs) -> ExitCode {
 /// Joins, campaigns and leaves. Returns the exit status.
 async fn run(args: LeadArgs, open_files: Option<u64>) -> Result<u8, Failure> {
     args.command.iter().take(1).try_for_each(|program| check_program(program)).map_err(Failure::usage)?;
+    let port = args.node.listen.map_or(0, |listen| listen.port());
     let (place, list) = if args.node.place.is_empty() {
-        let port = args.node.listen.map_or(0, |listen| listen.port());
         let listen_ip = args.node.listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified());
         let host = listen_ip.map_or_else(|| "auto".to_owned(), |ip| ip.to_string());
         (HostPort { host, port }, args.node.seed_list()?)
+    } else if let Some(host) = args.node.place.first().and_then(|address| address.strip_suffix(":0")) {
+        // The parser rejects port 0, so it checks the host with another port.
+        let (place, _) = parse_host_port(&[format!("{host}:1")]).map_err(Failure::usage)?;
+        (HostPort { port, ..place }, args.node.seed_list()?)
     } else {
         args.node.place(Role::Peer)?
     };
@@ -108,11 +112,10 @@ impl Wrapper {
     async fn campaign_until_done(&mut self) -> Result<u8, Failure> {
         loop {
             // The supervisor starts first, so that it does not delay a takeover.
-            let Some(supervisor) = self.signals.unless_stopped(Supervisor::start()).await else {
+            let Some(supervisor) = self.signals.unless_stopped(start_supervisor()).await else {
                 return Ok(0);
             };
-            let supervisor =
-                supervisor.map_err(|e| Failure::running(format!("cannot start the supervisor: {e}")))?;
+            let supervisor = supervisor?;
             let campaign = self.peer.elections().campaign(self.args.election.clone());
             if let Some(status) = self.follow_campaign(&campaign, supervisor).await? {
                 return Ok(status);
@@ -125,11 +128,11 @@ impl Wrapper {
     async fn follow_campaign(
         &mut self,
         campaign: &CampaignHandle,
-        supervisor: Supervisor,
+        mut supervisor: Supervisor,
     ) -> Result<Option<u8>, Failure> {
         let election = self.args.election.clone();
-        let elected = campaign.wait_for(|state| *state != CampaignState::Waiting);
-        let (member, token) = match self.signals.unless_stopped(elected).await {
+        let elected = wait_for_outcome(campaign, &mut supervisor);
+        let (member, token) = match self.signals.unless_stopped(elected).await.transpose()? {
             None => return Ok(Some(0)),
             Some(CampaignState::Leading { member, token, needs_lease }) => {
                 if !needs_lease && !std::mem::replace(&mut self.has_warned_of_overlap, true) {
@@ -141,7 +144,10 @@ impl Wrapper {
                 (member, token)
             }
             Some(CampaignState::Rejected(rejection)) => {
-                return Err(Failure::running(format!("cannot campaign in {election}: {rejection}")));
+                return Err(Failure::running(format!(
+                    "cannot campaign in {election}: {}",
+                    rejection.message()
+                )));
             }
             Some(CampaignState::Lost(LossReason::Left)) => {
                 return Err(Failure::running("the member has stopped"));
@@ -248,6 +254,27 @@ impl Wrapper {
                 },
                 () = lease_changed => {}
             }
+        }
+    }
+}
+
+async fn start_supervisor() -> Result<Supervisor, Failure> {
+    Supervisor::start().await.map_err(|e| Failure::running(format!("cannot start the supervisor: {e}")))
+}
+
+/// Waits until the campaign leads or ends. Replaces a supervisor that dies meanwhile.
+async fn wait_for_outcome(
+    campaign: &CampaignHandle,
+    supervisor: &mut Supervisor,
+) -> Result<CampaignState, Failure> {
+    loop {
+        tokio::select! {
+            biased;
+            _ = supervisor.ended() => {
+                *supervisor = start_supervisor().await?;
+                print_line("coterie: warning: the supervisor died; started a new one");
+            }
+            state = campaign.wait_for(|state| *state != CampaignState::Waiting) => return Ok(state),
         }
     }
 }

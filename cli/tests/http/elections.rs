@@ -162,6 +162,7 @@ fn bad_election_requests_name_their_cause() {
             (&format!("/v1/elections/{}", "a".repeat(64)), 400, "use 1 to 63 ASCII letters"),
             ("/v1/elections/%ff", 400, "UTF-8"),
             ("/v1/elections/jobs?token=-1", 400, "token"),
+            ("/v1/elections/jobs?epoch=0&wait=60s", 400, "use `token`"),
             ("/v1/elections?wait=long", 400, "wait=long"),
         ] {
             let (found, head, body) = get(at, path);

@@ -217,7 +217,7 @@ fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
 }
 
 /// Parses an address from the first one or two `words`, and returns it with the remaining words.
-fn parse_host_port(words: &[String]) -> Result<(HostPort, &[String]), String> {
+pub fn parse_host_port(words: &[String]) -> Result<(HostPort, &[String]), String> {
     let Some((first, rest)) = words.split_first() else { return Err("missing address".to_owned()) };
     if first.chars().all(|c| c.is_ascii_digit()) {
         return Ok((HostPort { host: "127.0.0.1".to_owned(), port: parse_port(first)? }, rest));

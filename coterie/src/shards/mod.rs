@@ -40,8 +40,8 @@ pub enum ShardEvent {
 /// A stream of the shards that a member gains and loses, returned by [`LocalMember::shards`].
 ///
 /// Every event reflects the newest view that the member has received, and pending losses come before pending gains. A
-/// slow reader is not told of a shard that came and went. If a shard may have had another owner since it was gained, the
-/// stream reports it as lost and then as gained with a new token.
+/// slow reader receives no event for a shard that was gained and lost between two reads. If a shard may have had
+/// another owner since it was gained, the stream reports it as lost and then as gained with a new token.
 ///
 /// A seed that has just restarted may omit past tag changes, and with them such an owner. If a resource rejects a token,
 /// call [`renew`](Self::renew).

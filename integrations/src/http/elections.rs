@@ -97,6 +97,8 @@ pub(crate) struct ElectionsQuery {
 #[derive(Debug, Deserialize)]
 pub(crate) struct ElectionQuery {
     token: Option<u64>,
+    /// Always rejected. A client that sends it has confused this route with `/v1/elections`.
+    epoch: Option<String>,
     wait: Option<String>,
 }
 
@@ -152,7 +154,12 @@ pub(crate) async fn election(
 ) -> Result<Response, Problem> {
     let Path(name) = name?;
     check_name(&name).map_err(|error| Problem::bad_request(error.to_string()))?;
-    let Query(ElectionQuery { token, wait }) = query?;
+    let Query(ElectionQuery { token, epoch, wait }) = query?;
+    if epoch.is_some() {
+        return Err(Problem::bad_request(
+            "`epoch` applies only to /v1/elections; use `token` for one election",
+        ));
+    }
     respond(&shared, Scope::One(&name), token, wait.as_deref(), &headers).await
 }
 

@@ -20,7 +20,8 @@ pub(super) async fn keep_campaigning(elections: Elections, election: String) {
             CampaignState::Lost(LossReason::Left) => return,
             CampaignState::Rejected(rejection) => {
                 if last_rejection.as_ref() != Some(&rejection) {
-                    tracing::warn!("campaign in election {election} rejected, retrying later: {rejection}");
+                    let cause = rejection.message();
+                    tracing::warn!("campaign in election {election} rejected, retrying later: {cause}");
                 }
                 last_rejection = Some(rejection);
                 tokio::time::sleep(backoff.next_delay()).await;

@@ -101,7 +101,7 @@ impl From<LogId> for raft::LogId {
     }
 }
 
-/// The seeds that take part in Raft.
+/// The seeds that are members of the Raft group.
 #[derive(Serialize, Deserialize)]
 struct Membership {
     /// One set of voters, or two in a joint configuration.

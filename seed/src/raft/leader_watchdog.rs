@@ -97,8 +97,8 @@ impl HungDisk {
 const CORE_WAITS: usize = 10;
 const CORE_WAIT: Duration = Duration::from_millis(50);
 
-/// If the core is late twice within this time, its allowance doubles, up to `WAIT_MULTIPLIER_MAX` times. Otherwise a
-/// load that keeps every seed busy would pass leadership around.
+/// If the task that runs the seed's state machine answers late twice within this time, its timeout doubles, up to a
+/// factor of `WAIT_MULTIPLIER_MAX`. Otherwise a load that keeps every seed busy would pass leadership around.
 const MULTIPLIER_RESET_AFTER: Duration = Duration::from_secs(60);
 const WAIT_MULTIPLIER_MAX: usize = 8;
 

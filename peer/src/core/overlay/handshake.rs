@@ -286,7 +286,7 @@ impl Overlay {
         }
     }
 
-    /// Returns the connections whose held `HELLO` needs a recheck.
+    /// Returns the connections whose `HELLO` came from a peer not yet in the view and is due to be checked again.
     pub(crate) fn poll_hello_rechecks(&mut self, now: Instant, members: &Membership) -> Vec<ConnectionId> {
         self.pending_hellos.poll_rechecks(now, (members.cluster(), members.view().epoch, members.id()))
     }

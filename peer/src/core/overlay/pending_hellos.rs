@@ -28,7 +28,7 @@ pub(super) struct HeldHello {
     pub(super) hello: Hello,
     /// The arrival time.
     since: Instant,
-    /// The rumors received since, in order.
+    /// The rumors received on this connection since the `HELLO`, in order.
     pub(super) rumors: Vec<Rumor>,
 }
 

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn activity_expires_without_writer() {
+    fn lease_expires_while_the_peer_thread_is_stalled() {
         let shared = ActiveUntil::default();
         let clock = Clock::start();
         let mut writer = ActivityClock::new(shared.clone(), &clock);

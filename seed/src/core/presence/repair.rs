@@ -38,7 +38,8 @@ pub(super) struct Repair {
     next_repair: Instant,
 }
 
-/// The maximum number of orders per round. If there are more components, the smallest wait for the next round.
+/// The maximum number of dial orders per round of overlay repair. If there are more components, the smallest ones
+/// wait for the next round.
 const ORDERS_MAX: Knob<usize> = Knob::new("ORDERS_MAX", 1_000);
 
 /// An order for one member to dial another.

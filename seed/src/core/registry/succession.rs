@@ -46,8 +46,8 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
 /// Returns the registry of a cluster that is restored from `backup` at time `now`. It is a successor without members.
 ///
 /// The members of the backup leave at `index`. Otherwise the seeds would find some of them dead, and `--on-death` would
-/// fence whoever has their addresses now. Earlier departures are dropped, because the hook would repeat them under the
-/// new cluster ID.
+/// fence the processes that now use their addresses. Earlier departures are dropped, because the hook would repeat them
+/// under the new cluster ID.
 ///
 /// # Panics
 /// As [`successor_of`].

@@ -22,8 +22,8 @@ impl Seed {
 
     /// Returns the rejection for a join at `address` while members of the former cluster may still hold leases.
     ///
-    /// A restored cluster does not know those members, so it admits nobody for the longest lease. The log does not mark
-    /// a restore. The rule therefore covers every successor cluster that has no members.
+    /// A restored cluster does not know those members, so it rejects all joins for the longest lease. The log does not
+    /// mark a restore. The rule therefore covers every successor cluster that has no members.
     pub(super) fn former_leases_delay_join(&self, address: Address) -> Option<Rejection> {
         if self.registry.predecessors().is_empty() || self.registry.members().len() > 0 {
             return None;

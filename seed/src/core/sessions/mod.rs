@@ -241,7 +241,7 @@ impl Sessions {
         self.session(id).health_score = score.clamp(LocalHealth::HEALTHY, LocalHealth::WORST);
     }
 
-    /// Returns whether the other end has named its cluster or said that it has none, as every peer does first.
+    /// Returns whether the other end has sent its cluster ID, which may be absent. Every peer sends it first.
     pub(crate) fn has_handshake(&self, id: SessionId) -> bool {
         self.all.get(&id).is_some_and(|session| session.cluster.is_some())
     }

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn grant_needs_leader_query_at_first_and_after_a_vote() {
+    fn first_grant_and_grant_after_removal_vote_need_the_leader() {
         let mut leases = Leases::default();
         assert_eq!(ping(&mut leases, 1_000), Err(101));
         assert_eq!(ping(&mut leases, 1_000), Err(101), "the same query");

@@ -149,7 +149,8 @@ impl Record {
         Ok(())
     }
 
-    /// Checks that each tenure has its own token, which exceeds that of all who led before its campaign started.
+    /// Checks that each tenure has its own token, which exceeds the token of every tenure that began before its
+    /// campaign started.
     fn check_tokens(&self) -> Result<(), String> {
         for (lower, higher) in self.pairs() {
             if lower.first.token == higher.first.token {
