@@ -89,6 +89,11 @@ impl Elections {
         self.campaigns.is_empty() && self.confirmed == self.sequence
     }
 
+    /// Returns whether this peer has campaigns that cannot lead, because they need a lease.
+    pub(crate) fn lacks_lease(&self, has_lease: bool) -> bool {
+        self.needs_lease && !has_lease && !self.campaigns.is_empty()
+    }
+
     // ---- the application ----
 
     /// Starts a campaign, or rejects it if its name is invalid or this peer has too many.
@@ -253,15 +258,14 @@ impl Elections {
             let leader = leaders.elections.get(&campaign.election)?;
             (leader.member == me && Some(leader.number) == campaign.number).then_some(leader.token)
         };
-        let leading = || self.campaigns.values().filter(|campaign| campaign.token.is_some());
-        let lacks_lease = self.needs_lease && !has_lease;
-        if leading().any(|campaign| token_of(campaign) != campaign.token) {
+        let mut leading = self.campaigns.values().filter(|campaign| campaign.token.is_some());
+        if leading.any(|campaign| token_of(campaign) != campaign.token) {
             // The announcement has overtaken the view change that removes this member.
             return self.interrupt(cx, LossReason::Removed);
         }
-        if lacks_lease {
-            // The seeds may have enabled leases after the leadership began.
-            if leading().next().is_some() {
+        if self.lacks_lease(has_lease) {
+            // A campaign that is first and cannot lead would hold up the whole election.
+            if self.campaigns.values().any(|campaign| token_of(campaign).is_some()) {
                 self.interrupt(cx, LossReason::LeaseLapsed);
             }
             return;

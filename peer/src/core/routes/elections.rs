@@ -26,11 +26,16 @@ impl Peer {
 
     /// Updates which campaigns lead, and sends the set of campaigns if it is due.
     pub(super) fn poll_elections(&mut self) {
+        let has_lease = self.seeds.active_until().is_some();
+        let lacks_lease = self.elections.lacks_lease(has_lease);
+        let reason =
+            || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();
+        self.cx.set_warning("this peer cannot lead an election", lacks_lease.then(reason));
         let me = self.membership.id().filter(|_| self.membership.is_member() && !self.elections.is_idle());
         let Some(me) = me else { return };
-        self.elections.poll_leadership(&mut self.cx, me, self.seeds.active_until().is_some());
+        self.elections.poll_leadership(&mut self.cx, me, has_lease);
         // A candidate without a lease could not lead, and would hold up those behind it.
-        if !self.seeds.lacks_lease() {
+        if !lacks_lease && !self.seeds.lacks_lease() {
             self.elections.submit();
         }
         if self.seeds.are_all_older_than(Version::THIRD) {
