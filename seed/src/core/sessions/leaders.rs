@@ -1,5 +1,6 @@
 //! Sends the leaders of the elections to the sessions that follow the view.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
@@ -17,8 +18,13 @@ impl Sessions {
             return None;
         }
         let previous = std::mem::replace(&mut self.leaders, Arc::new(registry.leaders()));
-        let following = self.all.iter().filter(|(_, session)| session.sent_epoch.is_some());
-        following.for_each(|(id, _)| self.send_leaders(cx, *id));
+        // The new leaders go first, because a takeover waits only for them.
+        let elected = previous.changes(&self.leaders).filter_map(|(_, leader)| leader);
+        let first: BTreeSet<SessionId> =
+            elected.flat_map(|leader| self.by_member.of(leader.member)).collect();
+        let others =
+            self.all.iter().filter(|(id, session)| session.sent_epoch.is_some() && !first.contains(id));
+        first.iter().chain(others.map(|(id, _)| id)).for_each(|id| self.send_leaders(cx, *id));
         Some(previous)
     }
 
