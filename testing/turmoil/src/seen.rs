@@ -408,6 +408,8 @@ impl Seen {
             | peer::Effect::Changed { .. }
             | peer::Effect::ChangesSkipped
             | peer::Effect::EpochsReset
+            | peer::Effect::Campaign(..)
+            | peer::Effect::Leaders(_)
             | peer::Effect::TagsRejected { .. }
             | peer::Effect::OpenSession { .. }
             | peer::Effect::CloseSession(_)

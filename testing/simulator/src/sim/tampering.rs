@@ -293,6 +293,8 @@ impl Simulation {
         let is_directory_state = matches!(message, Message::Mesh(MeshMessage::Directory(_)));
         if self.plan.garbled != Some(from)
             || is_directory_state
+            // This message has no binary form.
+            || matches!(message, Message::Versions(_))
             || self.rng.random_ratio(INTACT_PER_CORRUPT, INTACT_PER_CORRUPT + 1)
         {
             return message;

@@ -104,7 +104,7 @@ fn pending_voter_change_blocks_grants() {
         let faults = vec![
             (AT, Fault::AddSeed(3)),
             (AT, Fault::AddSeed(4)),
-            (AT + 1_100 + 5 * (number % 20), Fault::Partition(left, others)),
+            (AT + 1_000 + 5 * (number % 20), Fault::Partition(left, others)),
         ];
         Plan::new(number, far_apart(1_000 * MS), faults)
     };

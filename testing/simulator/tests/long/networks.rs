@@ -35,8 +35,8 @@ fn lan_jitter_causes_no_suspicion() {
     assert_eq!((marks.get("rejoins"), marks.suspicions()), (0, 0));
 }
 
-/// TCP retransmits after 200 ms, which exceeds the LAN timeout. So each peer raises up to one suspicion per 15 s, and
-/// finds the suspect alive.
+/// A TCP retransmission (200 ms) outlasts the LAN timeout, so packet loss causes up to one suspicion per peer in 15 s.
+/// Each must end with the suspect found alive.
 #[test]
 fn lossy_lan_causes_no_removal() {
     let marks = run_ten_minutes(NetworkKind::Lan, Latency::Uniform(MS / 10, MS), 2);

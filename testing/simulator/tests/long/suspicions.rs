@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use coterie_common::Version;
 use coterie_simulator::check::marks::Marks;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::model::machine::CpuModel;
@@ -154,20 +155,35 @@ fn mass_power_loss_removes_only_dead_peers() {
     assert_eq!(ran.marks.get("rejoins"), 0);
 }
 
-/// A quarter of the peers flood their neighbours with vote requests, faster than those can read. In 30 such runs, 5 of
-/// 1,200 peers were so starved that they were removed and rejoined.
-#[test]
-fn slow_reader_is_disconnected_but_rarely_removed() {
+/// Returns the number of peers that were removed in `runs` runs with 40 peers of `version`. A quarter of the peers flood
+/// their neighbours with vote requests, faster than those can read.
+fn removed_under_flood(runs: u64, version: Version) -> u64 {
     let prices =
         CpuModel { step: Duration::from_micros(100), machines: 1, cores: 1, log_waits: false, outbox: 16 };
-    let swarm = Swarm { cpu_model: Some(prices), ..swarm(40) };
+    let peers = (0..40).map(|peer| (Host::Peer(peer), version));
+    let old_programs = peers.filter(|_| version < Version::LATEST).collect();
+    let swarm = Swarm { cpu_model: Some(prices), old_programs, ..swarm(40) };
     let faults = vec![(AT, Fault::Trigger(Trigger::Questions((0..10).collect())))];
     let mut marks = Marks::default();
-    for number in 0..2 * RUNS {
+    for number in 0..runs {
         marks.merge(&run(&Plan::new(number, swarm.clone(), faults.clone()), None).unwrap().marks);
     }
     assert!(marks.get("connections_cut_off") > 0);
-    assert!(marks.get("rejoins") <= 2, "{} of 240 were removed", marks.get("rejoins"));
+    marks.get("rejoins")
+}
+
+/// In 30 runs, 8 of 1,200 peers were so starved that they were removed and rejoined.
+#[test]
+fn slow_reader_is_disconnected_but_rarely_removed() {
+    let removed = removed_under_flood(2 * RUNS, Version::FIRST);
+    assert!(removed <= 2, "{removed} of 240 were removed");
+}
+
+/// Stating its versions costs a peer one more frame on each new link. In these runs, 11 of 1,200 peers were removed.
+#[test]
+fn slow_reader_that_states_versions_is_rarely_removed() {
+    let removed = removed_under_flood(30, Version::LATEST);
+    assert!(removed <= 18, "{removed} of 1,200 were removed");
 }
 
 /// A third of the peers repeatedly pause for longer than the failure timeout, and rejoin if they are removed. Three

@@ -93,7 +93,7 @@ fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation
     })
 }
 
-/// An invariant that cannot fail proves nothing.
+/// Each injected bug must violate the invariant that is meant to detect it, because one that cannot fail proves nothing.
 #[test]
 fn every_injected_bug_is_detected() {
     let mut missed = Vec::new();
