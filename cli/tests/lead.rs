@@ -8,8 +8,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use coterie_common::Instant;
+use coterie_common::clock::Clock;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -233,10 +235,10 @@ fn end_of_the_lease_cuts_the_grace_time_short() {
     wrapper.wait_for("stdout", "got TERM");
     assert!(!run.is_dead());
     cluster.kill(0);
-    let seeds_stopped = Instant::now();
+    let since_seeds_stopped = Clock::start();
     wait_until("the command's group to die", || run.is_dead());
     // The lease lasts 2 s. The rest is slack for a loaded machine.
-    assert!(seeds_stopped.elapsed() < Duration::from_secs(4));
+    assert!(since_seeds_stopped.now() < Instant::START + Duration::from_secs(4));
     assert_eq!(wrapper.status(), Some(137));
     let stderr = wrapper.read("stderr");
     assert!(stderr.contains("(lease_lapsed)") && !stderr.contains("did not exit within"), "{stderr}");

@@ -39,6 +39,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie backup", "peers_rejoin_a_restored_cluster"),
     ("coterie bench crowd", "starved_crowd_removes_only_the_killed_peer"),
     ("coterie bench detect", "detect_reports_multiples_of_the_floor"),
+    ("coterie bench election", "election_times_every_takeover"),
     ("coterie bench failover", "failover_times_every_round"),
     ("coterie bench hosts", "released_tool_arguments_are_passed_on"),
     ("coterie bench idle", "idle_reports_memory_and_traffic"),
