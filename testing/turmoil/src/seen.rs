@@ -42,6 +42,8 @@ pub(super) struct Seen {
     committed: u64,
     seeds: BTreeMap<Address, SeenSeed>,
     peers: BTreeMap<Address, SeenPeer>,
+    /// The running probes by prober and target, each with the times at which it may open a connection.
+    probes: BTreeMap<(Host, Address), Vec<Instant>>,
 }
 
 #[derive(Default)]
@@ -78,6 +80,7 @@ impl Seen {
             committed: 0,
             seeds: BTreeMap::new(),
             peers: BTreeMap::new(),
+            probes: BTreeMap::new(),
         }
     }
 
@@ -97,6 +100,10 @@ impl Seen {
 
     pub(super) fn ended(&mut self, host: Host) {
         self.is_truth_stale = true;
+        let probes: Vec<_> = self.probes.keys().copied().filter(|(by, _)| *by == host).collect();
+        for (by, target) in probes {
+            self.end_probe(by, target);
+        }
         let marks = &mut self.marks;
         let address = host.address();
         if let Some(core) = self.seeds.get_mut(&address).and_then(|seed| seed.core.take()) {
@@ -229,6 +236,9 @@ impl coterie_seed::tokio_shell::tap::Tap for SeedTap {
             seed::Input::IdAssigned { .. } => seen.marks.hit("seed_ids_assigned"),
             seed::Input::Restored(_) => seen.marks.hit("snapshots_installed"),
             seed::Input::Probed { target, finding, .. } => {
+                if let Some(host) = Host::at(me) {
+                    seen.end_probe(host, target.address);
+                }
                 seen.observe(&Observed::Probed { seed: core.id(), target: *target, finding: *finding });
             }
             seed::Input::Session { session, message: Message::Session(message), .. } => {
@@ -273,10 +283,18 @@ impl Seen {
         }
     }
 
-    /// Records a probe. It counts every connection that the probe may open, because the actual number is not visible
-    /// here.
-    fn observe_probe(&mut self, by: Host, order: &ProbeOrder) {
-        self.observe(&Observed::Probing { by, connections: order.connect_schedule().len() });
+    fn start_probe(&mut self, by: Host, order: &ProbeOrder) {
+        self.end_probe(by, order.address);
+        let opens_at = order.connect_schedule().into_iter().map(|after| self.now + after).collect();
+        self.probes.insert((by, order.address), opens_at);
+    }
+
+    /// Records a probe that has ended. The connections are not visible here, so it counts all that were due by now.
+    fn end_probe(&mut self, by: Host, target: Address) {
+        if let Some(opens_at) = self.probes.remove(&(by, target)) {
+            let connections = opens_at.iter().filter(|at| **at <= self.now).count();
+            self.observe(&Observed::Probing { by, connections });
+        }
     }
 
     fn observe_seed_effect(&mut self, host: Host, me: Address, effect: &seed::Effect) {
@@ -310,7 +328,7 @@ impl Seen {
                 }
             }
             seed::Effect::Propose(entry) => self.observe(&Observed::Proposed { entry }),
-            seed::Effect::Probe(order) => self.observe_probe(host, order),
+            seed::Effect::Probe(order) => self.start_probe(host, order),
             seed::Effect::Log(line) => self.observe_log_line(host, line),
             seed::Effect::Warn(text) => self.observe(&Observed::Warned { by: host, text }),
             seed::Effect::Push { .. }
@@ -330,8 +348,12 @@ impl Seen {
 pub(super) struct PeerTap(pub(super) Shared);
 
 impl coterie_peer::tokio_shell::tap::Tap for PeerTap {
-    fn before_step(&mut self, _: Address, _: &peer::Input, _: &peer::Peer) {
-        self.0.borrow_mut().pass_time();
+    fn before_step(&mut self, me: Address, input: &peer::Input, _: &peer::Peer) {
+        let seen = &mut *self.0.borrow_mut();
+        seen.pass_time();
+        if let (peer::Input::Probed { target, .. }, Some(host)) = (input, Host::at(me)) {
+            seen.end_probe(host, target.address);
+        }
     }
 
     fn after_step(&mut self, me: Address, effects: &[peer::Effect], core: &peer::Peer) {
@@ -382,7 +404,8 @@ impl Seen {
                     self.observe(&Observed::Registering { peer: me });
                 }
             }
-            peer::Effect::Probe { order, .. } => self.observe_probe(host, order),
+            peer::Effect::Probe { order, .. } => self.start_probe(host, order),
+            peer::Effect::CancelProbe(target) => self.end_probe(host, target.address),
             peer::Effect::Deliver(Rumor { origin, content, .. }) => {
                 self.observe(&Observed::Delivered {
                     peer: me,
@@ -413,7 +436,6 @@ impl Seen {
             | peer::Effect::TagsRejected { .. }
             | peer::Effect::OpenSession { .. }
             | peer::Effect::CloseSession(_)
-            | peer::Effect::CancelProbe(_)
             | peer::Effect::Print(_) => {}
         }
     }
