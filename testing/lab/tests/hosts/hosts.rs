@@ -77,7 +77,7 @@ impl Hosts {
         (0..hosts.lab.hosts.len()).for_each(|index| hosts.start(index));
         hosts.wait_for("a leader", 0, &hosts.seeds(), |_, e| e.event == "LEADER");
         hosts.wait_for("all to join", 0, &hosts.peers(), |_, e| e.event == "JOINED");
-        hosts.wait_for("a link of each", 0, &hosts.peers(), |_, e| e.event == "a link at each peer");
+        hosts.wait_for("a link at each peer", 0, &hosts.peers(), |_, e| e.event == "LINK_UP");
     }
 
     pub(crate) fn seeds(&self) -> Vec<usize> {
