@@ -180,7 +180,7 @@ impl Hosts {
 
     /// Waits until a removed peer has rejoined. Returns the time from `moment` to the rejoin.
     pub(crate) fn wait_for_rejoin(&mut self, mark: usize, index: usize, moment: Timestamp) -> Duration {
-        self.wait_for("its return", mark, &[index], |_, e| e.event == "the peer to rejoin");
+        self.wait_for("the peer to rejoin", mark, &[index], |_, e| e.event == "JOINED");
         let peer_events = self.events_of(mark, index);
         let joined =
             peer_events.iter().rev().find(|e| e.event == "JOINED").expect("the wait saw a JOINED event");

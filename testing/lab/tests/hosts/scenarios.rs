@@ -61,7 +61,7 @@ pub(crate) fn stopped_node_leaves_gracefully(kind: HostKind) {
     hosts.wait_for("the peer's leave", mark, &hosts.all_but(&[leaver]), |_, e| {
         e.event == "LEFT" && e.get("peer") == address
     });
-    hosts.wait_for("its last line", mark, &[leaver], |_, e| e.event == "the peer's shutdown");
+    hosts.wait_for("the peer's shutdown", mark, &[leaver], |_, e| e.event == "SHUTTING_DOWN");
     assert_eq!(hosts.count(mark, "SUSPICION"), 0, "no node suspects the leaver");
     hosts.assert_no_deaths(mark);
     // A leader that is stopped transfers leadership, and the cluster keeps working.
