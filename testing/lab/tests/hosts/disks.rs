@@ -70,8 +70,8 @@ fn check_hung_disk_is_tolerated(hosts: &mut Hosts, seed: usize) -> Vec<Duration>
     let thawed = wall();
     hosts.lab.thaw_disk(seed).unwrap();
     hosts.wait_for_one_view(&hosts.all_but(&[]), 4, thawed);
-    wait_until("it is ready", || {
-        hosts.run_on(seed, &["seed", "the seed to be ready", &address]).status.success()
+    wait_until("the seed to be ready", || {
+        hosts.run_on(seed, &["seed", "--check", &address]).status.success()
     });
     assert_eq!(hosts.count(mark, "DECLARED_DEAD"), 0, "no running peer is removed");
     let times = |event| {

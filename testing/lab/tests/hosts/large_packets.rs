@@ -23,9 +23,8 @@ pub(crate) fn cluster_works_with_mtu_black_hole(kind: HostKind) {
     hosts
         .wait_for("the peer to rejoin", mark, &[peer], |_, e| e.event == "JOINED" && e.get("members") == "5");
     hosts.start(seed);
-    hosts.wait_for("what it missed", mark, &[seed], |_, e| {
-        e.event == "VIEW" && e.get("members") == "the seed to catch up"
-    });
+    hosts
+        .wait_for("the seed to catch up", mark, &[seed], |_, e| e.event == "VIEW" && e.get("members") == "5");
     hosts.wait_for("a link", mark, &[peer], |_, e| e.event == "LINK_UP");
     // The peer still detects a real death, and is not removed itself.
     let victim = hosts.neighbours(peer)[0];

@@ -255,8 +255,8 @@ pub(crate) fn peer_reachable_only_by_seeds_stays(kind: HostKind) {
     hosts.lab.heal_all().unwrap();
     // Its gossip arrives again, over new links or over old ones that survived the partition.
     let others: Vec<usize> = hosts.peers().into_iter().filter(|peer| *peer != isolated).collect();
-    hosts.wait_for("its words", mark, &others, |_, e| {
-        e.event == "GOSSIP" && e.get("gossip from the isolated peer") == address
+    hosts.wait_for("gossip from the isolated peer", mark, &others, |_, e| {
+        e.event == "GOSSIP" && e.get("origin") == address
     });
 }
 
