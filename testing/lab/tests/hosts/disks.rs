@@ -56,8 +56,8 @@ fn check_hung_disk_is_tolerated(hosts: &mut Hosts, seed: usize) -> Vec<Duration>
     hosts.lab.freeze_disk(seed).unwrap();
     check_death_and_rejoin(hosts, seed);
     let address = hosts.address(seed).to_string();
-    wait_until("it is not ready", || {
-        !hosts.run_on(seed, &["seed", "the seed to be not ready", &address]).status.success()
+    wait_until("the seed to report that it is not ready", || {
+        !hosts.run_on(seed, &["seed", "--check", &address]).status.success()
     });
     hosts.observe_for(HANG_TIME.saturating_sub(wall().since(hung)));
     let stderr = hosts.lab.stderr(seed);
