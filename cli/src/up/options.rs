@@ -35,7 +35,7 @@ pub struct UpArgs {
     /// Kill a random peer after this time, such as 5s, and print a timeline of the detection
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Demo")]
     pub(super) kill_after: Option<Duration>,
-    /// Make every peer campaign in this election, and show who leads
+    /// Make every peer campaign in this election, and show its leader
     ///
     /// At the prompt, `leader` then names the election's leader, as in `kill leader`. --kill-after kills the leader
     /// in place of a random peer.

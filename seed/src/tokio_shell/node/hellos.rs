@@ -249,7 +249,7 @@ impl Node {
     }
 
     /// Closes the connections with seeds that do not support the cluster version. Such a seed was rolled back while
-    /// the upgrade was being committed. The next handshake tells it the reason.
+    /// the upgrade was being committed. This seed sends the reason in the next handshake.
     pub(super) fn close_outdated_seeds(&mut self) {
         let version = self.core.registry().version();
         for id in self.connections.ids_where(ConnectionKind::is_mesh) {

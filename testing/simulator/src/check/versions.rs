@@ -1,4 +1,4 @@
-//! The versions that each node supports, and those that each seed has been told of.
+//! The versions that each node supports, and those that nodes have announced to each seed.
 
 use std::collections::BTreeMap;
 
