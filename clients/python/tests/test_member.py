@@ -32,10 +32,8 @@ class Nodes:
 
     def __init__(self, seeds: int, is_closed: bool = False) -> None:
         self.directory = tempfile.TemporaryDirectory()
-        sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(seeds)]
-        ports = [s.getsockname()[1] for s in sockets]
-        for bound in sockets:
-            bound.close()
+        self.reservations: list[socket.socket] = []
+        ports = [self._reserve_port() for _ in range(seeds)]
         self.seeds = [f"127.0.0.1:{port}" for port in ports]
         self.config = pathlib.Path(self.directory.name) / "config.csv"
         self.config.write_text("\n".join(seed.replace(":", ",") for seed in self.seeds))
@@ -43,6 +41,18 @@ class Nodes:
         if is_closed:
             self._close(ports[0])
         self.running = [self._run("seed", port, "--data-dir", f"{self.directory.name}/{port}") for port in ports]
+
+    def _reserve_port(self) -> int:
+        """Returns a port that a node can bind, and that Linux gives to no other socket until `stop`."""
+        reservation = socket.socket()
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        port: int = reservation.getsockname()[1]
+        self.reservations.append(reservation)
+        if sys.platform != "linux":
+            # Other systems would not let the node bind the port.
+            reservation.close()
+        return port
 
     def _close(self, port: int) -> None:
         """Makes keys, and a token that lets in anybody who has it."""
@@ -61,8 +71,7 @@ class Nodes:
         return subprocess.Popen([*command, *arguments], stdout=subprocess.DEVNULL, cwd=self.directory.name)
 
     def peer(self) -> subprocess.Popen[bytes]:
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = self._reserve_port()
         self.running.append(self._run("peer", port, "--messages", "0", *self.of_peers))
         return self.running[-1]
 
@@ -70,6 +79,8 @@ class Nodes:
         for process in self.running:
             process.kill()
             process.wait()
+        for reservation in self.reservations:
+            reservation.close()
         self.directory.cleanup()
 
 
