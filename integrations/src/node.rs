@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -22,6 +23,11 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Returns a receiver of the elections' leaders. It is current while [`follow`](Self::follow) runs.
     fn leaders(&self) -> watch::Receiver<Arc<Leaders>>;
+
+    /// Returns the address at which this host reaches the node now, if the node can change its address.
+    fn local_address(&self) -> Option<SocketAddr> {
+        None
+    }
 
     /// Returns the node's current metrics.
     fn metrics(&self) -> NodeFuture<Vec<Metric>>;
