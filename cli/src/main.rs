@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use coterie_cli::command::Cli;
-use coterie_common::net::Failure;
+use coterie_cli::command::{Cli, Command};
 use coterie_common::net::options::parse;
 use coterie_common::net::process::exit;
+use coterie_common::net::{Failure, notify};
 use coterie_local_cluster::process::die_with_parent;
 
 fn main() -> ExitCode {
@@ -15,7 +15,11 @@ fn main() -> ExitCode {
         return exit("coterie", Err(Failure::running(problem)));
     }
     match parse::<Cli>() {
-        Ok(cli) => cli.command.execute(),
+        Ok(cli) => {
+            let is_node = matches!(cli.command, Command::Seed(_) | Command::Peer(_) | Command::Lead(_));
+            let _notifications = is_node.then(notify::enable);
+            cli.command.execute()
+        }
         Err(failure) => exit("coterie", Err(with_separator_hint(failure))),
     }
 }

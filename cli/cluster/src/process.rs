@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coterie_common::Role;
 use coterie_common::clock::Clock;
+use coterie_common::net::notify;
 
 use super::directory::{NodeRecord, seed_list_path, stderr_path, with_path};
 use super::signal::{self, NodeSignal};
@@ -48,6 +49,7 @@ impl Command {
         own.filter(|name| name.as_encoded_bytes().starts_with(b"COTERIE_")).for_each(|name| {
             command.env_remove(name);
         });
+        notify::hide_from(&mut command);
         command
             .arg(&record.role)
             .arg(record.address.to_string())

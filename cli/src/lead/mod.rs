@@ -117,5 +117,6 @@ fn own_subcommand(name: &str) -> std::io::Result<std::process::Command> {
     let link = std::path::PathBuf::from("/proc/self/exe");
     let mut command = std::process::Command::new(if link.exists() { link } else { std::env::current_exe()? });
     command.arg0("coterie").arg(name);
+    coterie_common::net::notify::hide_from(&mut command);
     Ok(command)
 }

@@ -14,6 +14,7 @@ pub mod icmp;
 pub mod key_file;
 pub mod limiter;
 pub mod listener;
+pub mod notify;
 pub mod observer;
 #[cfg(feature = "cli")]
 pub mod options;

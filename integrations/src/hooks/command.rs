@@ -7,6 +7,7 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coterie_common::net::notify;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -17,6 +18,7 @@ pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Res
     let mut shell = Command::new("sh");
     // Redirect stdout, because the node's stdout is its event log, which other programs parse.
     shell.args(["-c", command]).stdin(Stdio::piped()).stdout(io::stderr()).kill_on_drop(true);
+    notify::hide_from(shell.as_std_mut());
     #[cfg(unix)]
     shell.process_group(0);
     let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;

@@ -18,6 +18,7 @@ use coterie_common::message::{ClusterId, Credentials};
 use coterie_common::net::Failure;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::limiter::ConnectionLimiter;
+use coterie_common::net::notify::Heartbeat;
 use coterie_common::net::resources::resource_warnings;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{
@@ -256,11 +257,14 @@ impl Node {
         let mut lines = self.options.console.then(console::start);
         self.step(Input::Start);
         let mut timer = Timer::new(self.clock);
+        let mut heartbeat = Heartbeat::start();
         while self.exit_result.is_none() {
             // The order matters. Queued events go before the deadline, so that a late loop does not cause timeouts.
-            // Frames go before new connections, because a frame may prove a suspect alive.
+            // Frames go before new connections, because a frame may prove a suspect alive. The heartbeat goes first, so
+            // that the watchdog does not restart a peer that is only busy.
             tokio::select! {
                 biased;
+                () = heartbeat.due() => heartbeat.send(self.service_status()),
                 Some((key, event)) = self.inbox.1.recv() => self.handle_event(key, event),
                 Some(arrival) = self.node_events.1.recv() => self.handle_node_event(arrival),
                 Some(input) = self.campaigns.next() => self.step(input),
@@ -274,6 +278,15 @@ impl Node {
         self.event_log.log(&EventLine::new("SHUTTING_DOWN").with("message", "Shutting down."));
         self.event_log.close();
         self.exit_result.unwrap_or(Ok(())).map_err(Failure::running)
+    }
+
+    /// Returns the status line for a service manager.
+    fn service_status(&self) -> &'static str {
+        match (self.core.member(), self.core.is_ready()) {
+            (None, _) => "joining",
+            (Some(_), true) => "ready",
+            (Some(_), false) => "not ready; the seeds have no quorum or grant no lease",
+        }
     }
 
     /// Checks for resource shortages and wakes the core. The check runs only here, when the loop is idle.

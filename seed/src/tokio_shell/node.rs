@@ -32,6 +32,7 @@ use coterie_common::clock::{Clock, entropy};
 use coterie_common::limits::INBOX_FRAMES_MAX;
 use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::net::icmp::Pinger;
+use coterie_common::net::notify::{self, Heartbeat};
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{EventLog, Failure, Prober, Timer, listener};
@@ -231,13 +232,16 @@ impl Node {
     /// Runs the event loop until a graceful shutdown completes, and returns the reason for it.
     async fn serve(&mut self) -> Result<Reason, Failure> {
         let mut timer = Timer::new(self.clock);
+        let mut heartbeat = Heartbeat::start();
         loop {
             // The order sets the priority:
+            // - The heartbeat comes first, so that the watchdog does not restart a seed that is only busy.
             // - Commits come before requests, because openraft waits until they are applied.
             // - Other seeds come before sessions, so that their messages do not queue behind thousands of frames.
             // - Inputs come before the deadline, so that a slow loop does not make a timely answer look late.
             tokio::select! {
                 biased;
+                () = heartbeat.due() => heartbeat.send(self.service_status()),
                 Some(request) = self.log.states.1.recv() => self.handle_state_request(request)?,
                 Some(notice) = self.log.notices.1.recv() => self.handle_notice(notice)?,
                 Some((id, event)) = self.connections.from_seeds.1.recv() => self.handle_connection_event(id, event)?,
@@ -254,6 +258,11 @@ impl Node {
                 return Ok(reason);
             }
         }
+    }
+
+    /// Returns the status line for a service manager.
+    fn service_status(&self) -> &'static str {
+        if self.core.is_ready() { "ready" } else { "not ready; `coterie status` shows the cause" }
     }
 
     /// Handles a bounded batch from the queues. Its proposals are then submitted together, and a flood of frames cannot
@@ -293,6 +302,7 @@ impl Node {
     /// Begins a graceful shutdown: closes the sessions, transfers leadership and stops Raft. The mesh stays in service
     /// meanwhile.
     fn stop(&mut self, reason: Reason) {
+        notify::stopping();
         self.shutdown.begin(reason);
         self.step(Input::Stop);
         self.log.stop();

@@ -5,7 +5,7 @@ use std::io;
 use coterie_common::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::message::{CloseReason, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
-use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
+use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection, notify};
 use coterie_common::{Message, Wire};
 
 use super::{ConnectionKey, Node, NodeEvent, OpenConnection, PeerStatus};
@@ -55,6 +55,7 @@ impl Node {
             NodeEvent::Input(input) => self.step(input),
             NodeEvent::Warning(subject, reason) => self.core.set_warning(&subject, reason),
             NodeEvent::Stop => {
+                notify::stopping();
                 // Send the queued broadcasts before leaving.
                 while let Ok(content) = self.app.broadcasts.1.try_recv() {
                     self.step(Input::Broadcast(content));
