@@ -24,6 +24,11 @@ const MAGIC: &[u8; 16] = b"COTERIE BACKUP\r\n";
 
 const FORMAT: u32 = 1;
 
+/// Returns whether `file` is `-`, which stands for stdin or stdout.
+pub(super) fn is_standard_stream(file: &Path) -> bool {
+    file.as_os_str() == "-"
+}
+
 /// When and where a backup was taken.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Origin {
@@ -45,8 +50,11 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    /// Reads and verifies `file`.
+    /// Reads and verifies `file`, or stdin for `-`.
     pub(super) fn read(file: &Path) -> Result<Self, Failure> {
+        if is_standard_stream(file) {
+            return read_from(io::stdin()).map_err(|error| Failure::running(format!("stdin: {error}")));
+        }
         read(file).map_err(|error| Failure::running(format!("{}: {error}", file.display())))
     }
 
@@ -61,6 +69,19 @@ impl Backup {
             let _ = fs::remove_file(&new);
             Failure::running(format!("cannot save {}: {error}", file.display()))
         })
+    }
+
+    /// Verifies a backup and writes it to stdout. A reader that closes the pipe early causes a failure.
+    pub(super) fn write_to_stdout(origin: Origin, snapshot: Vec<u8>) -> Result<Self, Failure> {
+        let bytes = seal(FORMAT, &to_bytes(&(origin, snapshot)));
+        let write = || -> io::Result<Self> {
+            let backup = decode(&bytes).map_err(io::Error::other)?;
+            let mut stdout = io::stdout().lock();
+            stdout.write_all(&bytes)?;
+            stdout.flush()?;
+            Ok(backup)
+        };
+        write().map_err(|error| Failure::running(format!("cannot save the backup to stdout: {error}")))
     }
 }
 
@@ -83,8 +104,12 @@ fn replace(file: &Path, new: &Path, bytes: &[u8]) -> io::Result<Backup> {
 }
 
 fn read(file: &Path) -> io::Result<Backup> {
+    read_from(File::open(file)?)
+}
+
+fn read_from(source: impl Read) -> io::Result<Backup> {
     let mut bytes = Vec::new();
-    File::open(file)?.take(BACKUP_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    source.take(BACKUP_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     decode(&bytes).map_err(io::Error::other)
 }
 

@@ -3,6 +3,7 @@
 mod file;
 mod restore;
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -10,12 +11,12 @@ use coterie_common::Version;
 use coterie_common::clock::wall;
 use coterie_common::limits::{BACKUP_BYTES_MAX, REGISTRATION_TIME_MAX};
 use coterie_common::message::{ClusterId, SessionMessage};
-use coterie_common::net::Failure;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::process::{block_on, survive_file_size_limit};
+use coterie_common::net::{Failure, diagnostics};
 
 use crate::seed_client::{AnySeed, print};
-use file::{Backup, Origin};
+use file::{Backup, Origin, is_standard_stream};
 pub use restore::RestoreArgs;
 
 /// The subcommands of `coterie backup`.
@@ -31,7 +32,7 @@ pub enum BackupCommand {
     /// secure cluster the command also needs that seed's key file.
     #[command(after_help = "Example:\n  coterie backup save cluster.backup")]
     Save {
-        /// The file to write
+        /// The file to write, or - for stdout
         file: PathBuf,
         /// Save the seed's own state without asking a quorum; the backup may lack recent changes and is marked as stale
         #[arg(long, help_heading = "Recovery")]
@@ -44,7 +45,7 @@ pub enum BackupCommand {
     /// The command does not contact the cluster. It exits with status 1 if the file is truncated or damaged.
     #[command(after_help = "Example:\n  coterie backup verify cluster.backup")]
     Verify {
-        /// The backup file
+        /// The backup file, or - for stdin
         file: PathBuf,
     },
     /// Create one seed's data directory from a backup
@@ -63,7 +64,9 @@ impl BackupCommand {
             survive_file_size_limit()?;
             match self {
                 BackupCommand::Save { file, stale, seed } => save(&seed, &file, stale).await,
-                BackupCommand::Verify { file } => describe(&Backup::read(&file)?, &file, "is intact"),
+                BackupCommand::Verify { file } => {
+                    print(&describe(&Backup::read(&file)?, &file, "is intact")).map(drop)
+                }
                 BackupCommand::Restore(args) => args.execute(),
             }
         })
@@ -71,8 +74,19 @@ impl BackupCommand {
 }
 
 async fn save(seed: &AnySeed, file: &Path, is_stale: bool) -> Result<(), Failure> {
+    // A terminal changes line endings, which would damage the backup.
+    if is_standard_stream(file) && io::stdout().is_terminal() {
+        return Err(Failure::usage(
+            "stdout is a terminal; redirect it to a file, and omit -t from `kubectl exec` or `docker exec`",
+        ));
+    }
     let (origin, snapshot) = seed.query(async |session| fetch(session, is_stale).await).await?;
-    describe(&Backup::write(file, origin, snapshot)?, file, "was saved")
+    if is_standard_stream(file) {
+        let backup = Backup::write_to_stdout(origin, snapshot)?;
+        describe(&backup, file, "was saved").lines().for_each(diagnostics::print_line);
+        return Ok(());
+    }
+    print(&describe(&Backup::write(file, origin, snapshot)?, file, "was saved")).map(drop)
 }
 
 /// Requests a snapshot of the seed's registry.
@@ -110,8 +124,9 @@ async fn fetch(mut session: Observer, is_stale: bool) -> Result<(Origin, Vec<u8>
     Ok((origin, snapshot))
 }
 
-/// Prints the `outcome` for `file`, and the contents of the backup.
-fn describe(Backup { origin, registry }: &Backup, file: &Path, outcome: &str) -> Result<(), Failure> {
+/// Describes the `outcome` for `file`, and the contents of the backup.
+fn describe(Backup { origin, registry }: &Backup, file: &Path, outcome: &str) -> String {
+    let name = if is_standard_stream(file) { "the backup".to_owned() } else { file.display().to_string() };
     let cluster = registry.cluster().map(ClusterId::to_hex).unwrap_or_default();
     let freshness = if origin.is_stale { "stale: no quorum confirmed it" } else { "confirmed by a quorum" };
     let seeds: Vec<&str> = registry.seeds().values().map(|seed| seed.address.as_str()).collect();
@@ -120,7 +135,7 @@ fn describe(Backup { origin, registry }: &Backup, file: &Path, outcome: &str) ->
     let lease = registry.lease();
     let lease = if lease.is_zero() { "none".to_owned() } else { format!("{lease:?}") };
     let lines = [
-        format!("{} {outcome}", file.display()),
+        format!("{name} {outcome}"),
         format!("taken at {} from seed {}, {freshness}", origin.saved_at, origin.seed),
         format!("cluster {cluster}, version {}, {security}", registry.version()),
         format!("epoch {}, {} members", registry.epoch(), registry.members().len()),
@@ -128,5 +143,5 @@ fn describe(Backup { origin, registry }: &Backup, file: &Path, outcome: &str) ->
         format!("tokens {tokens}, of which {revoked} revoked"),
         format!("longest lease {lease}"),
     ];
-    print(&lines.join("\n")).map(drop)
+    lines.join("\n")
 }

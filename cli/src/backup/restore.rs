@@ -20,7 +20,7 @@ use crate::seed_client::print;
 /// The options of `coterie backup restore`.
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
-    /// The backup file
+    /// The backup file, or - for stdin
     file: PathBuf,
     /// Address of the seed that will run on the directory, as in the seed list
     #[arg(long, value_name = "IP:PORT", value_parser = canonical, help_heading = "Recovery")]
