@@ -15,6 +15,7 @@ mod lead;
 mod library;
 mod library_elections;
 mod negotiation;
+mod notify;
 mod observed;
 mod recovery;
 mod released;
