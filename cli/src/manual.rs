@@ -13,19 +13,28 @@ pub(crate) fn completions(mut program: Command, shell: Shell) -> Result<(), Fail
     write(&output)
 }
 
-/// Prints the man page of `command`, or of the whole program.
+/// Prints the man page of `command`, or of the whole program. A nested command has its page's name, as in `backup-save`.
 pub(crate) fn man(mut program: Command, command: Option<&str>) -> Result<(), Failure> {
     program.build();
     let page = match command {
         None => program,
         Some(name) => {
             let unknown = || Failure::usage(format!("unknown command {name:?}; see --help"));
-            program.find_subcommand(name).ok_or_else(unknown)?.clone()
+            find_page(&program, name).ok_or_else(unknown)?.clone()
         }
     };
     let mut output = Vec::new();
     clap_mangen::Man::new(page).render(&mut output)?;
     write(&output)
+}
+
+/// Finds the subcommand whose names, joined with hyphens, are `name`.
+fn find_page<'a>(parent: &'a Command, name: &str) -> Option<&'a Command> {
+    parent.find_subcommand(name).or_else(|| {
+        let nested =
+            |child: &'a Command| find_page(child, name.strip_prefix(child.get_name())?.strip_prefix('-')?);
+        parent.get_subcommands().find_map(nested)
+    })
 }
 
 /// Writes `text` to stdout. A closed pipe is not an error.

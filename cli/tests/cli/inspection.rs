@@ -130,6 +130,7 @@ fn completions_and_man_pages_are_generated() {
     }
     assert!(stdout(&run(&["man"])).contains(".TH coterie 1"));
     assert!(stdout(&run(&["man", "seed-add"])).contains(".TH coterie-seed-add 1"));
+    assert!(stdout(&run(&["man", "backup-save"])).contains(".TH coterie-backup-save 1"));
     let output = run(&["man", "dance"]);
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(stderr(&output), "coterie: unknown command \"dance\"; see --help\n");
