@@ -48,7 +48,7 @@ pub struct NodeArgs {
     #[arg(help_heading = "Logging")]
     pub log_file: Vec<String>,
 
-    /// Format of the event log
+    /// Format of the event log, and of warnings and errors on stderr
     #[arg(long, value_name = "FORMAT", default_value = "text", env = "COTERIE_LOG_FORMAT")]
     #[arg(help_heading = "Logging")]
     pub log_format: Format,
