@@ -224,6 +224,19 @@ fn third_version_snapshot_encoding_is_unchanged() {
     assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
 
+#[test]
+fn upgrade_to_fourth_version_keeps_the_state() {
+    let mut registry = registry();
+    let member = MemberId { address: at(6001), incarnation: Incarnation(2) };
+    registry.apply(9, &Entry::new(Body::Upgrade(Version::THIRD)));
+    registry.apply(10, &campaigns(member, 1, &[(1, "jobs")]));
+    let before = (registry.view(), registry.leaders());
+    registry.apply(11, &Entry::new(Body::Upgrade(Version::FOURTH)));
+    let restored: Registry = from_trusted_bytes(&to_bytes(&registry)).unwrap();
+    assert_eq!(restored, registry, "the registry round-trips");
+    assert_eq!((restored.version(), (restored.view(), restored.leaders())), (Version::FOURTH, before));
+}
+
 fn copy_of(name: &str) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name);
@@ -321,16 +334,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-7; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-8; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&8_u32)));
+    set_format(directory.path(), Some(&to_bytes(&9_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 4 (format 8), but this program supports versions 1-3; run a release \
-             that supports version 4"
+            "the store is at cluster version 5 (format 9), but this program supports versions 1-4; run a release \
+             that supports version 5"
         )
     );
     set_format(directory.path(), None);

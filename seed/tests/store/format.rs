@@ -126,6 +126,8 @@ async fn format_rises_with_upgrade_entry() {
     assert_eq!(disk.format().await, 6);
     append(&mut store, 4, Entry::new(Body::Upgrade(Version::THIRD))).await;
     assert_eq!(disk.format().await, 7);
+    append(&mut store, 5, Entry::new(Body::Upgrade(Version::FOURTH))).await;
+    assert_eq!(disk.format().await, 8);
 }
 
 #[tokio::test]
@@ -158,7 +160,9 @@ async fn format_falls_when_uncommitted_upgrade_is_truncated() {
 /// A former leader may hold an upgrade that the cluster never committed. If it lags far, a snapshot replaces its log.
 #[tokio::test]
 async fn format_follows_snapshot_that_replaces_upgrade_entry() {
-    for (version, format) in [(Version::FIRST, 5), (Version::SECOND, 6), (Version::THIRD, 7)] {
+    for (version, format) in
+        [(Version::FIRST, 5), (Version::SECOND, 6), (Version::THIRD, 7), (Version::FOURTH, 8)]
+    {
         let (disk, mut store) = bootstrapped(Version::FIRST).await;
         append(&mut store, 2, upgrade()).await;
         install_snapshot(&store, version, 9).await;

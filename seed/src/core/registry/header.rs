@@ -18,7 +18,13 @@ pub(super) struct Header {
     pub(super) version: Version,
     /// Empty before the third version.
     pub(super) elections: Elections,
+    /// Empty before the fourth version.
+    pub(super) fourth: FourthState,
 }
+
+/// The state that the fourth version adds. Fields may be appended until a release has that version.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FourthState {}
 
 #[derive(Serialize, Deserialize)]
 enum Stored {
@@ -26,6 +32,7 @@ enum Stored {
     First(ClusterId),
     Versioned(ClusterId, Version),
     WithElections(ClusterId, Version, Elections),
+    Fourth(ClusterId, Version, Elections, FourthState),
 }
 
 impl From<Stored> for Header {
@@ -37,19 +44,23 @@ impl From<Stored> for Header {
                 Header { cluster: Some(cluster), version, ..Header::default() }
             }
             Stored::WithElections(cluster, version, elections) => {
-                Header { cluster: Some(cluster), version, elections }
+                Header { cluster: Some(cluster), version, elections, ..Header::default() }
+            }
+            Stored::Fourth(cluster, version, elections, fourth) => {
+                Header { cluster: Some(cluster), version, elections, fourth }
             }
         }
     }
 }
 
 impl From<Header> for Stored {
-    fn from(Header { cluster, version, elections }: Header) -> Self {
+    fn from(Header { cluster, version, elections, fourth }: Header) -> Self {
         match cluster {
             None => Stored::Empty,
             Some(cluster) if version == Version::FIRST => Stored::First(cluster),
             Some(cluster) if version == Version::SECOND => Stored::Versioned(cluster, version),
-            Some(cluster) => Stored::WithElections(cluster, version, elections),
+            Some(cluster) if version == Version::THIRD => Stored::WithElections(cluster, version, elections),
+            Some(cluster) => Stored::Fourth(cluster, version, elections, fourth),
         }
     }
 }
