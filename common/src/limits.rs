@@ -158,6 +158,20 @@ pub const BACKUP_BYTES_MAX: usize = 24 << 20;
 /// registry drops the addresses of the token that expires first.
 pub const ADMISSIONS_KEPT: usize = 2 * MEMBERS_MAX;
 
+/// The number of former members' addresses that one reusable token keeps before each new address replaces the oldest.
+/// A guess: more than a workload replaces while one of its members is cut off.
+pub const FORMER_ADDRESSES_KEPT: usize = 1_000;
+
+/// The number of current and former addresses of all reusable tokens together: twice the member limit.
+pub const REUSABLE_ADDRESSES_KEPT: usize = 2 * MEMBERS_MAX;
+
+/// How long no token admits the address of a member that was revoked without its token. A guess: long enough to stop
+/// the process, and short enough for the next process that gets the address.
+pub const ADDRESS_BAR_TIME: Duration = Duration::from_secs(600);
+
+/// The number of barred addresses in the registry. Beyond it, the oldest bar ends early.
+pub const BARS_KEPT: usize = 1_000;
+
 /// The number of key rotations that a seed presents in a handshake. They cover years and take 1 KiB.
 pub const KEY_CHANGES_KEPT: usize = 8;
 
