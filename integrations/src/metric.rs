@@ -133,6 +133,13 @@ impl Metric {
         MetricDescription { name: exported(standard), alias, kind, help: self.help.clone() }
     }
 
+    /// Removes the label `address`, for a client that may not see the members.
+    pub(crate) fn remove_addresses(&mut self) {
+        if let MetricValue::Family(series) = &mut self.value {
+            series.iter_mut().for_each(|(labels, _)| labels.retain(|(name, _)| *name != "address"));
+        }
+    }
+
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let standard = standard_metric_name(&self.name);
         self.encode_as(standard, &self.help, encoder)?;

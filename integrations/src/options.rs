@@ -4,11 +4,15 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use coterie_common::net::ports::bind_advice;
 use coterie_common::net::{Authenticator, Failure, tcp};
 
 use crate::files::managed_file::ManagedFile;
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::view_hooks::ViewHooks;
+use crate::http::access::parse_token;
+use crate::http::reload::Reloading;
+use crate::http::tls::parse_config;
 use crate::runtime::{BoundHttp, Integrations};
 
 /// Options for the HTTP server and the hooks.
@@ -17,14 +21,36 @@ pub struct IntegrationArgs {
     /// Serve health, metrics, membership and the web page over HTTP [default: off]
     ///
     /// A bare port, such as 8080, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
-    /// In a secure cluster the address must be a loopback address.
+    /// In a secure cluster, any other than a loopback address needs --http-cert.
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP", value_parser = parse_http)]
     #[arg(help_heading = "HTTP")]
     http: Option<SocketAddr>,
 
+    /// Serve only /health, /ready and /metrics at this address [default: off]
+    ///
+    /// Use it for probes and Prometheus. It serves plain HTTP on any address, also in a secure cluster, and does not
+    /// need --http. A bare port binds to 127.0.0.1.
+    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP_MONITOR", value_parser = parse_http)]
+    #[arg(help_heading = "HTTP")]
+    http_monitor: Option<SocketAddr>,
+
+    /// PEM file with the certificate chain with which --http serves HTTPS
+    ///
+    /// The server's certificate comes first. The node reads this file and --http-key again when they change.
+    #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_CERT", requires = "http", requires = "http_key")]
+    #[arg(help_heading = "HTTP")]
+    http_cert: Option<PathBuf>,
+
+    /// PEM file with the unencrypted private key of --http-cert
+    #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_KEY", requires = "http_cert")]
+    #[arg(help_heading = "HTTP")]
+    http_key: Option<PathBuf>,
+
     /// File with the bearer token that HTTP writes require
     ///
     /// Without this option, an insecure cluster accepts writes only from this host, and a secure cluster accepts none.
+    /// In a secure cluster, reads through a proxy or over HTTPS also require the token. The node reads the file again
+    /// when it changes.
     #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "http")]
     #[arg(help_heading = "HTTP")]
     http_token: Option<PathBuf>,
@@ -75,51 +101,59 @@ pub struct IntegrationArgs {
 }
 
 impl IntegrationArgs {
-    /// Binds the HTTP port and reads the token, the templates and the checkpoint.
-    ///
-    /// A secure cluster may serve HTTP only on loopback, because HTTP is not encrypted.
+    /// Binds the HTTP ports and reads the token, the certificate, the templates and the checkpoint.
     pub fn prepare(&self, auth: &Authenticator) -> Result<Integrations, Failure> {
-        if let Some(at) = self.http.filter(|at| auth.is_secure() && !at.ip().is_loopback()) {
-            return Err(Failure::usage(format!(
-                "--http {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; use --http {} \
-                 behind a proxy on this host that adds TLS and authenticates its clients",
-                at.port()
-            )));
-        }
-        let token = self.http_token.as_deref().map(read_token).transpose()?;
-        let bind =
-            |at| tcp::bind(at).map_err(|e| Failure::running(format!("--http {at}: cannot listen: {e}")));
         let templates = self.template.iter().map(|names| {
             ManagedFile::from_template(names)
                 .map_err(|reason| Failure::usage(format!("--template {names}: {reason}")))
         });
         let hosts = self.hosts_file.iter().map(|file| Ok(ManagedFile::hosts(file.clone())));
         let files = hosts.chain(templates).collect::<Result<_, Failure>>()?;
-        let orders = self.orders.clone();
-        let http = self.http.map(bind).transpose()?.map(|listener| BoundHttp { listener, token, orders });
+        let http = self.bind_http(auth)?;
         let file = &self.on_death_file;
         let on_death = self.on_death.as_ref().map(|run| DeathCommand::new(run.clone(), file.clone()));
         let on_death = on_death.transpose().map_err(|reason| {
             let file = file.as_deref().unwrap_or(Path::new("")).display();
             Failure::usage(format!("--on-death-file {file}: {reason}"))
         })?;
-        Ok(Integrations { http, view_hooks: ViewHooks::new(files, self.on_event.clone()), on_death })
+        Ok(Integrations::new(http, ViewHooks::new(files, self.on_event.clone()), on_death)?)
+    }
+
+    /// Binds the HTTP ports. A secure cluster may serve the API without TLS only on loopback.
+    fn bind_http(&self, auth: &Authenticator) -> Result<BoundHttp, Failure> {
+        let is_exposed = |at: &SocketAddr| self.http_cert.is_none() && !at.ip().is_loopback();
+        if let Some(at) = self.http.filter(|at| auth.is_secure() && is_exposed(at)) {
+            return Err(Failure::usage(format!(
+                "--http {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; add --http-cert \
+                 and --http-key, or use --http-monitor {at} for health checks and metrics"
+            )));
+        }
+        if let Some(at) = self.http_monitor.filter(|at| at.port() != 0 && Some(*at) == self.http) {
+            return Err(Failure::usage(format!(
+                "--http-monitor {at}: --http has this address; use another port"
+            )));
+        }
+        let token =
+            self.http_token.as_deref().map(|file| Reloading::load([("--http-token", file)], parse_token));
+        let tls = self.http_cert.as_deref().zip(self.http_key.as_deref());
+        let tls = tls
+            .map(|(chain, key)| Reloading::load([("--http-cert", chain), ("--http-key", key)], parse_config));
+        let bind = |option: &str, at: SocketAddr| {
+            tcp::bind(at).map_err(|e| {
+                Failure::running(format!("{option} {at}: cannot listen: {e}{}", bind_advice(at, &e)))
+            })
+        };
+        Ok(BoundHttp {
+            token: token.transpose().map_err(Failure::usage)?,
+            tls: tls.transpose().map_err(Failure::usage)?,
+            api: self.http.map(|at| bind("--http", at)).transpose()?,
+            monitor: self.http_monitor.map(|at| bind("--http-monitor", at)).transpose()?,
+            orders: self.orders.clone(),
+        })
     }
 }
 
-fn read_token(file: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(file);
-    let text = text.map_err(|e| Failure::usage(format!("--http-token {}: {e}", file.display())))?;
-    match text.trim() {
-        "" => Err(Failure::usage(format!(
-            "--http-token {}: the file is empty; write a secret token to it",
-            file.display()
-        ))),
-        token => Ok(token.to_owned()),
-    }
-}
-
-/// Parses the value of `--http`. A bare port binds to 127.0.0.1, and port 0 picks a free port.
+/// Parses the value of `--http` or `--http-monitor`. A bare port binds to 127.0.0.1, and port 0 picks a free port.
 fn parse_http(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),

@@ -9,38 +9,113 @@ use coterie_common::Role;
 use coterie_common::net::platform::lower_thread_priority;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{Authenticator, Failure};
-use tokio::runtime::{Builder, Runtime};
+use rustls::ServerConfig;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::health::HookHealth;
 use crate::hooks::view_hooks::ViewHooks;
-use crate::http::server::serve;
-use crate::http::state::HttpOptions;
+use crate::http::access::Port;
+use crate::http::connections::Server;
+use crate::http::phase::{Dispatcher, Phase};
+use crate::http::reload::Reloading;
+use crate::http::state::{HttpOptions, HttpState};
 use crate::node::NodeApi;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
+///
+/// The HTTP listeners already answer `/health`.
 #[derive(Debug)]
 pub struct Integrations {
-    pub(crate) http: Option<BoundHttp>,
-    pub(crate) view_hooks: ViewHooks,
-    pub(crate) on_death: Option<DeathCommand>,
+    http: Option<RunningHttp>,
+    view_hooks: ViewHooks,
+    on_death: Option<DeathCommand>,
 }
 
-/// An HTTP listener that is bound but not serving yet.
+/// The HTTP listeners, which are bound but not serving yet, and their files.
 #[derive(Debug)]
 pub(crate) struct BoundHttp {
-    pub(crate) listener: Bound,
-    /// The bearer token that writes need.
-    pub(crate) token: Option<String>,
+    /// The listener of `--http`.
+    pub(crate) api: Option<Bound>,
+    /// The listener of `--http-monitor`.
+    pub(crate) monitor: Option<Bound>,
+    pub(crate) token: Option<Reloading<String, 1>>,
+    pub(crate) tls: Option<Reloading<Arc<ServerConfig>, 2>>,
     /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
 }
 
+/// The thread that serves HTTP.
+#[derive(Debug)]
+struct RunningHttp {
+    /// The address of `--http`.
+    api: Option<SocketAddr>,
+    runtime: Handle,
+    phase: watch::Sender<Phase>,
+    token: Option<watch::Receiver<String>>,
+    orders: Option<PathBuf>,
+}
+
+impl BoundHttp {
+    /// Starts the thread that serves the listeners, if there are any.
+    fn spawn(self) -> io::Result<Option<RunningHttp>> {
+        if self.api.is_none() && self.monitor.is_none() {
+            return Ok(None);
+        }
+        let runtime = spawn_integrations_thread()?;
+        let _inside = runtime.enter();
+        let phase = watch::Sender::default();
+        let dispatcher = Dispatcher::new(phase.subscribe());
+        let api = self.api.as_ref().map(Bound::local_addr).transpose()?;
+        if let Some(listener) = self.api {
+            let tls = self.tls.as_ref().map(Reloading::subscribe);
+            let port = if tls.is_some() { Port::Https } else { Port::Http };
+            runtime.spawn(Server { port, tls, dispatcher: dispatcher.clone() }.run(tcp::adopt(listener)?));
+        }
+        if let Some(listener) = self.monitor {
+            tracing::info!("--http-monitor listens at {}", listener.local_addr()?);
+            runtime.spawn(Server { port: Port::Monitor, tls: None, dispatcher }.run(tcp::adopt(listener)?));
+        }
+        let token = self.token.as_ref().map(Reloading::subscribe);
+        if let Some(token) = self.token {
+            runtime.spawn(token.follow());
+        }
+        if let Some(tls) = self.tls {
+            runtime.spawn(tls.follow());
+        }
+        Ok(Some(RunningHttp { api, runtime: runtime.clone(), phase, token, orders: self.orders }))
+    }
+}
+
 impl Integrations {
-    /// Returns the HTTP server's address, if HTTP is enabled.
+    pub(crate) fn new(
+        http: BoundHttp,
+        view_hooks: ViewHooks,
+        on_death: Option<DeathCommand>,
+    ) -> io::Result<Self> {
+        Ok(Integrations { http: http.spawn()?, view_hooks, on_death })
+    }
+
+    /// Returns the address of `--http`, if that option is set.
     pub fn http(&self) -> Option<SocketAddr> {
-        self.http.as_ref().and_then(|http| http.listener.local_addr().ok())
+        self.http.as_ref()?.api
+    }
+
+    /// Runs `work`, during which the node waits for something that `cause` describes.
+    ///
+    /// Meanwhile the HTTP listeners answer `/health` and `/metrics` with status 200, and other paths with status 503
+    /// and the cause. Every client can read the cause, so it must contain no secret.
+    pub async fn serve_while_starting<T>(
+        &self,
+        cause: watch::Receiver<String>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let Some(http) = &self.http else { return work.await };
+        http.phase.send_replace(Phase::Waiting(cause));
+        let result = work.await;
+        http.phase.send_replace(Phase::Opening);
+        result
     }
 
     /// Starts the integrations for `node`, whose cluster address is `local`. They run until the process exits.
@@ -54,7 +129,6 @@ impl Integrations {
         if self.http.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
             return Ok(());
         }
-        let new_runtime = || Builder::new_current_thread().enable_all().build();
         let known = Arc::new(watch::Sender::default());
         let hooks = Arc::new(HookHealth::default());
         if !self.view_hooks.is_idle() {
@@ -72,17 +146,35 @@ impl Integrations {
                 command.follow(auth.clone(), Arc::clone(&node), known.subscribe(), Arc::clone(&hooks)),
             )?;
         }
-        let runtime = new_runtime()?;
-        let _inside = runtime.enter();
-        if let Some(BoundHttp { listener, token, orders }) = self.http {
-            let options = HttpOptions { role, local, token, orders, auth, hooks: Arc::clone(&hooks) };
-            runtime.spawn(serve(tcp::adopt(listener)?, options, Arc::clone(&node), Arc::clone(&known)));
-        }
+        let runtime = match self.http {
+            Some(RunningHttp { runtime, phase, token, orders, .. }) => {
+                let options = HttpOptions { role, local, token, orders, auth, hooks: Arc::clone(&hooks) };
+                phase.send_replace(Phase::Running(HttpState::new(
+                    options,
+                    Arc::clone(&node),
+                    Arc::clone(&known),
+                )));
+                runtime
+            }
+            None => spawn_integrations_thread()?,
+        };
         let warned = Arc::clone(&node);
         runtime.spawn(async move { hooks.warn(&*warned).await });
-        spawn_thread("integrations", runtime, async move { node.follow(known).await })?;
+        runtime.spawn(async move { node.follow(known).await });
         Ok(())
     }
+}
+
+fn new_runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
+
+/// Starts the thread that serves HTTP and follows the node's view. It runs until the process exits.
+fn spawn_integrations_thread() -> io::Result<Handle> {
+    let runtime = new_runtime()?;
+    let handle = runtime.handle().clone();
+    spawn_thread("integrations", runtime, std::future::pending())?;
+    Ok(handle)
 }
 
 /// Runs `work` in a new low-priority thread called `name`.

@@ -5,30 +5,49 @@
 //! | write, with `--http-token` | with the token |
 //! | write, without it | insecure cluster: if local. Secure cluster: never |
 //! | read under `/v1/`, secure cluster | if local, or with the token |
-//! | any other read | always |
+//! | any other read | always, but with members' addresses only if a read under `/v1/` is allowed |
 //!
-//! A request is *local* if it comes from this host and has no forwarding header. A proxy need not add such a header,
-//! so in a secure cluster being local never allows a write.
+//! A request is *local* if it comes from this host over plain HTTP and has no forwarding header. A proxy need not add
+//! such a header, so in a secure cluster being local never allows a write. A proxy that passes TLS through cannot add
+//! one, so no HTTPS request is local.
 //!
-//! A browser on this host sends requests for any page that it shows, so a write must not come from another site. The
-//! `Origin` header must name this server by its IP address, because a DNS name can be pointed at this host.
+//! A browser sends requests for any page that it shows, so a write must not come from another site. Without a token,
+//! the `Origin` header must name this server by its IP address, because a DNS name can be pointed at this host.
 
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 
-use axum::extract::{Request, State};
+use axum::extract::{FromRequestParts, Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 
 use crate::http::problem::Problem;
+use crate::http::reload::OptionFile;
 use crate::http::state::HttpState;
 
-/// The IP addresses at both ends of a request's connection.
+/// The header that carries the token if a proxy uses `Authorization` for its own login.
+const TOKEN_HEADER: &str = "coterie-token";
+
+/// The kind of listener at which a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Port {
+    /// `--http` without a certificate.
+    Http,
+    /// `--http` with a certificate.
+    Https,
+    /// `--http-monitor`.
+    Monitor,
+}
+
+/// The IP addresses at both ends of a request's connection, and the listener that accepted it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Endpoints {
     pub(crate) local: IpAddr,
     pub(crate) remote: IpAddr,
+    pub(crate) port: Port,
 }
 
 impl Endpoints {
@@ -49,24 +68,50 @@ enum Security {
 const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy-external-address"];
 
 /// Whether the request comes from a program on this host and not through a proxy.
-fn is_local(request: &Request) -> bool {
+fn is_local(request: &Parts) -> bool {
     let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || FORWARDING_HEADERS.contains(&name);
-    request.extensions().get::<Endpoints>().copied().is_some_and(Endpoints::are_on_one_host)
-        && !request.headers().keys().any(|name| is_forwarding(name.as_str()))
+    request
+        .extensions
+        .get::<Endpoints>()
+        .is_some_and(|ends| ends.port == Port::Http && ends.are_on_one_host())
+        && !request.headers.keys().any(|name| is_forwarding(name.as_str()))
 }
 
-/// Whether the request carries `token` as a bearer token. The comparison takes constant time.
-fn has_token(request: &Request, token: &str) -> bool {
-    let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let Some((scheme, sent)) = header.and_then(|value| value.split_once(' ')) else { return false };
-    let difference = sent.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
-    scheme.eq_ignore_ascii_case("bearer") && sent.len() == token.len() && difference == 0
+/// Returns the token in the file of `--http-token`.
+pub(crate) fn parse_token([file]: &[OptionFile; 1]) -> Result<String, String> {
+    match str::from_utf8(&file.content).map(|text| text.trim_start_matches('\u{feff}').trim()) {
+        Ok("") => Err(file.error("the file is empty; write a secret token to it")),
+        Ok(token) if token.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte)) => {
+            Ok(token.to_owned())
+        }
+        Ok(_) | Err(_) => {
+            Err(file.error("an HTTP header cannot carry this token; write one line of ASCII text"))
+        }
+    }
+}
+
+/// Whether the request carries `token`, as a bearer token or in `Coterie-Token`. The comparison takes constant time.
+fn has_token(request: &Parts, token: &str) -> bool {
+    let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
+    let credentials = header(AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
+    let bearer =
+        credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, sent)| sent);
+    [bearer, header(TOKEN_HEADER)].into_iter().flatten().any(|sent| {
+        let difference = sent.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
+        sent.len() == token.len() && difference == 0
+    })
 }
 
 /// Checks a write. The error says what the client must supply.
-fn check_write(request: &Request, token: Option<&str>, security: Security) -> Result<(), &'static str> {
-    if is_cross_origin(request.headers()) {
-        return Err("cross-origin writes are not allowed; open this page by its IP address or as localhost");
+fn check_write(request: &Parts, token: Option<&str>, security: Security) -> Result<(), &'static str> {
+    // Behind a proxy, `Origin` and `Host` may differ for this server's own page. A page of another site cannot add a
+    // header, because this server allows no CORS request. The token is no such proof, because a proxy may have added it.
+    let is_own_page = token.is_some() && request.headers.contains_key("x-requested-with");
+    if !is_own_page && is_cross_origin(&request.headers) {
+        return Err(
+            "cross-origin writes are not allowed; open this page by its IP address or as localhost, \
+                    or send the token from --http-token and an X-Requested-With header",
+        );
     }
     match token {
         Some(token) if has_token(request, token) => Ok(()),
@@ -78,19 +123,53 @@ fn check_write(request: &Request, token: Option<&str>, security: Security) -> Re
         }
         None if is_local(request) => Ok(()),
         None => Err(
-            "a write from another host or through a proxy needs a token; start this node with --http-token",
+            "a write from another host, through a proxy or over HTTPS needs a token; start this node with --http-token",
+        ),
+    }
+}
+
+/// Checks a read of the members. The error says what the client must supply.
+fn check_members_read(request: &Parts, token: Option<&str>, security: Security) -> Result<(), &'static str> {
+    match token {
+        _ if security == Security::Insecure || is_local(request) => Ok(()),
+        Some(token) if has_token(request, token) => Ok(()),
+        Some(_) => Err(
+            "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
+                        --http-token as `Authorization: Bearer TOKEN`",
+        ),
+        None => Err(
+            "in a secure cluster a read through a proxy or over HTTPS needs a token; start this node with \
+                     --http-token",
         ),
     }
 }
 
 /// Checks a read. The error says what the client must supply.
-fn check_read(request: &Request, token: Option<&str>, security: Security) -> Result<(), &'static str> {
-    let is_public = security == Security::Insecure || !request.uri().path().starts_with("/v1/");
-    if is_public || is_local(request) || token.is_some_and(|token| has_token(request, token)) {
-        return Ok(());
+fn check_read(request: &Parts, token: Option<&str>, security: Security) -> Result<(), &'static str> {
+    if request.uri.path().starts_with("/v1/") { check_members_read(request, token, security) } else { Ok(()) }
+}
+
+/// One of the `check_*` functions.
+type Check = fn(&Parts, Option<&str>, Security) -> Result<(), &'static str>;
+
+/// Runs `check` with the node's current token.
+fn run_check(check: Check, request: &Parts, shared: &HttpState) -> Result<(), &'static str> {
+    let security = if shared.options.auth.is_secure() { Security::Secure } else { Security::Insecure };
+    let token = shared.options.token.as_ref().map(|token| token.borrow().clone());
+    // The monitoring port is not encrypted, so it gives clients no reason to send the token.
+    let is_monitor = request.extensions.get::<Endpoints>().is_some_and(|ends| ends.port == Port::Monitor);
+    check(request, token.as_deref().filter(|_| !is_monitor), security)
+}
+
+/// Whether a response outside `/v1/` may contain members' addresses.
+pub(crate) struct MaySeeMembers(pub(crate) bool);
+
+impl FromRequestParts<HttpState> for MaySeeMembers {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, shared: &HttpState) -> Result<Self, Infallible> {
+        Ok(MaySeeMembers(run_check(check_members_read, request, shared).is_ok()))
     }
-    Err("in a secure cluster a proxied request needs a token; send the token from --http-token as \
-         `Authorization: Bearer TOKEN`")
 }
 
 /// Middleware that answers 403 to an API request that the access rules forbid.
@@ -99,17 +178,20 @@ pub(crate) async fn authorize(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let check = if request.method().is_safe() { check_read } else { check_write };
-    let security = if shared.options.auth.is_secure() { Security::Secure } else { Security::Insecure };
-    check(&request, shared.options.token.as_deref(), security)
+    let (request, body) = request.into_parts();
+    let check = if request.method.is_safe() { check_read } else { check_write };
+    run_check(check, &request, &shared)
         .map_err(|reason| Problem(StatusCode::FORBIDDEN, reason.to_owned()))?;
-    Ok(next.run(request).await)
+    Ok(next.run(Request::from_parts(request, body)).await)
 }
 
 /// Whether the request comes from a web page that this server did not serve.
 fn is_cross_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
-    let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("http://"));
+    let origin = origin
+        .to_str()
+        .ok()
+        .and_then(|origin| origin.strip_prefix("http://").or(origin.strip_prefix("https://")));
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let is_ip_or_localhost = |host: &str| {
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
@@ -125,8 +207,11 @@ mod tests {
 
     #[test]
     fn connection_from_own_address_is_local() {
-        let ends =
-            |remote: &str| Endpoints { local: "10.0.0.7".parse().unwrap(), remote: remote.parse().unwrap() };
+        let ends = |remote: &str| Endpoints {
+            local: "10.0.0.7".parse().unwrap(),
+            remote: remote.parse().unwrap(),
+            port: Port::Http,
+        };
         let are =
             ["127.0.0.1", "::ffff:127.0.0.1", "10.0.0.7", "10.0.0.8"].map(|at| ends(at).are_on_one_host());
         assert_eq!(are, [true, true, true, false]);
@@ -134,11 +219,15 @@ mod tests {
 
     const TOKEN: (&str, &str) = ("authorization", "Bearer secret");
 
-    fn request(remote: &str, path: &str, headers: &[(&str, &str)]) -> Request {
-        let ends = Endpoints { local: "127.0.0.1".parse().unwrap(), remote: remote.parse().unwrap() };
+    fn request(remote: &str, path: &str, headers: &[(&str, &str)]) -> Parts {
+        let ends = Endpoints {
+            local: "127.0.0.1".parse().unwrap(),
+            remote: remote.parse().unwrap(),
+            port: Port::Http,
+        };
         let request = Request::builder().uri(path).extension(ends);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        request.body(axum::body::Body::empty()).unwrap()
+        request.body(()).unwrap().into_parts().0
     }
 
     #[test]
@@ -176,6 +265,28 @@ mod tests {
         assert!(!allows("/v1/members", &[forwarded], Secure));
         assert!(allows("/v1/members", &[forwarded, TOKEN], Secure) && allows("/v1/members", &[], Secure));
         assert!(allows("/metrics", &[forwarded], Secure) && allows("/v1/members", &[forwarded], Insecure));
+    }
+
+    #[test]
+    fn token_header_leaves_authorization_to_the_proxy() {
+        let allows = |token| {
+            let headers = [("authorization", "Basic dTpw"), ("coterie-token", token)];
+            check_read(&request("10.0.0.8", "/v1/members", &headers), Some("secret"), Secure).is_ok()
+        };
+        assert!(allows("secret") && !allows("secre") && !allows(""));
+    }
+
+    #[test]
+    fn page_behind_proxy_writes_with_token_and_custom_header() {
+        let proxied = [("origin", "https://ops.example"), ("host", "127.0.0.1:8080")];
+        let script = ("x-requested-with", "fetch");
+        let allows = |headers: &[_], token| {
+            check_write(&request("127.0.0.1", "/v1/leave", &[&proxied, headers].concat()), token, Insecure)
+                .is_ok()
+        };
+        assert!(allows(&[TOKEN, script], Some("secret")));
+        assert!(!allows(&[TOKEN], Some("secret")), "a proxy may add the token to a form of another site");
+        assert!(!allows(&[script], Some("secret")) && !allows(&[script], None));
     }
 
     #[test]

@@ -8,8 +8,8 @@ use axum::http::header::IF_NONE_MATCH;
 use crate::cursor::Cursor;
 use crate::http::problem::Problem;
 
-/// How long a request may wait for a change.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a request may wait for a change. Many proxies give up on a silent server after 60 s.
+const WAIT_MAX: Duration = Duration::from_secs(55);
 
 /// Parses the `wait` parameter and caps it.
 pub(crate) fn parse_wait(wait: &str) -> Result<Duration, Problem> {

@@ -12,6 +12,7 @@ use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
 
 use crate::hooks::health::HookHealth;
+use crate::http::access::MaySeeMembers;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::metric::{Metric, PREFIX};
@@ -66,9 +67,13 @@ impl NodeSummary {
 )]
 pub(crate) async fn metrics(
     State(shared): State<HttpState>,
+    MaySeeMembers(may_see_members): MaySeeMembers,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let mut samples = shared.node.metrics().await;
+    if !may_see_members {
+        samples.iter_mut().for_each(Metric::remove_addresses);
+    }
     let view = shared.known.borrow().view().clone();
     let is_ready = shared.check_ready().await.is_ok();
     samples.extend(NodeSummary { epoch: view.epoch.0, members: view.len(), is_ready }.metrics());

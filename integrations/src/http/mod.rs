@@ -1,7 +1,8 @@
 //! The HTTP API, which seeds and peers both serve.
 //!
-//! `server` accepts connections, enforces the limits and builds the router. The OpenAPI document is generated from the
-//! same routes, so the doc comments of handlers and `*Json` types are public text. So are their names,
+//! `connections` accepts connections and enforces the limits. `phase` answers while the node is starting, and then
+//! passes each request to the router that `server` builds. The OpenAPI document is generated from the same routes, so
+//! the doc comments of handlers and `*Json` types are public text. So are their names,
 //! unless `#[schema(as = ...)]` gives a type its released schema name.
 //!
 //! Every API request passes the checks in `access`. A handler answers from the node's own view in `KnownMembers`, or
@@ -14,6 +15,7 @@
 pub(crate) mod access;
 pub(crate) mod agreement;
 pub(crate) mod body;
+pub(crate) mod connections;
 pub(crate) mod deaths;
 pub(crate) mod elections;
 pub(crate) mod epochs;
@@ -23,10 +25,14 @@ pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod orders;
 pub(crate) mod overlay;
+pub(crate) mod phase;
 pub(crate) mod problem;
+pub(crate) mod proxies;
+pub(crate) mod reload;
 pub(crate) mod seed_client;
 pub(crate) mod seeds;
 pub(crate) mod server;
 pub(crate) mod state;
+pub(crate) mod tls;
 pub(crate) mod versions;
 pub(crate) mod write_timeout;

@@ -1,8 +1,7 @@
-//! The HTTP server: connection limits, the router, and the routes that act on the node itself.
+//! The router, and the routes that act on the node itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::{CONNECTION, HeaderName};
@@ -11,83 +10,35 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use coterie_common::limits::CONTENT_BYTES_MAX;
-use coterie_common::net::listener::accept;
-use coterie_common::net::tcp::{TcpListener, TcpStream};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use tokio::sync::{Semaphore, watch};
 use utoipa::ToSchema;
-use utoipa::openapi::{Info, OpenApi};
+use utoipa::openapi::{Info, OpenApi, Server};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::http::access::{Endpoints, authorize};
+use crate::http::access::{MaySeeMembers, authorize};
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
-use crate::http::state::{HttpOptions, HttpState};
-use crate::http::write_timeout::WriteTimeoutStream;
+use crate::http::state::HttpState;
 use crate::http::{
     agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, seeds, versions,
 };
-use crate::known::KnownMembers;
-use crate::node::NodeApi;
 use crate::ui;
 
-/// The maximum number of open connections. Further clients wait. It allows for about 50 event streams and some
-/// scrapers.
-const CONNECTIONS_MAX: usize = 256;
-
-/// The timeout for a request's headers. It also limits the idle time between requests.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Serves HTTP on `listener`. Never returns.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    options: HttpOptions,
-    node: Arc<dyn NodeApi>,
-    known: Arc<watch::Sender<KnownMembers>>,
-) {
-    let state = HttpState::new(options, node, known);
-    // Build the router on the first connection, so that a node without clients does not spend memory on it.
-    let mut routes = None;
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        let stream = accept(&listener).await;
-        let routes = routes.get_or_insert_with(|| make_routes(state.clone())).clone();
-        let node = Arc::clone(&state.node);
-        tokio::spawn(async move {
-            serve_connection(stream, routes, &*node).await;
-            drop(permit);
-        });
-    }
-}
+/// The body of the response to `/health`.
+pub(crate) const HEALTHY: &str = "ok\n";
 
 /// A flag that makes the node leave after the response is written. Leaving earlier could end the process first.
 #[derive(Clone, Debug, Default)]
-struct LeaveRequested(Arc<AtomicBool>);
+pub(crate) struct LeaveRequested(Arc<AtomicBool>);
 
-/// Serves the requests on one connection.
-async fn serve_connection(stream: TcpStream, routes: Router, node: &dyn NodeApi) {
-    // This fails if the connection is already closed.
-    let (Ok(here), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
-    let leave_requested = LeaveRequested::default();
-    let ends = Endpoints { local: here.ip(), remote: remote.ip() };
-    let routes = routes.layer(Extension(ends)).layer(Extension(leave_requested.clone()));
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
-        .serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), TowerToHyperService::new(routes));
-    if let Err(error) = connection.await {
-        tracing::debug!("HTTP connection from {remote} failed: {error}");
-    }
-    if leave_requested.0.load(Ordering::Relaxed) {
-        node.leave().await;
+impl LeaveRequested {
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
     }
 }
 
 /// Builds the router. The OpenAPI document comes from the same list, so it covers every API route.
-fn make_routes(shared: HttpState) -> Router {
+pub(crate) fn make_routes(shared: HttpState) -> Router {
     let (router, mut document) = OpenApiRouter::new()
         .routes(routes!(health))
         .routes(routes!(ready))
@@ -112,6 +63,8 @@ fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(leave))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
+    // The paths are relative to the document, because a proxy may serve the API under a prefix.
+    document.servers = Some(vec![Server::new(".")]);
     let document = Arc::new(document);
     let served = Json(Arc::clone(&document));
     router
@@ -146,7 +99,7 @@ fn wrong_method(document: &OpenApi, method: &Method, path: &str) -> Problem {
 /// Returns `ok` while the process serves HTTP, even if the node is not ready.
 #[utoipa::path(get, path = "/health", responses((status = 200, description = "The process is running", body = String)))]
 async fn health() -> &'static str {
-    "ok\n"
+    HEALTHY
 }
 
 /// Check readiness
@@ -154,8 +107,17 @@ async fn health() -> &'static str {
 /// Returns `ready` if the node passes `--check` and has a view. Otherwise the status is 503, and `detail` gives the
 /// cause if the node can determine it.
 #[utoipa::path(get, path = "/ready", responses((status = 200, description = "The node is ready", body = String), Problem))]
-async fn ready(State(shared): State<HttpState>) -> Result<&'static str, Problem> {
+async fn ready(
+    State(shared): State<HttpState>,
+    MaySeeMembers(may_see_members): MaySeeMembers,
+) -> Result<&'static str, Problem> {
     let Err(Problem(status, detail)) = shared.check_ready().await else { return Ok("ready\n") };
+    // The detail may contain this member's address.
+    let detail = if may_see_members {
+        detail
+    } else {
+        "this node is not ready; see its stderr for the cause".to_owned()
+    };
     let cause = shared.seed_outage().await;
     Err(Problem(status, cause.map_or(detail, |cause| format!("this node is not ready: {cause}"))))
 }

@@ -32,8 +32,8 @@ pub(crate) struct HttpOptions {
     pub(crate) role: Role,
     /// The node's cluster address, as reachable from this host.
     pub(crate) local: SocketAddr,
-    /// The bearer token that writes need.
-    pub(crate) token: Option<String>,
+    /// The current content of `--http-token`.
+    pub(crate) token: Option<watch::Receiver<String>>,
     /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
     /// The authenticator for connections to other nodes.
@@ -84,7 +84,7 @@ impl HttpState {
 
     /// Fails unless the node is ready, as `--check` reports it, and this server has its view.
     pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
-        let local = self.options.local.to_string();
+        let local = self.node.local_address().unwrap_or(self.options.local).to_string();
         let checked = check(&self.options.auth, self.options.role, &local, Identity::Any(Wire::Native)).await;
         checked.map_err(|reason| Problem(StatusCode::SERVICE_UNAVAILABLE, reason.to_string()))?;
         self.view().map(drop)

@@ -1,0 +1,102 @@
+//! Answers requests while the node is starting, and passes them to the router once it runs.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::header::{ALLOW, CONTENT_TYPE};
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::watch;
+
+use crate::http::access::Port;
+use crate::http::problem::Problem;
+use crate::http::proxies;
+use crate::http::server::{HEALTHY, make_routes};
+use crate::http::state::HttpState;
+
+/// The paths that `--http-monitor` serves.
+const MONITOR_PATHS: [&str; 3] = ["/health", "/ready", "/metrics"];
+
+/// The metrics of a node that has not started. The text is valid in the Prometheus format.
+const STARTING_METRICS: &str = "# HELP coterie_ready 1 if the node is ready, otherwise 0.\n\
+                                # TYPE coterie_ready gauge\n\
+                                coterie_ready 0\n";
+
+/// How far the node has started.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Phase {
+    /// The node is about to run. Requests wait for the next phase, except those for `/health`.
+    #[default]
+    Opening,
+    /// The node waits for something else, such as a DNS name. The receiver has the cause.
+    Waiting(watch::Receiver<String>),
+    Running(HttpState),
+}
+
+/// Answers each request as the node's phase allows.
+#[derive(Clone, Debug)]
+pub(crate) struct Dispatcher {
+    phase: watch::Receiver<Phase>,
+    /// The first request builds the router, so that a node without clients does not spend memory on it.
+    routes: Arc<OnceLock<Router>>,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(phase: watch::Receiver<Phase>) -> Self {
+        Dispatcher { phase, routes: Arc::default() }
+    }
+
+    /// Answers a request that arrived at `port`.
+    pub(crate) async fn respond(mut self, port: Port, mut request: Request) -> Response {
+        proxies::normalize(&mut request);
+        let mut response = self.route(port, request).await;
+        proxies::add_headers(response.headers_mut());
+        response
+    }
+
+    async fn route(&mut self, port: Port, request: Request) -> Response {
+        let path = request.uri().path();
+        let is_read = [Method::GET, Method::HEAD].contains(request.method());
+        if port == Port::Monitor && !MONITOR_PATHS.contains(&path) {
+            return Problem::not_found("--http-monitor serves only /health, /ready and /metrics")
+                .into_response();
+        }
+        if port == Port::Monitor && !is_read {
+            let detail = format!("method {} is not allowed; use GET", request.method());
+            return ([(ALLOW, "GET,HEAD")], Problem(StatusCode::METHOD_NOT_ALLOWED, detail)).into_response();
+        }
+        if is_read && path == "/health" {
+            return HEALTHY.into_response();
+        }
+        let wants_metrics = is_read && path == "/metrics";
+        let phase = self.phase.wait_for(|phase| !matches!(phase, Phase::Opening)).await;
+        let phase = phase.map(|phase| phase.clone()).unwrap_or_default();
+        let detail = match phase {
+            Phase::Running(state) => {
+                let routes = self.routes.get_or_init(|| make_routes(state)).clone();
+                return TowerToHyperService::new(routes).call(request).await.into_response();
+            }
+            Phase::Waiting(_) if wants_metrics => {
+                return ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], STARTING_METRICS)
+                    .into_response();
+            }
+            Phase::Waiting(cause) => match cause.borrow().as_str() {
+                "" => "this node is starting".to_owned(),
+                cause => format!("this node is starting: {cause}"),
+            },
+            Phase::Opening => "this node failed to start".to_owned(),
+        };
+        Problem(StatusCode::SERVICE_UNAVAILABLE, detail).into_response()
+    }
+
+    /// Shuts the node down gracefully, if it runs.
+    pub(crate) async fn leave(&self) {
+        let phase = self.phase.borrow().clone();
+        if let Phase::Running(state) = phase {
+            state.node.leave().await;
+        }
+    }
+}
