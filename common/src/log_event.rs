@@ -3,6 +3,7 @@
 //! External scripts depend on the event names and keys, which `docs/reference/log-events.md` lists. A core builds the
 //! line, and the shell's `EventLog` writes it.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write};
 
 use crate::{Address, Epoch, Incarnation, Timestamp};
@@ -128,7 +129,7 @@ impl EventLine {
             };
             object.insert((*key).into(), value);
         }
-        format!("{}\n", serde_json::Value::Object(object))
+        format!("{}\n", escape_controls(&serde_json::Value::Object(object).to_string()))
     }
 }
 
@@ -143,19 +144,37 @@ impl fmt::Display for Value {
     }
 }
 
-/// Quotes `text` as a JSON string.
-///
-/// It escapes all control characters, not only those that JSON requires, because a terminal interprets the others too.
-fn quoted(text: &str) -> String {
-    let json = serde_json::Value::from(text).to_string();
-    json.chars().fold(String::with_capacity(json.len()), |mut out, c| {
-        let _ = if c.is_control() { write!(out, "\\u{:04x}", u32::from(c)) } else { out.write_char(c) };
-        out
-    })
+/// Quotes `text` as a JSON string, and escapes more than JSON requires: see [`escape_controls`].
+pub fn quoted(text: &str) -> String {
+    escape_controls(&serde_json::Value::from(text).to_string()).into_owned()
 }
 
 fn needs_quotes(text: &str) -> bool {
-    text.is_empty() || text.chars().any(|c| c == ' ' || c == '"' || c == '\\' || c.is_control())
+    text.is_empty() || text.chars().any(|c| c.is_whitespace() || c == '"' || c == '\\' || is_control(c))
+}
+
+/// Replaces each character that a terminal or a reader of lines would act on with an escape such as `\u001b`.
+///
+/// These are the control characters, Unicode's line separators, and the marks that reorder bidirectional text. JSON
+/// without indentation keeps its meaning, because it has such characters only inside strings.
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_control) {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(text.chars().fold(String::with_capacity(text.len()), |mut out, c| {
+        let _ = if is_control(c) { write!(out, "\\u{:04x}", u32::from(c)) } else { out.write_char(c) };
+        out
+    }))
+}
+
+/// Applies [`escape_controls`] to each line of `text`, and keeps the line feeds.
+pub fn escape_controls_in_lines(text: &str) -> String {
+    text.split('\n').map(escape_controls).collect::<Vec<_>>().join("\n")
+}
+
+fn is_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Encodes `bytes` in lower-case hexadecimal.
@@ -256,6 +275,19 @@ mod tests {
         assert_eq!(body("two words"), "X k=\"two words\"");
         assert_eq!(body("say \"hi\""), r#"X k="say \"hi\"""#);
         assert_eq!(body("a\nb\\"), r#"X k="a\nb\\""#);
+    }
+
+    #[test]
+    fn terminal_and_direction_controls_are_escaped_in_both_formats() {
+        let text = "\u{1b}\u{7f}\u{9b}\u{2028}\u{202e}\u{2066}é";
+        let escaped = r#""\u001b\u007f\u009b\u2028\u202e\u2066é""#;
+        let line = EventLine::new("X").with("k", text);
+        assert_eq!(line.body(), format!("X k={escaped}"));
+        let json = line.to_json(Timestamp::default(), Role::Peer, "n");
+        assert!(json.contains(escaped), "{json}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["k"], text);
+        assert_eq!(EventLine::new("X").with("k", "a\u{a0}b=c").body(), "X k=\"a\u{a0}b=c\"");
+        assert_eq!(escape_controls_in_lines("a\r\nb\n"), "a\\u000d\nb\n");
     }
 
     #[test]

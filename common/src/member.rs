@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Address;
-use crate::log_event::Value;
+use crate::log_event::{Value, quoted};
 
 /// A run ID: the random number that identifies one run of a member.
 ///
@@ -97,8 +97,10 @@ pub fn tag_bytes(tags: &Tags) -> usize {
 ///
 /// Tags are untrusted input, so a key or value with special characters is quoted and escaped.
 pub fn format_tags(tags: &Tags) -> String {
-    let word = |text: &String| Value::from(text.as_str());
-    tags.iter().map(|(key, value)| format!(" {}={}", word(key), word(value))).collect()
+    let word = |text: &String| Value::from(text.as_str()).to_string();
+    // Unquoted, the key `role=db` would look like the key `role`.
+    let key_word = |key: &String| if key.contains('=') { quoted(key) } else { word(key) };
+    tags.iter().map(|(key, value)| format!(" {}={}", key_word(key), word(value))).collect()
 }
 
 /// One member of the cluster, as it appears in a view.
@@ -132,5 +134,6 @@ mod tests {
         let tags = [("role", "cache"), ("x", "1\n10.0.0.66:6001"), ("y", "\u{1b}[2J")];
         let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned()));
         assert_eq!(format_tags(&tags.into()), r#" role=cache x="1\n10.0.0.66:6001" y="\u001b[2J""#);
+        assert_eq!(format_tags(&[("role=db".to_owned(), "a=b".to_owned())].into()), r#" "role=db"=a=b"#);
     }
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::log_event::escape_controls;
+
 /// The reason for a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RejectReason {
@@ -123,7 +125,8 @@ impl fmt::Display for Rejection {
         if self.detail.is_empty() {
             self.reason.fmt(f)
         } else {
-            write!(f, "{}: {}", self.reason, self.detail)
+            // The detail comes from another node, and may quote a third.
+            write!(f, "{}: {}", self.reason, escape_controls(&self.detail))
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::sink::LineSink;
 use crate::Instant;
+use crate::log_event::escape_controls_in_lines;
 
 /// The sink for stderr, which is set at process startup.
 static STDERR: OnceLock<Arc<LineSink>> = OnceLock::new();
@@ -27,17 +28,19 @@ pub(super) fn open() -> io::Result<()> {
     Ok(())
 }
 
-/// Queues output from `tracing`.
+/// Queues one event from `tracing`. It stays one line, even if it quotes text from another node.
 #[cfg(feature = "cli")]
 pub(super) fn write(text: &[u8]) {
     if let Some(sink) = STDERR.get() {
-        sink.push(text);
+        let text = String::from_utf8_lossy(text);
+        let line = crate::log_event::escape_controls(text.trim_end_matches('\n'));
+        sink.push(format!("{line}\n").as_bytes());
     }
 }
 
 /// Writes a line for the user to stderr, such as a reply to a console command.
 pub fn print_line(line: &str) {
-    let line = format!("{line}\n");
+    let line = escape_controls_in_lines(line) + "\n";
     match STDERR.get() {
         Some(sink) => sink.push(line.as_bytes()),
         // Ignore errors, because there is nowhere left to report them.

@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::platform::stdout_without_buffer;
-use super::sink::{LineSink, Problems, open_append};
+use super::platform::{is_same_file, open_log, stdout_without_buffer};
+use super::sink::{LineSink, Problems};
 use crate::address::file_name_part;
 use crate::clock::wall;
 use crate::{Address, EventLine, Instant, Role};
@@ -45,7 +45,8 @@ pub enum Events {
 /// The configuration of the event log.
 #[derive(Clone, Debug)]
 pub struct EventLogOptions {
-    /// The file name patterns, which may contain `{role}`, `{ip}` and `{port}`.
+    /// The file name patterns, which may contain `{role}`, `{ip}` and `{port}`. A file whose name starts with
+    /// `outputfile_` is rotated at 64 MiB.
     pub files: Vec<String>,
     /// The format of the lines.
     pub format: Format,
@@ -81,9 +82,17 @@ impl EventLog {
             for pattern in &options.files {
                 let path = file_name(pattern, role, own);
                 let named = |e: io::Error| {
-                    io::Error::new(e.kind(), format!("cannot open log file {}: {e}", path.display()))
+                    let advice = "pass --log-file with a path that this user can write, or `--log-file none`";
+                    io::Error::new(
+                        e.kind(),
+                        format!("cannot open log file {}: {e}; {advice}", path.display()),
+                    )
                 };
-                let file = open_append(&path).map_err(named)?;
+                let file = open_log(&path).map_err(named)?;
+                // With `--log-file /dev/stdout`, every line would appear twice.
+                if options.stdout && is_same_file(&file, &stdout_without_buffer()?) {
+                    continue;
+                }
                 sinks.push(start(path.display().to_string(), file, Some(path))?);
             }
         }

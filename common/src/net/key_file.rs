@@ -1,4 +1,4 @@
-//! A seed's key file, which only its owner may read.
+//! A seed's key file. Only its owner may read it, and also its group if the owner is root.
 //!
 //! The first line is the secret key as 64 hexadecimal digits. Each further line is a key rotation, oldest first.
 
@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::Failure;
-use super::platform::{is_private, private_file};
+use super::platform::{Readers, exposed_mode, private_file, read_text, regular_target, replace_file};
 use crate::address::file_name_part;
 use crate::clock::entropy;
 use crate::seed_list::SeedEntry;
@@ -14,6 +14,10 @@ use crate::{KeyChange, PublicKey, SecretKey, SeedKey};
 
 /// The default file name pattern of a seed's key.
 pub const SEED_KEY_FILE: &str = "seed_{ip}_{port}.key";
+
+/// The advice for a key on a read-only mount, where `chmod` and `chown` fail.
+const SECRET_ADVICE: &str =
+    "for a Kubernetes Secret, set the volume's `defaultMode: 0440` and the pod's `fsGroup`";
 
 /// Returns the file name that `pattern` gives for the seed at `host` and `port`.
 pub fn key_file_of(pattern: &str, host: &str, port: u16) -> PathBuf {
@@ -23,23 +27,48 @@ pub fn key_file_of(pattern: &str, host: &str, port: u16) -> PathBuf {
 /// Reads the key in `file`.
 pub fn read_key(file: &Path) -> Result<SeedKey, Failure> {
     let named = |reason: String| Failure::usage(format!("{}: {reason}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|e| {
-        named(format!(
-            "{e}; pass the key with --key-file, or create the keys of a new cluster with `coterie keygen`"
-        ))
-    })?;
-    if !is_private(file)? {
-        return Err(named(
-            "other users can access this key; run `chmod 600` on it, or replace the key".to_owned(),
-        ));
+    let text = read_text(file).map_err(|error| named(explain_read_error(&error)))?;
+    if let Some(mode) = exposed_mode(&file.metadata()?) {
+        return Err(named(format!(
+            "other users can access this key (mode {mode:04o}); run `chmod 600` on it, or make root its owner with \
+             mode 0640; {SECRET_ADVICE}"
+        )));
     }
-    let (key, changes) = text.trim().split_once('\n').unwrap_or((text.trim(), ""));
-    let secret = key.trim().parse();
-    let secret = secret.map_err(|()| named("invalid key file; expected 64 hexadecimal digits".to_owned()))?;
-    let changes: Result<Vec<KeyChange>, ()> = changes.lines().map(|change| change.trim().parse()).collect();
-    let changes =
-        changes.map_err(|()| named("invalid key rotation record after the first line".to_owned()))?;
+    parse_key(&text).map_err(|reason| named(reason.to_owned()))
+}
+
+fn explain_read_error(error: &io::Error) -> String {
+    let advice = match error.kind() {
+        io::ErrorKind::NotFound => {
+            "pass the key with --key-file, or create the keys of a new cluster with `coterie keygen`"
+        }
+        io::ErrorKind::PermissionDenied => &format!(
+            "make this user the key's owner, or make root its owner with this user's group and mode 0640; \
+             {SECRET_ADVICE}"
+        ),
+        io::ErrorKind::IsADirectory => "pass the path of the key file inside it with --key-file",
+        _ => return error.to_string(),
+    };
+    format!("{error}; {advice}")
+}
+
+fn parse_key(text: &str) -> Result<SeedKey, &'static str> {
+    let mut lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    let secret = lines.next().unwrap_or_default().parse();
+    let secret = secret.map_err(|()| "invalid key file; expected 64 hexadecimal digits")?;
+    let changes: Result<Vec<KeyChange>, ()> = lines.map(str::parse).collect();
+    let changes = changes.map_err(|()| "invalid key rotation record after the first line")?;
     Ok(SeedKey { secret, changes })
+}
+
+/// Fails if `file` contains a seed's key. Call it before a command overwrites a file that the user named.
+pub fn check_not_a_key(file: &Path) -> Result<(), Failure> {
+    let is_regular = regular_target(file).is_ok_and(|target| target.is_some());
+    if is_regular && read_text(file).is_ok_and(|text| parse_key(&text).is_ok()) {
+        let file = file.display();
+        return Err(Failure::usage(format!("{file}: will not overwrite a seed's key; choose another file")));
+    }
+    Ok(())
 }
 
 /// Reads this seed's key, which must be the listed key or a successor. Returns `None` if the seed list has no key.
@@ -60,7 +89,8 @@ pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure>
 /// Generates a key in `file`, unless the file exists. Returns the public key in either case.
 pub fn generate_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = SecretKey::from_bytes(entropy());
-    match create_private(file, &(key.to_text() + "\n")) {
+    let target = regular_target(file).map(|target| target.unwrap_or_else(|| file.to_owned()));
+    match target.and_then(|target| create_private(&target, &(key.to_text() + "\n"))) {
         Ok(()) => Ok(key.public()),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(read_key(file)?.secret.public()),
         Err(error) => Err(Failure::running(format!("{}: {error}", file.display()))),
@@ -71,24 +101,29 @@ pub fn generate_key(file: &Path) -> Result<PublicKey, Failure> {
 pub fn rotate_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = read_key(file)?.rotated(SecretKey::from_bytes(entropy()));
     let changes = key.changes.iter().map(|change| format!("{change}\n"));
-    replace_private(file, &(key.secret.to_text() + "\n" + &changes.collect::<String>()))?;
+    let text = key.secret.to_text() + "\n" + &changes.collect::<String>();
+    replace_file(file, text.as_bytes(), Readers::Owner).map_err(|error| {
+        let file = file.display();
+        Failure::running(format!("{file}: {error}; rotate a writable copy of the key, and then install that"))
+    })?;
     Ok(key.secret.public())
 }
 
-/// Atomically replaces `file` with a file that contains `text` and that only its owner may read.
+/// Replaces `file` with a file that contains `text` and that other users may not read. Never overwrites a seed's key.
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(super) fn replace_private(file: &Path, text: &str) -> Result<(), Failure> {
-    let new = file.with_extension("new");
-    // A killed process may have left the temporary file behind.
-    let _ = std::fs::remove_file(&new);
-    let written = create_private(&new, text).and_then(|()| std::fs::rename(&new, file));
-    written.map_err(|error| Failure::running(format!("{}: {error}", file.display())))
+    check_not_a_key(file)?;
+    replace_file(file, text.as_bytes(), Readers::Owner)
+        .map_err(|error| Failure::running(format!("{}: {error}", file.display())))
 }
 
 /// Creates a file that contains `text` and that only its owner may read, and syncs it. Fails if the file exists.
 fn create_private(path: &Path, text: &str) -> io::Result<()> {
     let mut file = private_file(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
+    // A partial file, as on a full disk, would pass for an existing key at the next attempt.
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).inspect_err(|_| {
+        let _ = std::fs::remove_file(path);
+    })
 }
 
 #[cfg(test)]
@@ -113,8 +148,13 @@ mod tests {
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt;
-            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
-            assert!(read_key(&file).unwrap_err().to_string().contains("other users can access this key"));
+            for mode in [0o644, 0o660] {
+                std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
+                let error = read_key(&file).unwrap_err().to_string();
+                for part in ["other users can access this key", "chmod", "defaultMode", "fsGroup"] {
+                    assert!(error.contains(part), "{error}");
+                }
+            }
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
         }
         std::fs::write(&file, "abc\n").unwrap();

@@ -5,14 +5,14 @@
 //! buffer fills and lines are dropped. The sink then logs a warning, and later writes the count to the destination. A
 //! closed pipe ends the sink.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::platform::Alarm;
+use super::platform::{Alarm, open_log, rotate_if_full};
 use crate::Instant;
 
 /// The capacity of a sink's buffer, in bytes.
@@ -95,6 +95,8 @@ pub(super) struct LineSink {
     name: String,
     /// The path at which to reopen the file after log rotation, if any.
     path: Option<PathBuf>,
+    /// Whether `path` is a regular file, and not a FIFO or a device.
+    is_on_disk: bool,
     state: Mutex<SinkState>,
     /// The writer thread's timer. Set it only while `state` is locked, so that a later time cannot replace an earlier
     /// one.
@@ -142,8 +144,16 @@ impl LineSink {
     ) -> io::Result<Arc<Self>> {
         let wake = Alarm::new()?;
         let done = Condvar::new();
-        let sink =
-            Arc::new(LineSink { name, path, state: Mutex::new(SinkState::default()), wake, done, problems });
+        let is_on_disk = path.is_some() && file.metadata().is_ok_and(|metadata| metadata.is_file());
+        let sink = Arc::new(LineSink {
+            name,
+            path,
+            is_on_disk,
+            state: Mutex::new(SinkState::default()),
+            wake,
+            done,
+            problems,
+        });
         let writer = Arc::clone(&sink);
         std::thread::Builder::new().name("sink".to_owned()).spawn(move || writer.run(file, lost_line))?;
         Ok(sink)
@@ -197,11 +207,14 @@ impl LineSink {
             if reopened != previous
                 && let Some(path) = &self.path
             {
-                match open_append(path) {
+                match open_log(path) {
                     Ok(new_file) => target.file = new_file,
                     // Keep writing to the rotated file.
                     Err(error) => tracing::warn!("{}: cannot reopen the log file: {error}", self.name),
                 }
+            }
+            if let Some(Err(error)) = self.path.as_ref().map(|path| rotate_if_full(&target.file, path)) {
+                tracing::warn!("{}: cannot keep the older lines of the full log file: {error}", self.name);
             }
             let mut result = target.write(&buffer).map_err(|(more, error)| (lost + more, error));
             if lost > 0 && result.is_ok() {
@@ -271,16 +284,11 @@ impl LineSink {
     /// Ends the sink and waits for the remaining lines. A file gets more time, because a busy disk eventually finishes
     /// but an unread pipe does not.
     pub(super) fn close(&self) {
-        let limit = if self.path.is_some() { CLOSE_FILE_TIME_MAX } else { CLOSE_TIME_MAX };
+        let limit = if self.is_on_disk { CLOSE_FILE_TIME_MAX } else { CLOSE_TIME_MAX };
         self.end();
         let waited = self.done.wait_timeout_while(self.lock(), limit, |state| !state.finished);
         drop(waited);
     }
-}
-
-/// Opens a file for appending, and creates it if necessary.
-pub(super) fn open_append(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
 }
 
 #[cfg(test)]

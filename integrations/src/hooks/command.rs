@@ -7,13 +7,14 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coterie_common::log_event::escape_controls;
 use coterie_common::net::notify;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// Runs `command` with `event` on its stdin. Kills the command after `time_max`.
+/// Runs `command` with `event` on its stdin. Kills the command after `time_max`, or when the node exits.
 pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
     let mut shell = Command::new("sh");
     // Redirect stdout, because the node's stdout is its event log, which other programs parse.
@@ -23,7 +24,8 @@ pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Res
     shell.process_group(0);
     let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;
     let group = child.id();
-    let event = format!("{event}\n");
+    let guard = start_guard(group);
+    let event = format!("{}\n", escape_controls(&event.to_string()));
     let exit = async {
         if let Some(mut stdin) = child.stdin.take() {
             // The command need not read its stdin.
@@ -31,7 +33,14 @@ pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Res
         }
         child.wait().await
     };
-    match timeout(time_max, exit).await {
+    let exit = timeout(time_max, exit).await;
+    // A command that has ended may leave a daemon behind on purpose, such as a proxy that it restarted.
+    if let Some(mut guard) = guard {
+        let pipe = guard.stdin.take();
+        let _ = guard.kill().await;
+        drop(pipe);
+    }
+    match exit {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(status.to_string()),
         Ok(Err(error)) => Err(error.to_string()),
@@ -39,6 +48,24 @@ pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Res
             kill_group(group);
             Err(format!("timed out after {} s and was killed", time_max.as_secs()))
         }
+    }
+}
+
+/// Starts a process that joins `group` and kills it when this node exits, even by SIGKILL, which closes the pipe.
+///
+/// Otherwise a hung command would have no timeout, and could run at the same time as that of the restarted node.
+fn start_guard(group: Option<u32>) -> Option<Child> {
+    #[cfg(unix)]
+    {
+        let mut guard = Command::new("sh");
+        guard.args(["-c", "read -r line; kill -s KILL 0"]).process_group(group?.cast_signed());
+        // This fails if the group has already ended.
+        guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
+    }
+    #[cfg(not(unix))]
+    {
+        let _ = group;
+        None
     }
 }
 

@@ -3,15 +3,24 @@
 //! The programs are tested on Linux, and compile for macOS and Windows. Each function here has the same name on all
 //! systems, and its documentation states the fallback where a system lacks the feature.
 
+mod access;
 mod alarm;
 #[cfg(target_os = "linux")]
 mod linux;
+mod log_file;
+mod replace;
+mod text_file;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]
 mod windows;
 
+pub(super) use access::exposed_mode;
 pub use alarm::{Alarm, TaskAlarm};
+pub use log_file::older_log;
+pub(super) use log_file::{is_same_file, open_log, rotate_if_full};
+pub use replace::{Readers, regular_target, replace_file};
+pub use text_file::read_text;
 #[cfg(unix)]
 pub use unix::{
     descriptor_limit, is_own_shortage, is_private, private_file, raise_descriptor_limit,
