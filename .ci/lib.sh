@@ -27,16 +27,17 @@ install_debian() {
   as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null
 }
 
-# Installs the programs of .ci/conda-packages.txt from conda-forge.
-install_conda_tools() {
-  cmp -s .ci/conda-packages.txt target/tools/installed.txt && return
-  command -v micromamba >/dev/null || fail "micromamba is not on the PATH; it installs .ci/conda-packages.txt"
-  rm -rf target/tools
+# install_conda LIST DIRECTORY: installs the programs of the list from conda-forge.
+install_conda() {
+  cmp -s "$1" "$2/installed.txt" && return
+  command -v micromamba >/dev/null || fail "micromamba is not on the PATH; it installs $1"
+  rm -rf "$2"
   mkdir -p target
-  micromamba create --quiet --yes --prefix "$PWD/target/tools" --override-channels --channel conda-forge \
-    --file .ci/conda-packages.txt
-  cp .ci/conda-packages.txt target/tools/installed.txt
+  micromamba create --quiet --yes --prefix "$PWD/$2" --override-channels --channel conda-forge --file "$1"
+  cp "$1" "$2/installed.txt"
 }
+
+install_conda_tools() { install_conda .ci/conda-packages.txt target/tools; }
 
 # Installs .ci/requirements.txt into a virtual environment.
 install_python_tools() {

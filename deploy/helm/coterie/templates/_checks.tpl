@@ -1,0 +1,27 @@
+{{/*
+Rejects an upgrade that the seeds' Raft log would contradict. `lookup` finds nothing under `helm template`, so these
+checks need `helm upgrade`. They read annotations, because `kubectl scale` may have changed the number of replicas.
+*/}}
+{{- define "coterie.checkUpgrade" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "coterie.name" .) -}}
+{{- with dig "metadata" "annotations" "coterie/seeds" "" $installed -}}
+  {{- $old := splitList "," . -}}
+  {{- $new := splitList "," (include "coterie.seeds" $) -}}
+  {{- if ne (first $old) (first $new) -}}
+    {{- fail (printf "the address of seed %s cannot change to %s; keep clusterDomain and ports.cluster" (first $old) (first $new)) -}}
+  {{- end -}}
+  {{- if and (ne (len $old) (len $new)) (ne (len $new) (int $.Values.confirmReplicas)) -}}
+    {{- fail (printf "changing replicas from %d to %d does not change the set of seeds; run seed-add or seed-remove first, then also set confirmReplicas=%d (see docs/operate/kubernetes.md)" (len $old) (len $new) (len $new)) -}}
+  {{- end -}}
+  {{- $mode := dig "metadata" "annotations" "coterie/mode" "" $installed -}}
+  {{- if ne $mode (include "coterie.mode" $) -}}
+    {{- fail (printf "the cluster is %s, and a rolling update cannot change that; keep secure.existingSecret as it was" $mode) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "coterie.checkPorts" -}}
+{{- if ne (len (uniq (splitList "," (join "," (values .Values.ports))))) (len .Values.ports) -}}
+  {{- fail "two of ports.cluster, ports.monitor and ports.http are equal; give each its own number" -}}
+{{- end -}}
+{{- end -}}

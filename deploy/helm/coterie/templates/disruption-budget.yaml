@@ -1,0 +1,14 @@
+{{- if .Values.disruptionBudget.enabled -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "coterie.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "coterie.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "coterie.selector" . | nindent 6 }}
+{{- end }}

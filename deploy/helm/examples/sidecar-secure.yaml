@@ -1,0 +1,77 @@
+# An application with a peer as its sidecar, for a secure cluster. The Secret coterie-join holds config.csv and
+# join.token; docs/operate/kubernetes.md creates it.
+# Replace both images. The application reads the members from http://127.0.0.1:8080/v1/view.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: web
+spec:
+  replicas: 3
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: web
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: web
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: application
+          image: registry.example.com/web:1.0
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+      initContainers:
+        - name: peer
+          # This makes the container a sidecar: it starts before the application and stops after it.
+          restartPolicy: Always
+          image: registry.example.com/coterie:0.1.1
+          args: [peer, $(POD_IP), "6001"]
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - {name: COTERIE_CONFIG, value: /etc/coterie/config.csv}
+            - {name: COTERIE_TOKEN_FILE, value: /etc/coterie/join.token}
+            - {name: COTERIE_TAG, value: "name=$(POD_NAME),role=web"}
+            - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
+            - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
+            - {name: COTERIE_MESSAGES, value: "0"}
+            - {name: COTERIE_LOG_FILE, value: none}
+            - {name: COTERIE_LOG_EVENTS, value: membership}
+          ports:
+            - {name: peer, containerPort: 6001}
+            - {name: peer-monitor, containerPort: 9011}
+          # Add no probe of /ready. If the seeds lost their quorum, it would take every pod out of service.
+          livenessProbe:
+            httpGet: {path: /health, port: peer-monitor}
+            timeoutSeconds: 5
+          # There is no CPU limit, because the seeds remove a peer that is throttled for too long.
+          resources:
+            requests: {cpu: 50m, memory: 32Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          # Without a subPath, Kubernetes updates the files when the Secret changes.
+          volumeMounts:
+            - {name: coterie, mountPath: /etc/coterie, readOnly: true}
+      volumes:
+        - name: coterie
+          secret:
+            secretName: coterie-join
+            defaultMode: 288 # 0440

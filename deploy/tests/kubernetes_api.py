@@ -1,0 +1,171 @@
+"""A real kube-apiserver with etcd on loopback. It has no nodes and no controllers, so it runs no pod.
+
+Every client gets this server's kubeconfig and address, so a test cannot reach a cluster of the user.
+"""
+
+import json
+import os
+import secrets
+import socket
+import subprocess
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import yaml
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+ROOT = Path(__file__).resolve().parents[2]
+TOOLS = ROOT / "target/kubernetes/bin"
+CHART = ROOT / "deploy/helm/coterie"
+EXAMPLES = ROOT / "deploy/helm/examples"
+REPOSITORY = "registry.example.com/coterie"
+DEADLINE_SECONDS = 120
+
+
+def run(*command, check=True, **options):
+    """Runs a command and captures its output. With `check`, a failure raises an error that shows the output."""
+    options = {"text": True, "timeout": DEADLINE_SECONDS, **options}
+    if "input" not in options:
+        options["stdin"] = subprocess.DEVNULL
+    result = subprocess.run([str(word) for word in command], capture_output=True, **options)
+    assert not check or result.returncode == 0, f"{command}: exit {result.returncode}\n{result.stdout}{result.stderr}"
+    return result
+
+
+def wait_until(description, condition):
+    """Returns the first true result of `condition`."""
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"waited {DEADLINE_SECONDS} s for {description}"
+        time.sleep(0.2)
+    return result
+
+
+def pod_of(workload, name):
+    """Returns the pod that the controller of a StatefulSet, Deployment or Job would create."""
+    template = workload["spec"]["template"]
+    claims = [claim["metadata"]["name"] for claim in workload["spec"].get("volumeClaimTemplates", [])]
+    volumes = [{"name": claim, "persistentVolumeClaim": {"claimName": f"{claim}-{name}"}} for claim in claims]
+    spec = {**template["spec"], "volumes": template["spec"].get("volumes", []) + volumes}
+    if "serviceName" in workload["spec"]:
+        spec |= {"hostname": name, "subdomain": workload["spec"]["serviceName"]}
+    metadata = {**template.get("metadata", {}), "name": name, "namespace": workload["metadata"].get("namespace")}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+class ApiServer(ExitStack):
+    """The server runs inside a `with` block. Every namespace enforces the Pod Security level `restricted`."""
+
+    def __enter__(self):
+        with ExitStack() as on_failure:
+            on_failure.push(self)
+            self._start()
+            on_failure.pop_all()
+        return self
+
+    def _start(self):
+        self.directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        # The socket stays bound, and the server shares its port.
+        reserved = self.enter_context(socket.socket())
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        reserved.bind(("127.0.0.1", 0))
+        port = reserved.getsockname()[1]
+        self.url = f"https://127.0.0.1:{port}"
+        self._write_files()
+        kubeconfig = self.directory / "kubeconfig"
+        self.kubectl_command = [TOOLS / "kubectl", f"--kubeconfig={kubeconfig}", f"--server={self.url}"]
+        self.helm_command = [TOOLS / "helm", f"--kubeconfig={kubeconfig}", f"--kube-apiserver={self.url}"]
+        self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.directory)}
+
+        # etcd names each Unix socket like a host and port, and creates it in its working directory.
+        etcd = self._spawn(
+            "etcd",
+            "--listen-client-urls=unix://client:0",
+            "--advertise-client-urls=unix://client:0",
+            "--listen-peer-urls=unix://peer:0",
+            "--initial-advertise-peer-urls=unix://peer:0",
+            "--initial-cluster=default=unix://peer:0",
+            "--enable-grpc-gateway=false",
+        )
+        server = self._spawn(
+            "kube-apiserver",
+            f"--etcd-servers=unix://{self.directory}/client:0",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            f"--secure-port={port}",
+            "--permit-port-sharing",
+            "--cert-dir=.",
+            "--token-auth-file=tokens.csv",
+            "--authorization-mode=RBAC",
+            "--service-account-issuer=https://kubernetes.default.svc",
+            "--service-account-key-file=accounts.key",
+            "--service-account-signing-key-file=accounts.key",
+            "--service-cluster-ip-range=10.96.0.0/24",
+            "--admission-control-config-file=admission.yaml",
+            # These two plugins depend on controllers.
+            "--disable-admission-plugins=ServiceAccount,StorageObjectInUseProtection",
+        )
+
+        def is_ready():
+            for name, process in [("etcd", etcd), ("kube-apiserver", server)]:
+                assert process.poll() is None, (self.directory / f"{name}.log").read_text()[-3000:]
+            return self.kubectl("get", "namespace", "default", check=False).returncode == 0
+
+        wait_until("the API server", is_ready)
+
+    def _write_files(self):
+        token = secrets.token_hex()
+        key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
+        )
+        pod_security = {
+            "apiVersion": "pod-security.admission.config.k8s.io/v1",
+            "kind": "PodSecurityConfiguration",
+            "defaults": {"enforce": "restricted", "warn": "restricted"},
+        }
+        admission = {
+            "apiVersion": "apiserver.config.k8s.io/v1",
+            "kind": "AdmissionConfiguration",
+            "plugins": [{"name": "PodSecurity", "configuration": pod_security}],
+        }
+        kubeconfig = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "test", "cluster": {"server": self.url, "certificate-authority": "apiserver.crt"}}],
+            "users": [{"name": "test", "user": {"token": token}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        for name, text in [
+            ("tokens.csv", f"{token},test,test,system:masters\n"),
+            ("accounts.key", key.decode()),
+            ("admission.yaml", yaml.safe_dump(admission)),
+            ("kubeconfig", yaml.safe_dump(kubeconfig)),
+        ]:
+            (self.directory / name).touch(0o600)
+            (self.directory / name).write_text(text)
+
+    def _spawn(self, name, *arguments):
+        with (self.directory / f"{name}.log").open("w") as log:
+            options = {"cwd": self.directory, "env": self.environment, "stdout": log, "stderr": log}
+            process = self.enter_context(subprocess.Popen([TOOLS / name, *arguments], **options))
+        self.callback(process.kill)
+        return process
+
+    def kubectl(self, *arguments, **options):
+        return run(*self.kubectl_command, *arguments, env=self.environment, **options)
+
+    def helm(self, *arguments, **options):
+        return run(*self.helm_command, *arguments, env=self.environment, **options)
+
+    def get(self, namespace, *what):
+        return json.loads(self.kubectl("get", "-n", namespace, *what, "-o", "json").stdout)
+
+    def dry_run(self, objects, **options):
+        """Submits the objects for validation and admission. An unknown field or a warning is an error."""
+        flags = ["--dry-run=server", "--validate=strict", "--warnings-as-errors"]
+        return self.kubectl("create", *flags, "-o", "json", "-f", "-", input=yaml.safe_dump_all(objects), **options)

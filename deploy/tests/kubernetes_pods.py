@@ -1,0 +1,274 @@
+"""Runs the pods of an API server's workloads as Docker containers, in place of the controllers, a kubelet and CoreDNS.
+
+Each pod has one container of the Coterie image, and gets an address that no earlier pod had. Mounts have the owners,
+modes and links that a kubelet gives them, which needs root.
+"""
+
+import base64
+import http.client
+import ipaddress
+import json
+import os
+import re
+import secrets
+import shutil
+import socketserver
+import struct
+import tempfile
+import threading
+import time
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from kubernetes_api import REPOSITORY, pod_of, run, wait_until
+
+CLUSTER_DOMAIN = "cluster.local"
+# A restarted pod's name keeps its old address for this long, as in a DNS cache.
+STALE_SECONDS = 3
+
+
+class NameServer(socketserver.BaseRequestHandler):
+    """Answers A queries from `server.names`, and forwards nothing."""
+
+    def handle(self):
+        query, connection = self.request
+        labels, end = [], 12
+        while length := query[end]:
+            labels.append(query[end + 1 : end + 1 + length].decode())
+            end += 1 + length
+        # The entries of a name are in the order of the times from which they are valid.
+        entries = self.server.names.get(".".join(labels), [])
+        addresses = [address for valid_from, address in entries if valid_from <= time.monotonic()]
+        answer = b""
+        if addresses and query[end + 1 : end + 3] == b"\0\1":
+            answer = struct.pack("!HHHIH", 0xC00C, 1, 1, 0, 4) + ipaddress.ip_address(addresses[-1]).packed
+        no_error, no_such_name = 0x8580, 0x8583
+        header = struct.pack("!5H", no_error if addresses else no_such_name, 1, bool(answer), 0, 0)
+        connection.sendto(query[:2] + header + query[12 : end + 5] + answer, self.client_address)
+
+
+@dataclass
+class Pod:
+    manifest: dict
+    container: dict
+    docker_name: str
+    address: str
+
+    def get(self, port_name, path):
+        """Returns the status and the body of an HTTP request from outside the pod, or (None, "")."""
+        port = next(port["containerPort"] for port in self.container["ports"] if port["name"] == port_name)
+        connection = http.client.HTTPConnection(self.address, port, timeout=5)
+        try:
+            connection.request("GET", path, headers={"User-Agent": "kube-probe/1.34"})
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except OSError:
+            return None, ""
+        finally:
+            connection.close()
+
+    def passes(self, probe):
+        request = self.container[probe]["httpGet"]
+        return self.get(request["port"], request["path"])[0] == 200
+
+    def get_locally(self, url):
+        """Returns the JSON at `url`, as another container of the pod would get it."""
+        curl = ["curl", "--silent", "--fail", "--noproxy", "*", url]
+        return json.loads(run("nsenter", "--net", "--target", self.state()["Pid"], *curl).stdout)
+
+    def state(self):
+        return json.loads(run("docker", "inspect", "--format", "{{json .State}}", self.docker_name).stdout)
+
+    def log(self):
+        result = run("docker", "logs", self.docker_name)
+        return result.stdout + result.stderr
+
+    def coterie(self, *arguments, **options):
+        return run("docker", "exec", "-i", self.docker_name, "/coterie", *arguments, **options)
+
+
+class Pods(ExitStack):
+    """The pods run inside a `with` block. If the block fails, their logs are printed."""
+
+    def __init__(self, api, image):
+        super().__init__()
+        self.api, self.image = api, image
+        self.prefix = f"coterie-pods-{secrets.token_hex(4)}"
+        self.running = {}
+        self.ended_logs = []
+        self.claim_directories = {}
+
+    def __enter__(self):
+        with ExitStack() as on_failure:
+            on_failure.push(self)
+            self.directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
+            self._create_network()
+            self.push(self._remove_containers)
+            on_failure.pop_all()
+        return self
+
+    def _create_network(self):
+        # Docker assigns a given address only in a given subnet. The first network finds a free subnet.
+        run("docker", "network", "create", "--internal", self.prefix)
+        subnet = json.loads(run("docker", "network", "inspect", self.prefix).stdout)[0]["IPAM"]["Config"][0]["Subnet"]
+        run("docker", "network", "rm", self.prefix)
+        self.addresses = map(str, ipaddress.ip_network(subnet).hosts())
+        self.gateway = next(self.addresses)
+        run("docker", "network", "create", "--internal", "--subnet", subnet, "--gateway", self.gateway, self.prefix)
+        self.callback(run, "docker", "network", "rm", self.prefix)
+        self.dns = self.enter_context(socketserver.UDPServer((self.gateway, 53), NameServer))
+        self.dns.names = {}
+        threading.Thread(target=self.dns.serve_forever, daemon=True).start()
+        self.callback(self.dns.shutdown)
+
+    def _remove_containers(self, error, *_):
+        for name, pod in self.running.items():
+            if error:
+                print(f"--- {name} at {pod.address}", *pod.log().splitlines()[-25:], sep="\n")
+            run("docker", "rm", "--force", "--volumes", pod.docker_name)
+
+    def __getitem__(self, name):
+        return self.running[name]
+
+    def logs(self):
+        """Returns the output of every pod that has run."""
+        return "".join(self.ended_logs + [pod.log() for pod in self.running.values()])
+
+    def start(self, manifest):
+        """Starts a pod, after the API server has admitted it and filled in its defaults."""
+        admitted = json.loads(self.api.dry_run([manifest]).stdout)
+        name, namespace, spec = admitted["metadata"]["name"], admitted["metadata"]["namespace"], admitted["spec"]
+        containers = spec.get("initContainers", []) + spec["containers"]
+        (container,) = [container for container in containers if container["image"].startswith(f"{REPOSITORY}:")]
+        address = next(self.addresses)
+        directory = self.directory / address
+        directory.mkdir()
+
+        variables = {}
+
+        def expand(text):
+            return re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], text)
+
+        fields = {"metadata.name": name, "status.podIP": address}
+        for variable in container.get("env", []):
+            field = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
+            variables[variable["name"]] = fields[field] if field else expand(variable.get("value", ""))
+
+        security = spec["securityContext"] | container["securityContext"]
+        assert security["readOnlyRootFilesystem"] and not security["allowPrivilegeEscalation"]
+        options = ["--read-only", "--security-opt=no-new-privileges", f"--group-add={security['fsGroup']}"]
+        options += [f"--user={security['runAsUser']}:{security['runAsGroup']}"]
+        options += [f"--cap-drop={capability}" for capability in security["capabilities"]["drop"]]
+        options += [f"--env={variable}={value}" for variable, value in variables.items()]
+        # Kubernetes gives a pod neither Docker's permission to send ICMP nor Docker's name server.
+        options += ["--sysctl=net.ipv4.ping_group_range=1 0", f"--volume={directory}/resolv.conf:/etc/resolv.conf:ro"]
+        search = f"{namespace}.svc.{CLUSTER_DOMAIN} svc.{CLUSTER_DOMAIN} {CLUSTER_DOMAIN}"
+        (directory / "resolv.conf").write_text(f"nameserver {self.gateway}\nsearch {search}\noptions ndots:5\n")
+        volumes = {volume["name"]: volume for volume in spec.get("volumes", [])}
+        for mount in container.get("volumeMounts", []):
+            volume = volumes[mount["name"]]
+            if "secret" in volume:
+                source = self._secret(namespace, volume["secret"], directory / volume["name"], security["fsGroup"])
+            else:
+                source = self.claim(namespace, volume["persistentVolumeClaim"]["claimName"], security["fsGroup"])
+            source = (source / expand(mount.get("subPathExpr", ""))).resolve(strict=True)
+            options += [f"--volume={source}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"]
+
+        pod = Pod(manifest, container, f"{self.prefix}-{name}", address)
+        options += [f"--name={pod.docker_name}", f"--hostname={name}", f"--network={self.prefix}", f"--ip={address}"]
+        run("docker", "create", "--pull=never", *options, self.image, *map(expand, container["args"]))
+        self.running[name] = pod
+        run("docker", "start", pod.docker_name)
+        return pod
+
+    def _secret(self, namespace, volume, directory, group):
+        data = self.api.get(namespace, "secret", volume["secretName"])["data"]
+        files = directory / "..2026_01_01"
+        files.mkdir(parents=True)
+        (directory / "..data").symlink_to(files.name)
+        for item in volume.get("items") or [{"key": key, "path": key} for key in data]:
+            file = files / item["path"]
+            file.write_bytes(base64.b64decode(data[item["key"]]))
+            os.chown(file, 0, group)
+            file.chmod(volume["defaultMode"] | 0o440)
+            (directory / item["path"]).symlink_to(f"..data/{item['path']}")
+        os.chown(directory, 0, group)
+        directory.chmod(0o3777)
+        return directory
+
+    def claim(self, namespace, name, group):
+        """Returns the directory of a claim. A claim that was deleted and created again gets an empty one."""
+        directory = self.directory / self.api.get(namespace, "pvc", name)["metadata"]["uid"]
+        (directory / "lost+found").mkdir(parents=True, exist_ok=True)
+        self.claim_directories[name] = directory
+        os.chown(directory, 0, group)
+        # With fsGroup, a kubelet may give the group access to every existing file.
+        run("chmod", "-R", "g+rwX", directory)
+        directory.chmod(0o2775)
+        return directory
+
+    def erase_claim(self, name):
+        shutil.rmtree(self.claim_directories[name])
+
+    def stop(self, name):
+        """Deletes a pod with SIGTERM, and returns its exit status."""
+        pod = self.running[name]
+        run("docker", "stop", "--time=30", pod.docker_name)
+        status = pod.state()["ExitCode"]
+        self.ended_logs.append(pod.log())
+        run("docker", "rm", "--volumes", pod.docker_name)
+        del self.running[name]
+        return status
+
+    def publish(self, name, delay=0):
+        """Makes a pod's name resolve after `delay` seconds, if a headless Service would publish an unready pod."""
+        manifest = self[name].manifest
+        namespace, subdomain = manifest["metadata"]["namespace"], manifest["spec"]["subdomain"]
+        service = self.api.get(namespace, "service", subdomain)["spec"]
+        assert service["clusterIP"] == "None" and service["publishNotReadyAddresses"]
+        assert service["selector"].items() <= manifest["metadata"]["labels"].items()
+        entries = self.dns.names.setdefault(f"{name}.{subdomain}.{namespace}.svc.{CLUSTER_DOMAIN}", [])
+        entries.append((time.monotonic() + delay, self[name].address))
+
+    def start_seed(self, stateful_set, name):
+        """Creates the missing claims of a StatefulSet's pod, and starts the pod."""
+        spec = stateful_set["spec"]
+        for template in spec["volumeClaimTemplates"]:
+            metadata = {
+                "name": f"{template['metadata']['name']}-{name}",
+                "namespace": stateful_set["metadata"]["namespace"],
+                "labels": spec["selector"]["matchLabels"],
+            }
+            created = self.api.kubectl(
+                "create", "-f-", input=json.dumps(template | {"metadata": metadata}), check=False
+            )
+            assert created.returncode == 0 or "AlreadyExists" in created.stderr, created.stderr
+        return self.start(pod_of(stateful_set, name))
+
+    def seeds(self, name):
+        return sorted(pod for pod in self.running if re.fullmatch(rf"{name}-\d+", pod))
+
+    def wait_until_ready(self, names):
+        for name in names:
+            wait_until(f"the readiness of {name}", lambda name=name: self[name].passes("readinessProbe"))
+
+    def roll_out(self, namespace, name):
+        """Does the work of the StatefulSet controller, but ignores minReadySeconds. Returns the restarted pods."""
+        stateful_set = self.api.get(namespace, "statefulset", name)
+        assert stateful_set["spec"]["podManagementPolicy"] == "Parallel"
+        wanted = [f"{name}-{ordinal}" for ordinal in range(stateful_set["spec"]["replicas"])]
+        for pod in set(self.seeds(name)) - set(wanted):
+            self.stop(pod)
+        for pod in [pod for pod in wanted if pod not in self.running]:
+            self.start_seed(stateful_set, pod)
+            self.publish(pod, STALE_SECONDS)
+        self.wait_until_ready(wanted)
+        outdated = [pod for pod in reversed(wanted) if self[pod].manifest != pod_of(stateful_set, pod)]
+        for pod in outdated:
+            assert self.stop(pod) == 0
+            self.start_seed(stateful_set, pod)
+            self.publish(pod, STALE_SECONDS)
+            self.wait_until_ready([pod])
+        self.wait_until_ready(wanted)
+        return outdated

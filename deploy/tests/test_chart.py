@@ -1,0 +1,155 @@
+"""Validates the chart and the examples against a real API server."""
+
+import re
+
+import pytest
+import yaml
+from kubernetes_api import CHART, EXAMPLES, REPOSITORY, ROOT, ApiServer, pod_of
+
+IMAGE = f"--set=image.repository={REPOSITORY}"
+
+VARIANTS = {
+    "default": {},
+    "secure": {"secure": {"existingSecret": "keys"}},
+    "single": {"replicas": 1, "disruptionBudget": {"enabled": False}},
+    "every value": {
+        "image": {"tag": "1234567", "pullPolicy": "Always"},
+        "imagePullSecrets": [{"name": "registry"}],
+        "replicas": 5,
+        "clusterDomain": "example.internal",
+        "ports": {"cluster": 7000, "monitor": 7001, "http": 7002},
+        "bindAddress": "[::]",
+        "secure": {"existingSecret": "keys"},
+        "env": {"COTERIE_LEASE": "10s", "COTERIE_LOG_FILE": "/data/events.log"},
+        "storage": {"size": "2Gi", "className": "fast"},
+        "resources": {"limits": {"memory": "1Gi"}},
+        "minReadySeconds": 0,
+        "antiAffinity": "preferred",
+        "nodeSelector": {"disk": "ssd"},
+        "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+        "topologySpreadConstraints": [
+            {
+                "maxSkew": 1,
+                "topologyKey": "topology.kubernetes.io/zone",
+                "whenUnsatisfiable": "ScheduleAnyway",
+                "labelSelector": {"matchLabels": {"app.kubernetes.io/name": "coterie"}},
+            }
+        ],
+        "priorityClassName": "system-cluster-critical",
+        "podLabels": {"team": "a", "app.kubernetes.io/name": "must not replace the selector's label"},
+        "podAnnotations": {"note": "b"},
+        "metrics": {"annotations": True},
+    },
+}
+
+
+@pytest.fixture(scope="module")
+def api():
+    with ApiServer() as server:
+        yield server
+
+
+def template(api, values, release="coterie", **options):
+    return api.helm("template", release, CHART, IMAGE, "-f-", input=yaml.safe_dump(values), **options)
+
+
+def render(api, values, release="coterie"):
+    """Returns the chart's objects by kind."""
+    return {item["kind"]: item for item in yaml.safe_load_all(template(api, values, release).stdout) if item}
+
+
+def assert_rejected(result, cause):
+    assert result.returncode != 0 and cause in result.stderr, result.stderr
+
+
+@pytest.mark.parametrize("values", VARIANTS.values(), ids=VARIANTS)
+def test_chart_passes_lint_and_admission(api, values):
+    api.helm("lint", "--strict", CHART, IMAGE, "-f-", input=yaml.safe_dump(values))
+    objects = render(api, values)
+    api.dry_run([*objects.values(), pod_of(objects["StatefulSet"], "coterie-0")])
+
+
+@pytest.mark.parametrize("file", ["sidecar.yaml", "sidecar-secure.yaml", "restore.yaml"])
+def test_example_passes_admission(api, file):
+    objects = list(yaml.safe_load_all((EXAMPLES / file).read_text()))
+    api.dry_run([*objects, pod_of(objects[-1], "example")])
+
+
+def test_server_rejects_a_wrong_field(api):
+    stateful_set = render(api, {})["StatefulSet"]
+    stateful_set["spec"]["podManagementPolicies"] = "Parallel"
+    assert_rejected(api.dry_run([stateful_set], check=False), 'unknown field "spec.podManagementPolicies"')
+    # The schema of the values leaves this object to the server.
+    stateful_set = render(api, {"securityContext": {"readOnlyRoot": True}})["StatefulSet"]
+    assert_rejected(api.dry_run([stateful_set], check=False), "securityContext.readOnlyRoot")
+
+
+def test_server_rejects_a_pod_that_is_not_restricted(api):
+    stateful_set = render(api, {"securityContext": {"allowPrivilegeEscalation": True}})["StatefulSet"]
+    assert_rejected(api.dry_run([stateful_set], check=False), 'would violate PodSecurity "restricted')
+    assert_rejected(api.dry_run([pod_of(stateful_set, "coterie-0")], check=False), 'violates PodSecurity "restricted')
+
+
+@pytest.mark.parametrize(
+    ("values", "cause"),
+    [
+        ({"replica": 5}, "replica"),
+        ({"replicas": 0}, "/replicas"),
+        ({"replicas": 65}, "/replicas"),
+        ({"secure": {"secret": "keys"}}, "/secure"),
+        ({"ports": {"cluster": 80}}, "/ports/cluster"),
+        ({"ports": {"http": 9011}}, "are equal"),
+        ({"antiAffinity": "soft"}, "/antiAffinity"),
+    ],
+)
+def test_wrong_value_is_rejected(api, values, cause):
+    assert_rejected(template(api, values, check=False), cause)
+
+
+def test_image_is_required(api):
+    assert_rejected(api.helm("template", "coterie", CHART, check=False), "image.repository is empty")
+
+
+def test_release_name_must_fit_a_host_name(api):
+    api.dry_run(render(api, {}, "a" * 44).values())
+    for release in ["a" * 45, "a.b", "1a"]:
+        assert_rejected(template(api, {}, release, check=False), "choose another release name")
+
+
+def test_selectors_match_the_seeds(api):
+    objects = render(api, VARIANTS["every value"] | {"metrics": {"podMonitor": {"enabled": True}}})
+    pod = pod_of(objects["StatefulSet"], "coterie-0")
+    (rule,) = pod["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    selectors = [objects[kind]["spec"]["selector"]["matchLabels"] for kind in ["PodMonitor", "PodDisruptionBudget"]]
+    selectors += [objects["Service"]["spec"]["selector"], rule["podAffinityTerm"]["labelSelector"]["matchLabels"]]
+    for selector in selectors:
+        assert selector and selector.items() <= pod["metadata"]["labels"].items()
+    (endpoint,) = objects["PodMonitor"]["spec"]["podMetricsEndpoints"]
+    assert {"name": endpoint["port"], "containerPort": 7001} in pod["spec"]["containers"][0]["ports"]
+
+
+def test_upgrade_that_contradicts_the_log_is_rejected(api):
+    notes = api.helm("install", "changed", CHART, IMAGE).stdout
+    assert "COTERIE_SEEDS=changed-coterie-0.changed-coterie.default.svc.cluster.local:5011," in notes
+
+    def upgrade(values, **options):
+        return api.helm("upgrade", "changed", CHART, "--reset-then-reuse-values", "--set", values, **options)
+
+    for values, cause in [
+        ("replicas=4", "run seed-add or seed-remove first"),
+        ("replicas=2,confirmReplicas=3", "run seed-add or seed-remove first"),
+        ("ports.cluster=5012", "cannot change"),
+        ("clusterDomain=example.internal", "cannot change"),
+        ("secure.existingSecret=keys", "the cluster is insecure"),
+    ]:
+        assert_rejected(upgrade(values, check=False), cause)
+    upgrade("replicas=4,confirmReplicas=4")
+    assert api.get("default", "statefulset", "changed-coterie")["spec"]["replicas"] == 4
+    assert_rejected(upgrade("replicas=3", check=False), "from 4 to 3")
+
+
+def test_image_tags_are_the_version_of_the_program():
+    version = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[1]
+    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == version
+    for file in EXAMPLES.iterdir():
+        assert f"image: {REPOSITORY}:{version}\n" in file.read_text(), file
