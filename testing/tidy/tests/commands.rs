@@ -14,6 +14,8 @@ const RUNNERS: &[(&str, &str)] = &[
     (".ci/full", "#!/usr/bin/env bash"),
     ("cargo build", "cargo test --workspace"),
     ("cargo check", "cargo check --locked"),
+    ("cargo install --git", "cargo install --git \"file://$PWD\" coterie-cli"),
+    ("cargo install --locked cargo-deb --version 3.8.0", "cargo install --locked cargo-deb --version 3.8.0"),
     ("cargo install --locked --path cli", "cargo install --locked --path cli"),
     ("cargo install --locked --path testing/", "cargo install --locked --path testing/"),
     ("cargo update -p base2histogram", "cargo update -p base2histogram"),
