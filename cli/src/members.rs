@@ -1,9 +1,10 @@
 //! `coterie members`: lists the members as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
+use coterie_common::log_event::{Value, quoted};
 use coterie_common::message::Roster;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Member, MemberId, format_tags};
+use coterie_common::{Member, MemberId, Tags, format_tags};
 use coterie_integrations::{BuildJson, MemberJson, NodeBuild};
 use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
@@ -56,11 +57,34 @@ struct MemberWithDegree<'a> {
 /// The CSV columns that `--versions` appends.
 const BUILD_COLUMNS: &str = ",build,release,min_version,max_version";
 
+/// The characters with which a formula starts in a spreadsheet.
+const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
+
 /// Formats the values of [`BUILD_COLUMNS`]. A release name never needs quotes.
 fn build_cells(build: &NodeBuild) -> String {
     let range =
         build.versions().map_or_else(|| ",".to_owned(), |range| format!("{},{}", range.min, range.max));
-    format!(",{},{},{range}", build.kind(), build.release().unwrap_or_default())
+    let release = build.release().unwrap_or_default();
+    let text_mark = if release.starts_with(FORMULA_STARTS) { "'" } else { "" };
+    format!(",{},{text_mark}{release},{range}", build.kind())
+}
+
+/// Formats tags as in the table, as one CSV cell that no spreadsheet takes for a formula.
+fn tags_cell(tags: &Tags) -> String {
+    let word = |text: &str, is_key: bool| {
+        // In many locales, a spreadsheet starts a new cell at a semicolon.
+        let hides_formula = text
+            .split(';')
+            .skip(1)
+            .any(|rest| is_key || rest.trim_start_matches([' ', '"']).starts_with(FORMULA_STARTS));
+        if hides_formula || (is_key && (text.starts_with(FORMULA_STARTS) || text.contains('='))) {
+            quoted(text).replace(';', "\\u003b")
+        } else {
+            Value::from(text).to_string()
+        }
+    };
+    let pairs = tags.iter().map(|(key, value)| format!("{}={}", word(key, true), word(value, false)));
+    format!("\"{}\"", pairs.collect::<Vec<_>>().join(" ").replace('"', "\"\""))
 }
 
 /// Prints the members in one seed's view.
@@ -103,10 +127,9 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
         MembersFormat::Csv => {
             let rows = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
-                let tags = format_tags(&member.tags).replace('"', "\"\"");
-                let tags = tags.strip_prefix(' ').unwrap_or_default();
+                let tags = tags_cell(&member.tags);
                 let build = build_of(member).map(build_cells).unwrap_or_default();
-                format!("{address},{incarnation},{degree},\"{tags}\"{build}")
+                format!("{address},{incarnation},{degree},{tags}{build}")
             });
             let head =
                 format!("address,incarnation,degree,tags{}", if versions { BUILD_COLUMNS } else { "" });
@@ -114,4 +137,22 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
         }
     };
     print(&output).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Build, Version};
+
+    use super::*;
+
+    #[test]
+    fn csv_cells_are_never_formulas() {
+        let cell = |key: &str, value: &str| tags_cell(&[(key.to_owned(), value.to_owned())].into());
+        assert_eq!(cell("zone", "-1;a,b"), r#""zone=-1;a,b""#);
+        assert_eq!(cell("@SUM(1)", "x"), r#""""@SUM(1)""=x""#);
+        assert_eq!(cell("a", "x;=1+1"), r#""a=""x\u003b=1+1""""#);
+        assert_eq!(cell("a;", "1+1"), r#""""a\u003b""=1+1""#);
+        let build = Build { release: "-1+1".to_owned(), ..Build::own(Version::FIRST) };
+        assert_eq!(build_cells(&NodeBuild::Stated(build)), ",stated,'-1+1,1,1");
+    }
 }

@@ -11,7 +11,7 @@ use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::file_name;
 use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, read_key};
-use coterie_common::net::platform::private_file;
+use coterie_common::net::platform::{older_log, private_file};
 use coterie_common::net::token_file::write_token;
 use coterie_common::{Address, PublicKey, Role, Token};
 use serde::{Deserialize, Serialize};
@@ -183,6 +183,7 @@ impl Directory {
     fn clear(&mut self) -> io::Result<()> {
         for node in std::mem::take(&mut self.nodes) {
             remove_if_present(&node.log)?;
+            remove_if_present(&older_log(&node.log))?;
             remove_if_present(&stderr_path(&node))?;
             if let Some(data) = node.data {
                 remove_if_present(&data.join("log.redb"))?;

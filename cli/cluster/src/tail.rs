@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use coterie_common::net::platform::older_log;
+
 use super::event::LogEvent;
 
 /// A reader that returns the lines appended to a file since the last read.
@@ -35,6 +37,14 @@ impl Tail {
     pub fn lines(&mut self) -> Vec<String> {
         // The file may not exist yet.
         let Ok(mut file) = File::open(&self.path) else { return Vec::new() };
+        if file.metadata().is_ok_and(|metadata| metadata.len() < self.offset) {
+            // The file was truncated. If the node rotated it, the unread lines are in the copy.
+            if let Ok(mut older) = File::open(older_log(&self.path)) {
+                let _ =
+                    older.seek(SeekFrom::Start(self.offset)).and_then(|_| older.read_to_end(&mut self.rest));
+            }
+            self.offset = 0;
+        }
         if file.seek(SeekFrom::Start(self.offset)).is_err() {
             return Vec::new();
         }

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::limits::BACKUP_BYTES_MAX;
 use coterie_common::net::Failure;
+use coterie_common::net::key_file::check_not_a_key;
 use coterie_common::net::platform::private_file;
 use coterie_common::{Timestamp, Version};
 use coterie_seed::core::Registry;
@@ -61,6 +62,7 @@ impl Backup {
     /// Writes a backup under another name, reads it back, and renames it to `file`. If it fails before the rename, an
     /// existing `file` stays intact.
     pub(super) fn write(file: &Path, origin: Origin, snapshot: Vec<u8>) -> Result<Self, Failure> {
+        check_not_a_key(file)?;
         let mut new = file.as_os_str().to_owned();
         new.push(format!(".{:08x}.new", rand::random::<u32>()));
         let new = PathBuf::from(new);
@@ -88,7 +90,9 @@ impl Backup {
 fn replace(file: &Path, new: &Path, bytes: &[u8]) -> io::Result<Backup> {
     // The rename would replace a device or a link itself.
     if fs::symlink_metadata(file).is_ok_and(|existing| !existing.is_file()) {
-        return Err(io::Error::other("it exists and is not a regular file"));
+        return Err(io::Error::other(
+            "it exists and is not a regular file; name the file itself, or `-` for stdout",
+        ));
     }
     let mut written = private_file(new)?;
     written.write_all(bytes)?;

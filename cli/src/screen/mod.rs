@@ -8,6 +8,7 @@ mod scene;
 use std::io::{self, IsTerminal, Stdout, Write};
 use std::time::Duration;
 
+use coterie_common::log_event::escape_controls;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers, poll, read};
 use crossterm::{cursor, execute, terminal};
 use ratatui_core::style::Modifier;
@@ -68,7 +69,7 @@ impl Screen {
 
     /// Adds an event, with node addresses replaced by names.
     pub(crate) fn add_event(&mut self, line: String) {
-        self.scene.add_event(replace_addresses(line, &self.names));
+        self.scene.add_event(replace_addresses(escape_controls(&line).into_owned(), &self.names));
     }
 
     /// Handles pending key presses and returns the lines that they completed.

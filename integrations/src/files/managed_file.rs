@@ -1,13 +1,13 @@
 //! A file that is generated from the view: a hosts file or a rendered template.
 //!
-//! The file is replaced atomically, so a reader never sees a partial file. If the text is unchanged, the file is not
+//! The file is replaced atomically where the file system allows it. If the text is unchanged, the file is not
 //! written, so that programs that watch it are not woken.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use coterie_common::net::platform::{Readers, read_text, regular_target, replace_file};
 use coterie_common::{Member, View};
 
 use crate::files::template::Template;
@@ -17,6 +17,9 @@ const HOSTS_HEAD: &str = "# The members of this cluster. Written anew when they 
 
 /// The maximum length of a host name.
 const NAME_MAX: usize = 253;
+
+/// The names that systems give to their own loopback addresses.
+const LOCAL_NAMES: [&str; 5] = ["localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback"];
 
 /// A generated file: its path, its format and its last content.
 #[derive(Debug)]
@@ -30,7 +33,55 @@ pub(crate) struct ManagedFile {
 #[derive(Debug)]
 enum Format {
     Hosts,
-    Template(Box<Template>),
+    Template(Box<TemplateFile>),
+}
+
+/// A template and the file that it follows.
+#[derive(Debug)]
+struct TemplateFile {
+    path: PathBuf,
+    /// The last valid template.
+    template: Template,
+    /// The result of the last read.
+    read: Result<String, String>,
+    /// Whether `template` or `error` reflects `read`.
+    is_settled: bool,
+    error: Option<String>,
+}
+
+impl TemplateFile {
+    fn open(path: &Path) -> Result<Self, String> {
+        let read = read_template(path);
+        let template = compile(path, &read)?;
+        Ok(TemplateFile { path: path.to_owned(), template, read, is_settled: true, error: None })
+    }
+
+    /// Reads the file again, and returns whether the template has changed.
+    ///
+    /// A change counts when two reads in a row agree, because an editor may be halfway through saving the file.
+    fn reload(&mut self) -> bool {
+        if matches!(regular_target(&self.path), Ok(None)) {
+            return false;
+        }
+        let read = read_template(&self.path);
+        if read != self.read {
+            (self.read, self.is_settled) = (read, false);
+            return false;
+        }
+        if std::mem::replace(&mut self.is_settled, true) {
+            return false;
+        }
+        self.error = compile(&self.path, &self.read).map(|template| self.template = template).err();
+        self.error.is_none()
+    }
+}
+
+fn read_template(path: &Path) -> Result<String, String> {
+    read_text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+}
+
+fn compile(path: &Path, read: &Result<String, String>) -> Result<Template, String> {
+    Template::new(read.as_ref()?).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 impl ManagedFile {
@@ -43,8 +94,11 @@ impl ManagedFile {
     pub(crate) fn from_template(names: &str) -> Result<Self, String> {
         let (from, path) =
             names.split_once(':').ok_or("expected IN:OUT, the template file and the output file")?;
-        let source = std::fs::read_to_string(from).map_err(|error| format!("cannot read {from}: {error}"))?;
-        let template = Template::new(source).map_err(|error| format!("{from}: {error}"))?;
+        let template = TemplateFile::open(Path::new(from))?;
+        let real = |path: &str| std::fs::canonicalize(path).ok().filter(|path| path.is_file());
+        if real(from).is_some_and(|from| Some(from) == real(path)) {
+            return Err("the output would overwrite the template; choose another output file".to_owned());
+        }
         Ok(ManagedFile { path: path.into(), format: Format::Template(Box::new(template)), text: None })
     }
 
@@ -56,11 +110,31 @@ impl ManagedFile {
         }
     }
 
-    /// Renders `view`, and writes the file if the text has changed.
-    pub(crate) fn update(&mut self, view: &View) -> Result<(), String> {
+    /// Returns whether the file needs an update because its template has changed or someone has deleted it.
+    pub(crate) fn poll_disk(&mut self) -> bool {
+        let is_deleted = self.text.take_if(|_| !self.path.exists()).is_some();
+        match &mut self.format {
+            Format::Hosts => is_deleted,
+            Format::Template(template) => template.reload() || is_deleted,
+        }
+    }
+
+    /// Fails if the template file has become unusable. The last valid template then stays in use.
+    pub(crate) fn check_template(&self) -> Result<(), String> {
+        match &self.format {
+            Format::Hosts => Ok(()),
+            Format::Template(template) => template
+                .error
+                .as_ref()
+                .map_or(Ok(()), |error| Err(format!("{error}; the previous template stays in use"))),
+        }
+    }
+
+    /// Renders `view`, and writes the file if the text has changed. Returns whether it wrote the file.
+    pub(crate) fn update(&mut self, view: &View) -> Result<bool, String> {
         let text = match &self.format {
             Format::Hosts => hosts(view),
-            Format::Template(template) => template.render(view)?,
+            Format::Template(file) => file.template.render(view)?,
         };
         if self.text.is_none() && matches!(self.format, Format::Hosts) && has_foreign_content(&self.path) {
             return Err(format!(
@@ -68,37 +142,26 @@ impl ManagedFile {
                 self.path.display()
             ));
         }
-        if self.text.as_ref() != Some(&text) {
-            replace(&self.path, &text)
-                .map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
-            self.text = Some(text);
+        if self.text.as_ref() == Some(&text) {
+            return Ok(false);
         }
-        Ok(())
+        replace_file(&self.path, text.as_bytes(), Readers::All)
+            .map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
+        self.text = Some(text);
+        Ok(true)
     }
 }
 
 /// Whether `path` has content that Coterie did not write, as `/etc/hosts` itself does.
 fn has_foreign_content(path: &Path) -> bool {
-    std::fs::read(path).is_ok_and(|text| !text.is_empty() && !text.starts_with(HOSTS_HEAD.as_bytes()))
+    let has_content = is_regular(path) && path.metadata().is_ok_and(|metadata| metadata.len() > 0);
+    let is_own = |text: String| text.trim().is_empty() || text.starts_with(HOSTS_HEAD.trim_end());
+    has_content && !read_text(path).is_ok_and(is_own)
 }
 
-/// Replaces a file atomically. A reader sees the old text or the new one, even after a power failure.
-pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    #[cfg_attr(not(unix), allow(unused_mut, reason = "permissions are set on Unix only"))]
-    let mut builder = tempfile::Builder::new();
-    #[cfg(unix)]
-    builder.permissions(match std::fs::metadata(path) {
-        Ok(known) => known.permissions(),
-        Err(_) => std::os::unix::fs::PermissionsExt::from_mode(0o644),
-    });
-    // Keep only the error kind. The full error names a random temporary file, so every retry would be logged.
-    let mut file = builder.tempfile_in(directory).map_err(|error| error.kind())?;
-    file.as_file_mut().write_all(text.as_bytes())?;
-    // Sync before the rename. Otherwise a power failure could leave an empty file.
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    Ok(())
+/// Whether `path` is not a pipe, a device or a descriptor, and so can be read more than once.
+fn is_regular(path: &Path) -> bool {
+    regular_target(path).is_ok_and(|target| target.is_some())
 }
 
 fn hosts(view: &View) -> String {
@@ -121,7 +184,11 @@ fn is_host_name(name: &str) -> bool {
             && part.len() <= 63
             && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
-    name.len() <= NAME_MAX && name != "localhost" && name.split('.').all(is_part)
+    // Resolvers ignore case. These names and an address must keep their meaning on every host.
+    let is_local = |part: &str| LOCAL_NAMES.iter().any(|local| part.eq_ignore_ascii_case(local));
+    name.len() <= NAME_MAX
+        && name.parse::<IpAddr>().is_err()
+        && name.split('.').all(|part| is_part(part) && !is_local(part))
 }
 
 fn fallback_name(ip: IpAddr) -> String {
@@ -157,10 +224,49 @@ mod tests {
     }
 
     #[test]
+    fn name_tag_cannot_redirect_local_names() {
+        for name in ["LocalHost", "localhost.localdomain", "app.localhost", "ip6-loopback", "10.0.0.1"] {
+            assert_eq!(
+                hosts(&view(&[(7, name)])),
+                format!("{HOSTS_HEAD}10.0.0.7\tpeer-10-0-0-7\n"),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn template_saved_on_windows_gives_the_same_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let (from, to) = (directory.path().join("in"), directory.path().join("out"));
+        let text = "\u{feff}{% for m in members %}\r\nserver {{ m.ip }}\r\n{% endfor %}\r\n";
+        for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.as_bytes().to_vec()] {
+            std::fs::write(&from, bytes).unwrap();
+            let mut file =
+                ManagedFile::from_template(&format!("{}:{}", from.display(), to.display())).unwrap();
+            file.update(&view(&[(7, "a")])).unwrap();
+            assert_eq!(std::fs::read_to_string(&to).unwrap(), "server 10.0.0.7\n");
+        }
+        let error = ManagedFile::from_template(&format!("{0}:{0}", from.display())).unwrap_err();
+        assert!(error.starts_with("the output would overwrite the template"), "{error}");
+    }
+
+    #[test]
+    fn half_saved_template_is_not_used() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut template = TemplateFile::open(file.path()).unwrap();
+        for text in ["half", "half and the rest"] {
+            std::fs::write(file.path(), text).unwrap();
+            assert!(!template.reload(), "{text}");
+        }
+        assert_eq!([template.reload(), template.reload()], [true, false]);
+        assert_eq!(template.template.render(&view(&[])).unwrap(), "half and the rest");
+    }
+
+    #[test]
     fn write_error_text_is_stable() {
         let mut file = ManagedFile::hosts("/nowhere/hosts".into());
         let message = [(); 2].map(|()| file.update(&view(&[])).unwrap_err());
-        assert_eq!(message, ["cannot write /nowhere/hosts: entity not found"; 2]);
+        assert_eq!(message, ["cannot write /nowhere/hosts: No such file or directory (os error 2)"; 2]);
     }
 
     #[test]

@@ -3,9 +3,12 @@
 //! Any member can join without a tag, and that must not stop the file from being updated. So a missing tag is allowed
 //! in a condition, where it is false and equals no text. Printing a missing tag is an error, because an empty place
 //! would make a broken configuration file.
+//!
+//! Members choose their own tags. `tags` therefore has control characters escaped, so that no tag can add a line.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use coterie_common::log_event::escape_controls;
 use coterie_common::{Member, View};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Enumerator, Object};
@@ -29,25 +32,38 @@ type LastMissing = Arc<Mutex<Option<String>>>;
 struct MemberTags {
     member: Arc<Member>,
     last_missing: LastMissing,
+    /// Whether control characters are left as they are.
+    is_raw: bool,
+}
+
+impl MemberTags {
+    fn text(&self, text: &str) -> Value {
+        if self.is_raw { Value::from(text) } else { Value::from(&*escape_controls(text)) }
+    }
 }
 
 impl Object for MemberTags {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let value = self.member.tags.get(key.as_str()?);
-        let missing =
-            value.is_none().then(|| format!("member {} has no tag `{key}`", self.member.id.address));
+        let (tags, key) = (&self.member.tags, key.as_str()?);
+        // A loop over the tags looks up the escaped keys.
+        let by_escaped_key =
+            || tags.iter().find(|(own, _)| escape_controls(own) == key).map(|(_, value)| value);
+        let value = tags.get(key).or_else(by_escaped_key);
+        let missing = value
+            .is_none()
+            .then(|| format!("member {} has no tag `{}`", self.member.id.address, escape_controls(key)));
         *self.last_missing.lock().unwrap_or_else(PoisonError::into_inner) = missing;
-        value.map(|value| Value::from(value.as_str()))
+        value.map(|value| self.text(value))
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Values(self.member.tags.keys().map(|key| Value::from(key.as_str())).collect())
+        Enumerator::Values(self.member.tags.keys().map(|key| self.text(key)).collect())
     }
 }
 
 impl Template {
-    /// Compiles `source`.
-    pub(crate) fn new(source: String) -> Result<Self, Error> {
+    /// Compiles `source`. As in Jinja, every line ending becomes a line feed.
+    pub(crate) fn new(source: &str) -> Result<Self, Error> {
         let mut environment = Environment::new();
         environment.set_syntax(
             SyntaxConfig::builder()
@@ -56,7 +72,8 @@ impl Template {
                 .lstrip_blocks(true)
                 .build()?,
         );
-        environment.add_template_owned(NAME, source)?;
+        environment.add_test("word", |value: Value| value.as_str().is_some_and(is_word));
+        environment.add_template_owned(NAME, source.replace("\r\n", "\n").replace('\r', "\n"))?;
         // A misspelt variable stays an error everywhere: `for m in membres` must not render an empty list.
         let is_known = |name: &String| {
             VARIABLES.contains(&name.as_str()) || environment.globals().any(|(global, _)| global == name)
@@ -86,13 +103,17 @@ impl Template {
         let last_missing = LastMissing::default();
         let member = |member: &Arc<Member>| {
             let address = member.id.address;
-            let tags = MemberTags { member: Arc::clone(member), last_missing: Arc::clone(&last_missing) };
+            let tags = |is_raw| {
+                let (member, last_missing) = (Arc::clone(member), Arc::clone(&last_missing));
+                Value::from_object(MemberTags { member, last_missing, is_raw })
+            };
             context! {
                 address => address.to_string(),
                 ip => address.ip().to_string(),
                 port => address.port(),
                 incarnation => member.id.incarnation.0,
-                tags => Value::from_object(tags),
+                tags => tags(false),
+                raw_tags => tags(true),
             }
         };
         let variables =
@@ -106,6 +127,12 @@ impl Template {
     }
 }
 
+/// Whether `text` is one word in the usual configuration formats, and is neither an option nor a path.
+fn is_word(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
 #[cfg(test)]
 mod tests {
     use coterie_common::{Address, Epoch, Incarnation, MemberId, RunId, Tags, Wire};
@@ -114,14 +141,17 @@ mod tests {
 
     /// Renders `body` for a member with `role=web` at port 1 and a member without tags at port 2.
     fn render(body: &str) -> Result<String, String> {
+        render_with([("role".into(), "web".into())].into(), body)
+    }
+
+    fn render_with(tags: Tags, body: &str) -> Result<String, String> {
         let member = |port, tags| {
             let id =
                 MemberId { address: Address::new([10, 0, 0, 1].into(), port), incarnation: Incarnation(1) };
             Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(1) })
         };
-        let view =
-            View::new(Epoch(9), [member(1, [("role".into(), "web".into())].into()), member(2, Tags::new())]);
-        Template::new(format!("{{% for m in members %}}{body}{{% endfor %}}")).unwrap().render(&view)
+        let view = View::new(Epoch(9), [member(1, tags), member(2, Tags::new())]);
+        Template::new(&format!("{{% for m in members %}}{body}{{% endfor %}}")).unwrap().render(&view)
     }
 
     #[test]
@@ -133,6 +163,7 @@ mod tests {
             "'we' in m.tags.role",
             "m.tags.role | upper == 'WEB'",
             "m.tags.role is defined",
+            "m.tags.role is word",
             "'role' in m.tags",
             "m.tags.role is startingwith 'w'",
             "[m] | selectattr('tags.role', 'eq', 'web') | list",
@@ -154,6 +185,24 @@ mod tests {
             render("{% for k, v in m.tags | items %}{{ k }}={{ v }}{% endfor %}").as_deref(),
             Ok("role=web")
         );
+    }
+
+    #[test]
+    fn tag_cannot_add_a_line() {
+        let render = |body| render_with([("a\nb".into(), "c\r\nd".into())].into(), body).unwrap();
+        let escaped = render("{% for k, v in m.tags | items %}{{ k ~ '=' ~ v }}{% endfor %}");
+        assert_eq!(escaped, r"a\u000ab=c\u000d\u000ad");
+        assert_eq!(render("{% for k, v in m.raw_tags | items %}{{ k }}={{ v }}{% endfor %}"), "a\nb=c\r\nd");
+    }
+
+    #[test]
+    fn word_has_no_separator() {
+        for (name, expected) in
+            [("web-1.eu_2", "1"), ("a b", ""), ("a;", ""), ("-x", ""), ("..", ""), ("", "")]
+        {
+            let tags = [("name".into(), name.into())].into();
+            assert_eq!(render_with(tags, "{{ m.port if m.tags.name is word }}").unwrap(), expected, "{name}");
+        }
     }
 
     #[test]

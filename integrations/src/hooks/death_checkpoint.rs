@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 
 use coterie_common::message::ClusterId;
 use coterie_common::net::departures::Departures;
+use coterie_common::net::platform::{Readers, read_text, replace_file};
 use coterie_common::{Epoch, Timestamp};
-
-use crate::files::managed_file::replace;
 
 /// A position in a cluster's history. `--on-death` has handled all deaths up to and including `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,16 +41,20 @@ impl Checkpoint {
         Some(shared.last().map_or(Epoch(0), |past| past.epoch))
     }
 
-    /// Reads the checkpoint. A missing file means that there is none. A file that cannot be read is an error.
+    /// Reads the checkpoint. A missing or empty file means that there is none. A file that cannot be read is an error.
     pub(crate) fn read(file: &Path) -> Result<Option<Self>, String> {
-        let text = match std::fs::read_to_string(file) {
+        let text = match read_text(file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| error.to_string())?,
         };
+        // A file must exist before it can be bind-mounted or given an owner.
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
         let (cluster, epoch) = parse(&text)
             .ok_or("not a checkpoint file; check the path, or delete the file to skip all earlier deaths")?;
         // The second file repeats the position. It is ignored if an earlier release or a crash left it out of date.
-        let timed = std::fs::read_to_string(time_file(file)).unwrap_or_default();
+        let timed = read_text(&time_file(file)).unwrap_or_default();
         let timed =
             timed.trim().rsplit_once(' ').filter(|(position, _)| parse(position) == Some((cluster, epoch)));
         let made_at = timed.and_then(|(_, micros)| micros.parse().ok()).map(Timestamp::from_micros);
@@ -60,13 +63,22 @@ impl Checkpoint {
 
     /// Replaces both files.
     pub(crate) fn write(&self, file: &Path) -> Result<(), String> {
-        let write = |file: &Path, text| {
-            replace(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))
+        let write = |file: &Path, text: &str| {
+            replace_file(file, text.as_bytes(), Readers::All)
+                .map_err(|error| format!("cannot write {}: {error}", file.display()))
         };
         let position = format!("{:032x} {}", u128::from_be_bytes(self.cluster.0), self.epoch);
         let timed = self.made_at.map_or_else(String::new, |at| format!("{position} {}\n", at.as_micros()));
-        write(&time_file(file), &timed)?;
-        write(file, &format!("{position}\n"))
+        let time_written = write(&time_file(file), &timed);
+        // If only `file` itself is writable, as in a read-only directory, fencing must go on without the time.
+        if time_written.is_err() && time_file(file).exists() {
+            return time_written;
+        }
+        write(file, &format!("{position}\n"))?;
+        if let Err(reason) = time_written {
+            tracing::warn!("--on-death-file: {reason}; a restore of the seeds may go unnoticed");
+        }
+        Ok(())
     }
 }
 
@@ -107,6 +119,17 @@ mod tests {
         {
             assert!(!checkpoint.is_in(&record(restored)), "{restored:?}");
             assert_eq!(checkpoint.fork_in(&record(restored)), Some(Epoch(4)));
+        }
+    }
+
+    #[test]
+    fn empty_file_and_file_saved_on_windows_are_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert_eq!(Checkpoint::read(file.path()), Ok(None));
+        let text = format!("\u{feff}{} 6\r\n", "01".repeat(16));
+        for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(Checkpoint::read(file.path()).unwrap().unwrap().epoch, Epoch(6));
         }
     }
 

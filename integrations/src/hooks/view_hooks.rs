@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::{Backoff, Epoch, View};
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cursor::Cursor;
 use crate::files::managed_file::ManagedFile;
@@ -27,6 +27,24 @@ const FAILURES_BEFORE_SKIP: u32 = 4;
 
 /// How long the command for one change may take.
 const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The interval at which the node looks for a changed template or a deleted file.
+const POLL_DISK_EVERY: Duration = Duration::from_secs(1);
+
+/// The content of the files.
+#[derive(Clone, Debug)]
+struct Written {
+    known: KnownMembers,
+    /// How often a file was written for another reason than a change of the view.
+    rewrites: u64,
+}
+
+/// The content of the files for which the command has run.
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    cursor: Cursor,
+    rewrites: u64,
+}
 
 /// The files and the command that are updated or run when the view changes.
 #[derive(Debug)]
@@ -56,18 +74,24 @@ impl ViewHooks {
         let commands = run_commands(self.command.take(), written.subscribe(), &health);
         let files = async {
             let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+            let mut polls = interval(POLL_DISK_EVERY);
+            polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut rewrites = 0;
+            let mut is_disk_changed = false;
             loop {
                 let latest = known.borrow_and_update().clone();
-                let is_written = self.write(latest.view(), &health);
-                written.send_replace(is_written.then_some(latest));
-                let changed = if is_written {
+                let (is_written, has_new_text) = self.write(latest.view(), &health);
+                rewrites += u64::from(is_disk_changed && has_new_text);
+                written.send_replace(is_written.then_some(Written { known: latest, rewrites }));
+                if is_written {
                     backoff.reset();
-                    known.changed().await
-                } else {
-                    timeout(backoff.next_delay(), known.changed()).await.unwrap_or(Ok(()))
-                };
-                if changed.is_err() {
-                    return;
+                    is_disk_changed = false;
+                }
+                let retry = (!is_written).then(|| backoff.next_delay());
+                tokio::select! {
+                    changed = known.changed() => if changed.is_err() { return },
+                    () = sleep(retry.unwrap_or_default()), if retry.is_some() => {}
+                    () = self.disk_changed(&mut polls, &health), if !self.files.is_empty() => is_disk_changed = true,
                 }
             }
         };
@@ -77,34 +101,46 @@ impl ViewHooks {
         }
     }
 
-    /// Writes `view` to the files. Returns whether all of them are up to date.
-    fn write(&mut self, view: &View, health: &HookHealth) -> bool {
+    /// Waits until a template has changed or a file was deleted.
+    async fn disk_changed(&mut self, polls: &mut Interval, health: &HookHealth) {
+        let mut is_changed = false;
+        while !is_changed {
+            polls.tick().await;
+            for file in &mut self.files {
+                is_changed |= file.poll_disk();
+                health.record(&format!("reloading {}", file.option()), &file.check_template());
+            }
+        }
+    }
+
+    /// Writes `view` to the files. Returns whether all of them are up to date, and whether any has a new text.
+    fn write(&mut self, view: &View, health: &HookHealth) -> (bool, bool) {
+        let (mut is_written, mut has_new_text) = (true, false);
         // Until the node has a view, the files of an earlier process are more accurate than empty ones.
         if view.epoch == Epoch(0) {
-            return true;
+            return (is_written, has_new_text);
         }
-        let mut is_written = true;
         for file in &mut self.files {
-            let result = file.update(view);
+            let result = file.update(view).map(|is_new| has_new_text |= is_new);
             health.record(&file.option(), &result);
             is_written &= result.is_ok();
         }
-        is_written
+        (is_written, has_new_text)
     }
 }
 
 /// Runs `command` for each change that the files contain, one at a time. Retries it until it succeeds.
 async fn run_commands(
     command: Option<String>,
-    mut written: watch::Receiver<Option<KnownMembers>>,
+    mut written: watch::Receiver<Option<Written>>,
     health: &HookHealth,
 ) {
     let Some(command) = command else { return std::future::pending().await };
     let hook = format!("--on-event {command}");
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut failures = 0;
-    let mut done: Option<Cursor> = None;
-    while let Some((cursor, event)) = next_event(&mut written, done).await {
+    let mut done: Option<Position> = None;
+    while let Some((position, event)) = next_event(&mut written, done).await {
         let result = run(&command, &event, TIME_MAX).await;
         health.record(&hook, &result);
         if result.is_err() {
@@ -113,27 +149,35 @@ async fn run_commands(
                 sleep(backoff.next_delay()).await;
                 continue;
             }
-            if timeout(backoff.next_delay(), next_event(&mut written, Some(cursor))).await.is_err() {
+            if timeout(backoff.next_delay(), next_event(&mut written, Some(position))).await.is_err() {
                 continue;
             }
-            tracing::warn!("{hook}: skipping epoch {} after {failures} failures", cursor.epoch);
+            tracing::warn!("{hook}: skipping epoch {} after {failures} failures", position.cursor.epoch);
         }
-        done = Some(cursor);
+        done = Some(position);
         failures = 0;
         backoff.reset();
     }
 }
 
-/// Waits for the change after `done`, and returns its cursor and the JSON for the command's stdin.
+/// Waits for the change after `done`, and returns its position and the JSON for the command's stdin.
+///
+/// If only a file has changed, the event is the whole view.
 async fn next_event(
-    written: &mut watch::Receiver<Option<KnownMembers>>,
-    done: Option<Cursor>,
-) -> Option<(Cursor, Value)> {
-    let next = |known: &Option<KnownMembers>| known.as_ref()?.next_update(done);
-    let (cursor, change) = next(&*written.wait_for(|known| next(known).is_some()).await.ok()?)?;
+    written: &mut watch::Receiver<Option<Written>>,
+    done: Option<Position>,
+) -> Option<(Position, Value)> {
+    let next = |written: &Option<Written>| {
+        let Written { known, rewrites } = written.as_ref()?;
+        let is_rewritten = done.is_some_and(|done| done.rewrites != *rewrites);
+        let change = known.next_update(done.map(|done| done.cursor));
+        let (cursor, change) = change.or_else(|| known.next_update(None).filter(|_| is_rewritten))?;
+        Some((Position { cursor, rewrites: *rewrites }, change))
+    };
+    let (position, change) = next(&*written.wait_for(|written| next(written).is_some()).await.ok()?)?;
     let (name, mut event) = as_json(&change);
     event["event"] = name.into();
-    Some((cursor, event))
+    Some((position, event))
 }
 
 #[cfg(test)]
