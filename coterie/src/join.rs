@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
+use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
 use coterie_common::network::NetworkKind;
-use coterie_common::{Timeouts, timeouts};
+use coterie_common::{Role, Timeouts, timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::Options;
 
@@ -20,7 +21,8 @@ use crate::thread::{run_member, spawn};
 /// Returns a builder that joins a cluster when it is awaited.
 ///
 /// `address` is the `host:port` on which this member listens and at which the other nodes reach it. The host is an IP
-/// address or a name. Port 0 selects a free port. See [`Join`] for errors, waiting and cancellation.
+/// address, a name, or `auto` for the local address of a connection to a seed. Port 0 selects a free port. See [`Join`]
+/// for errors, waiting and cancellation.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), coterie::Error> {
@@ -34,12 +36,13 @@ pub fn join(address: impl Into<String>) -> Join {
 
 /// A builder for a member, created by [`join`](fn@join). Await it to join the cluster and get a [`LocalMember`].
 ///
-/// Joining waits until a quorum of the seeds has admitted the member and its first view has arrived. There is no time
+/// Joining waits until a quorum of the seeds has admitted the member and its first view has arrived. It also
+/// waits for a name to resolve to an address of this host, and logs the cause as a `tracing` warning. There is no time
 /// limit unless [`timeout`](Self::timeout) sets one.
 ///
 /// # Errors
 ///
-/// - [`Error::Usage`] if the address is invalid or does not resolve, the seed list is missing or invalid, the token is
+/// - [`Error::Usage`] if the address is invalid or is a seed's, the seed list is missing or invalid, the token is
 ///   malformed, or the seed list has keys and the `tls` feature is off.
 /// - [`Error::TooLong`] if the tags exceed 16 KiB.
 /// - [`Error::System`] if the port cannot be bound, or the member's thread or log file cannot be created.
@@ -99,7 +102,7 @@ impl Join {
         self
     }
 
-    /// Limits how long the first join waits for the seeds. By default there is no limit.
+    /// Limits how long the first join waits for its address and the seeds together. By default there is no limit.
     ///
     /// When the limit expires, the join fails with [`Error::NotAdmitted`]. The limit does not apply to later rejoins.
     pub fn timeout(mut self, limit: Duration) -> Self {
@@ -141,17 +144,17 @@ impl Join {
     }
 
     /// Validates the options, binds the listener, and returns it with the options for the peer.
-    async fn prepare(mut self) -> Result<(Bound, Options), Error> {
+    async fn prepare(mut self, startup: &Startup) -> Result<(Bound, Options), Error> {
         check_tags(&self.core.tags)?;
         if let Some(token) = self.token {
             let token = token.trim().parse();
             let problem = "the join token is malformed; pass the text that `coterie token` prints";
             self.core.token = Some(token.map_err(|()| Error::Usage(problem.to_owned()))?);
         }
-        let ResolvedNode { address, listener, seeds, config, event_log, auth, .. } =
-            self.node.resolve().await?;
+        let ResolvedNode { listening, seeds, config, event_log, auth, .. } =
+            self.node.resolve(Role::Peer, startup).await?;
         let options = Options {
-            address,
+            address: listening.address,
             seeds,
             config,
             http: None,
@@ -160,7 +163,7 @@ impl Join {
             core: self.core,
             auth,
         };
-        Ok((listener, options))
+        Ok((listening.listener, options))
     }
 }
 
@@ -169,6 +172,9 @@ impl IntoFuture for Join {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(spawn(async |started| run_member(self.prepare(), started).await))
+        Box::pin(spawn(async |started| {
+            let startup = Startup::begin(self.core.join_timeout);
+            run_member(startup.clock(), self.prepare(&startup), started).await;
+        }))
     }
 }

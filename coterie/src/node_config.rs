@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use coterie_common::Address;
 #[cfg(feature = "seed")]
 use coterie_common::PublicKey;
-use coterie_common::net::Authenticator;
+use coterie_common::Role;
 use coterie_common::net::event_log::{EventLogOptions, Events, Format};
-use coterie_common::net::resolve;
-use coterie_common::net::tcp::{self, Bound};
+use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
+use coterie_common::net::startup::Startup;
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::{SeedEntry, SeedList, parse_host, parse_port, split_host_port};
 
 use crate::error::Error;
@@ -26,11 +26,10 @@ pub(crate) struct NodeConfig {
 
 /// The validated options, with the address resolved and the listener bound.
 pub(crate) struct ResolvedNode {
-    /// This node's host as the caller named it, with the actual port if port 0 was requested.
+    /// This node's host as the caller named it.
     #[cfg(feature = "seed")]
     pub(crate) own: SeedEntry,
-    pub(crate) address: Address,
-    pub(crate) listener: Bound,
+    pub(crate) listening: Listening,
     pub(crate) seeds: Vec<SeedEntry>,
     /// The path of the seed list file. Empty if the seeds were given directly.
     pub(crate) config: String,
@@ -44,8 +43,9 @@ impl NodeConfig {
         NodeConfig { address, listen: None, seeds: Vec::new(), seed_list: None, log_files: Vec::new() }
     }
 
-    /// Loads the seed list, resolves the address and binds the listener.
-    pub(crate) async fn resolve(self) -> Result<ResolvedNode, Error> {
+    /// Loads the seed list, resolves the address and binds the listener. Waits for the address until the limit of
+    /// `startup`.
+    pub(crate) async fn resolve(self, role: Role, startup: &Startup) -> Result<ResolvedNode, Error> {
         let (seeds, config) = self.load_seeds()?;
         let auth = Authenticator::for_seeds(&seeds).map_err(|error| Error::Usage(error.to_string()))?;
         let (host, port) = split_host_port(&self.address).map_err(Error::Usage)?;
@@ -54,12 +54,22 @@ impl NodeConfig {
         // `parse_port` rejects 0, but here it requests a free port.
         let port = if port == "0" { 0 } else { parse_port(port).map_err(invalid)? };
         let host = parse_host(host).map_err(invalid)?;
-        let requested = resolve::resolve(&host, port).await.map_err(Error::Usage)?;
-        let listen = self.listen.unwrap_or_else(|| requested.socket());
-        let listener =
-            tcp::bind(listen).map_err(|e| Error::System(format!("cannot listen on {listen}: {e}")))?;
-        let bound = listener.local_addr().map_err(|e| Error::System(e.to_string()))?;
-        let port = if port == 0 { bound.port() } else { port };
+        if role == Role::Seed && !seeds.iter().any(|seed| (&seed.host, seed.port) == (&host, port)) {
+            return Err(Error::System(format!("{} is not in the seed list", self.address)));
+        }
+        let requested = OwnAddress { role, host, port, listen: self.listen, listen_option: "`listen`" };
+        let listening =
+            startup.limited(requested.listen(&seeds, startup)).await.map_err(|late| match role {
+                Role::Peer => Error::NotAdmitted(format!("failed to join {late}")),
+                Role::Seed => Error::System(format!("failed to start {late}")),
+            })?;
+        let listening = listening.map_err(|failure| match failure {
+            Failure::Usage(_) => Error::Usage(failure.to_string()),
+            Failure::Running(_) => Error::System(failure.to_string()),
+        })?;
+        if role == Role::Peer {
+            tokio::spawn(warn_of_loopback(requested.host.clone(), listening.address, seeds.clone()));
+        }
         let event_log = EventLogOptions {
             events: if self.log_files.is_empty() { Events::None } else { Events::All },
             files: self.log_files,
@@ -68,9 +78,8 @@ impl NodeConfig {
         };
         Ok(ResolvedNode {
             #[cfg(feature = "seed")]
-            own: SeedEntry { key: key_in(&seeds, &host, port), host, port },
-            address: Address::new(requested.ip(), port),
-            listener,
+            own: SeedEntry { key: key_in(&seeds, &requested.host, port), host: requested.host, port },
+            listening,
             seeds,
             config,
             event_log,

@@ -1,6 +1,7 @@
 //! The builder and the handle for a seed that runs in this process.
 
 use std::future::{Future, IntoFuture};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,10 +9,12 @@ use std::time::Duration;
 
 use coterie_common::limits::{FIRST_EPOCH_MAX, LEASE_RANGE};
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
+use coterie_common::net::own_address::Listening;
+use coterie_common::net::startup::Startup;
 use coterie_common::network::NetworkKind;
-use coterie_common::{Address, Epoch, Version};
+use coterie_common::{Address, Epoch, Role, Version};
 use coterie_seed::raft;
-use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start_listening};
 use tokio::sync::{oneshot, watch};
 
 use crate::error::Error;
@@ -32,25 +35,28 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
         lease: Duration::ZERO,
         first_epoch: None,
         network: NetworkKind::Default,
+        timeout: None,
     }
 }
 
 /// A builder for a seed, created by [`seed`](fn@seed). Await it to start the seed and get a [`LocalSeed`].
 ///
 /// Starting waits until the port is bound and the data directory is open. It does not wait for other seeds or for a
-/// quorum.
+/// quorum. If the address is a name, it waits for the name to resolve to an address of this host, and logs the cause as
+/// a `tracing` warning. There is no time limit unless [`timeout`](Self::timeout) sets one.
 ///
 /// # Errors
 ///
 /// - [`Error::Usage`] if the address, the seed list, the lease duration, the first epoch or the key file is invalid, or
 ///   if the seed list has keys and the `tls` feature is off.
 /// - [`Error::System`] if the port cannot be bound, the data directory cannot be used, the address is not in the seed
-///   list, or the seed's thread or log file cannot be created.
+///   list, the timeout expires, or the seed's thread or log file cannot be created.
 /// - [`Error::Ended`] if the seed's thread stops unexpectedly.
 ///
 /// # Cancellation
 ///
-/// If the future is dropped, the seed stops as soon as it has started. It may already have created its data directory.
+/// If the future is dropped, the seed stops waiting, or stops as soon as it has started.
+/// It may already have created its data directory.
 #[derive(Clone, Debug)]
 #[must_use = "a `StartSeed` does nothing until it is awaited"]
 pub struct StartSeed {
@@ -60,6 +66,7 @@ pub struct StartSeed {
     lease: Duration,
     first_epoch: Option<Epoch>,
     network: NetworkKind,
+    timeout: Option<Duration>,
 }
 
 impl StartSeed {
@@ -118,6 +125,20 @@ impl StartSeed {
         self
     }
 
+    /// Sets the socket address to bind, if it differs from the address that other nodes connect to.
+    ///
+    /// Use this behind NAT or in a container.
+    pub fn listen(mut self, address: SocketAddr) -> Self {
+        self.node.listen = Some(address);
+        self
+    }
+
+    /// Limits how long the seed waits for its name and its port. By default there is no limit.
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.timeout = Some(limit);
+        self
+    }
+
     /// Selects the preset of timeouts for the cluster's network. Use the same preset on all nodes.
     pub fn network(mut self, kind: NetworkKind) -> Self {
         self.network = kind;
@@ -132,10 +153,8 @@ impl StartSeed {
         self
     }
 
-    async fn run(self, started: Started<LocalSeed>) {
+    async fn run(self, mut started: Started<LocalSeed>) {
         let startup = async {
-            let ResolvedNode { own, address, listener, seeds: list, config, event_log, auth } =
-                self.node.resolve().await?;
             if !self.lease.is_zero() && !LEASE_RANGE.contains(&self.lease) {
                 let min = LEASE_RANGE.start();
                 let max = LEASE_RANGE.end();
@@ -149,6 +168,9 @@ impl StartSeed {
                     "invalid first epoch {epoch}: use at most {FIRST_EPOCH_MAX}"
                 )));
             }
+            let ResolvedNode { own, listening, seeds: list, config, event_log, auth } =
+                self.node.resolve(Role::Seed, &Startup::begin(self.timeout)).await?;
+            let Listening { address, listener, others } = listening;
             let key_file = self.key_file.unwrap_or_else(|| key_file_of(SEED_KEY_FILE, &own.host, own.port));
             let key = own_key(&key_file, &own).map_err(|failure| Error::Usage(failure.to_string()))?;
             if let Some(key) = &key {
@@ -177,10 +199,18 @@ impl StartSeed {
                 key,
                 auth,
             };
-            let (handle, running) = start(listener, options).map_err(|e| Error::System(e.to_string()))?;
+            let listeners = std::iter::once(listener).chain(others).collect();
+            let (handle, running) =
+                start_listening(listeners, options).map_err(|e| Error::System(e.to_string()))?;
             Ok((address, handle, running))
         };
-        let (address, handle, mut running) = match startup.await {
+        let startup = tokio::select! {
+            biased;
+            // The caller cancelled the start.
+            () = started.closed() => return,
+            startup = startup => startup,
+        };
+        let (address, handle, mut running) = match startup {
             Ok(startup) => startup,
             Err(error) => return drop(started.send(Err(error))),
         };

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use coterie_common::clock::Clock;
 use coterie_common::net::tcp::Bound;
 use coterie_common::{Change, Epoch, View};
 use coterie_peer::tokio_shell::{self as peer, PeerEvent};
@@ -55,8 +56,10 @@ pub(crate) async fn spawn<T: Send + 'static>(
 
 /// Joins the cluster, and runs the member until it leaves or its last handle is dropped.
 ///
-/// `prepare` binds the listener, so it must run on the member's runtime.
+/// `prepare` binds the listener, so it must run on the member's runtime. The join timeout counts from the origin
+/// of `clock`.
 pub(crate) async fn run_member(
+    clock: Clock,
     prepare: impl Future<Output = Result<(Bound, peer::Options), Error>>,
     mut started: Started<LocalMember>,
 ) {
@@ -64,10 +67,17 @@ pub(crate) async fn run_member(
         let (listener, options) = prepare.await?;
         let address = options.address;
         let auth = options.auth.clone();
-        let (handle, running) = peer::start(listener, options).map_err(|e| Error::System(e.to_string()))?;
+        let (handle, running) =
+            peer::start_since(clock, listener, options).map_err(|e| Error::System(e.to_string()))?;
         Ok((address, auth, handle, running))
     };
-    let (address, auth, handle, mut running) = match startup.await {
+    let startup = tokio::select! {
+        biased;
+        // The caller cancelled the join.
+        () = started.closed() => return,
+        startup = startup => startup,
+    };
+    let (address, auth, handle, mut running) = match startup {
         Ok(startup) => startup,
         Err(error) => return drop(started.send(Err(error))),
     };

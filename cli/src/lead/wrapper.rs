@@ -5,13 +5,13 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use coterie_common::clock::time_including_suspend;
-use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::options::{HostPort, parse_host_port};
 use coterie_common::net::process::block_on;
+use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{MemberId, Role};
 use coterie_peer::core::{CampaignState, LossReason};
-use coterie_peer::tokio_shell::{CampaignHandle, Handle, start};
+use coterie_peer::tokio_shell::{CampaignHandle, Handle};
 use rustix::process::{Resource, Signal, getrlimit};
 use tokio::time::{sleep, timeout};
 
@@ -61,12 +61,12 @@ async fn run(args: LeadArgs, open_files: Option<u64>) -> Result<u8, Failure> {
     };
     let mut signals = Signals::install()?;
     inform(&format!("waiting to lead {}", args.election));
-    let Some(prepared) = signals.unless_stopped(args.member.prepare(&args.node, &place, list)).await else {
-        return Ok(0);
-    };
-    let (listener, mut options) = prepared?;
-    options.journal.stdout = false;
-    let (peer, running) = start(listener, options)?;
+    let auth = Authenticator::for_seeds(&list.seeds)?;
+    let startup = args.member.begin_startup();
+    let preparing = args.member.prepare(&args.node, &place, list, auth, &startup);
+    let Some(mut prepared) = signals.unless_stopped(preparing).await.transpose()? else { return Ok(0) };
+    prepared.options.journal.stdout = false;
+    let (peer, running) = prepared.start()?;
     let mut wrapper = Wrapper { args, open_files, peer, signals, has_warned_of_overlap: false };
     let result = wrapper.campaign_until_done().await;
     wrapper.peer.stop().await;

@@ -19,6 +19,7 @@ pub mod observer;
 #[cfg(feature = "cli")]
 pub mod options;
 mod outbox;
+pub mod own_address;
 #[cfg(feature = "tls")]
 mod plain;
 pub mod platform;
@@ -30,11 +31,13 @@ pub mod request;
 pub mod resolve;
 pub mod resources;
 mod sink;
+pub mod startup;
 pub mod stream;
 #[cfg(feature = "cli")]
 mod subscriber;
 pub mod task;
 pub mod tcp;
+pub mod terminal;
 mod timer;
 #[cfg(feature = "tls")]
 mod tls;

@@ -1,8 +1,9 @@
-//! Finds ports for a cluster that runs on one machine.
+//! Finds free ports, and explains why a port cannot be bound.
 
-use std::io;
-use std::net::IpAddr;
-use std::ops::Range;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::{Range, RangeInclusive};
 
 use rand::RngExt;
 
@@ -25,4 +26,68 @@ pub fn free(ip: IpAddr, count: usize) -> io::Result<Vec<Address>> {
         return Err(io::Error::other(format!("cannot find {count} free ports in {LISTENING:?} on {ip}")));
     }
     Ok(held.into_iter().map(|(address, _)| address).collect())
+}
+
+/// Returns the ports that the kernel gives to outgoing connections. Only Linux exposes them.
+pub fn ephemeral_range() -> Option<RangeInclusive<u16>> {
+    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
+    let mut ends = range.split_whitespace().map(str::parse);
+    Some(ends.next()?.ok()?..=ends.next()?.ok()?)
+}
+
+/// Returns whether `port`, which is in use, is held by an outgoing connection and not by a listener.
+pub(super) fn is_held_by_connection(port: u16) -> bool {
+    ephemeral_range().is_some_and(|range| range.contains(&port)) && !has_listener(port)
+}
+
+/// Returns whether a socket of this host listens on `port`, at any address.
+fn has_listener(port: u16) -> bool {
+    /// The code of the state LISTEN in the kernel's tables.
+    const LISTEN: &str = "0A";
+    let suffix = format!(":{port:04X}");
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().filter_map(|table| File::open(table).ok());
+    let mut rows = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
+    rows.any(|row| {
+        let columns: Vec<&str> = row.split_whitespace().take(4).collect();
+        matches!(columns[..], [_, local, _, LISTEN] if local.ends_with(&suffix))
+    })
+}
+
+/// Returns what to do about a failure to bind `address`. The text is empty or begins with a semicolon.
+pub fn bind_advice(address: SocketAddr, error: &io::Error) -> String {
+    /// The lowest port that needs no privilege on Unix.
+    const UNPRIVILEGED: u16 = 1_024;
+    let port = address.port();
+    match (error.kind(), ephemeral_range()) {
+        (io::ErrorKind::AddrInUse, Some(range)) if is_held_by_connection(port) => format!(
+            "; port {port} is in the ephemeral range ({} to {}), so an outgoing connection can hold it; choose a port \
+             outside that range, or add it to net.ipv4.ip_local_reserved_ports",
+            range.start(),
+            range.end()
+        ),
+        (io::ErrorKind::AddrInUse, _) => {
+            "; stop the process that uses the port, or choose another".to_owned()
+        }
+        (io::ErrorKind::PermissionDenied, _) if port < UNPRIVILEGED => {
+            format!("; choose a port from {UNPRIVILEGED} up, which needs no privilege")
+        }
+        _ => String::new(),
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn node_can_listen_on_the_port_of_its_outgoing_connection() {
+        let server = tcp::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        assert!(has_listener(server.local_addr().unwrap().port()));
+        // The kernel may share a port with other programs' connections, which do prevent the bind.
+        let mut clients = Vec::new();
+        for _ in 0..20 {
+            clients.push(tcp::connect(server.local_addr().unwrap()).await.unwrap());
+        }
+        assert!(clients.iter().any(|client| tcp::bind(client.local_addr().unwrap()).is_ok()));
+    }
 }

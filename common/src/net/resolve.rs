@@ -17,7 +17,7 @@ const LOOKUPS_MAX: usize = 32;
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
-/// Resolves `host`, an IP address or a name, to its first address. A node listens at this address.
+/// Resolves `host`, an IP address or a name, to its first address.
 pub async fn resolve(host: &str, port: u16) -> Result<Address, String> {
     resolve_all(host, port).await.map(|addresses| addresses[0])
 }

@@ -13,9 +13,9 @@ use crate::Instant;
 use crate::clock::Clock;
 
 #[cfg(not(coterie_simulated))]
-pub use real::{Bound, Detached, adopt, attach, bind, connect, detach, notice_vanishing};
+pub use real::{Bound, Detached, adopt, attach, bind, connect, detach, is_local, notice_vanishing};
 #[cfg(coterie_simulated)]
-pub use simulated::{Bound, Detached, adopt, attach, bind, connect, detach, notice_vanishing};
+pub use simulated::{Bound, Detached, adopt, attach, bind, connect, detach, is_local, notice_vanishing};
 #[cfg(not(coterie_simulated))]
 pub use tokio::net::{
     TcpListener, TcpStream,
@@ -55,7 +55,11 @@ pub async fn bind_with_retry(address: SocketAddr) -> io::Result<Bound> {
 pub fn local_dial_address(listener: SocketAddr) -> SocketAddr {
     let ip = match listener.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+        IpAddr::V6(ip) if ip.is_unspecified() && is_local(Ipv6Addr::LOCALHOST.into()) => {
+            Ipv6Addr::LOCALHOST.into()
+        }
+        // Containers often have IPv6 turned off. The listener accepts IPv4 too.
+        IpAddr::V6(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         ip => ip,
     };
     SocketAddr::new(ip, listener.port())
@@ -64,13 +68,13 @@ pub fn local_dial_address(listener: SocketAddr) -> SocketAddr {
 #[cfg(not(coterie_simulated))]
 mod real {
     use std::io;
-    use std::net::SocketAddr;
+    use std::net::{IpAddr, SocketAddr, UdpSocket};
     use std::time::Duration;
 
     use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-    use crate::net::platform::{limit_segments, set_ack_timeout};
+    use crate::net::platform::{is_own_shortage, limit_segments, set_ack_timeout};
 
     /// The listen backlog. It holds 1,000 simultaneous connections with a margin.
     const BACKLOG: i32 = 4_096;
@@ -92,11 +96,16 @@ mod real {
     pub type Bound = std::net::TcpListener;
 
     /// Listens at `address`. `SO_REUSEADDR` lets a restarted node bind its port while old connections linger.
+    /// `[::]` accepts both address families, whatever the system's default is.
     pub fn bind(address: SocketAddr) -> io::Result<Bound> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         // On Windows the option would let a second process bind a port that is in use.
         #[cfg(not(windows))]
         socket.set_reuse_address(true)?;
+        if address.is_ipv6() && address.ip().is_unspecified() {
+            // A system that rejects the option still accepts IPv6.
+            let _ = socket.set_only_v6(false);
+        }
         // Accepted sockets inherit this option.
         limit_segments(&SockRef::from(&socket), SEGMENT_BYTES);
         socket.bind(&address.into())?;
@@ -109,7 +118,23 @@ mod real {
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         limit_segments(&SockRef::from(&socket), SEGMENT_BYTES);
-        socket.connect(address).await
+        // Linux then lets a node listen on the port that this connection happens to get.
+        #[cfg(target_os = "linux")]
+        socket.set_reuseaddr(true)?;
+        let stream = socket.connect(address).await?;
+        // If nothing listens on a local port in the ephemeral range, a socket can get that port and connect to itself.
+        if stream.local_addr().is_ok_and(|local| local == address) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        Ok(stream)
+    }
+
+    /// Returns whether this host has the address `ip`. If a shortage prevents the check, it assumes so.
+    pub fn is_local(ip: IpAddr) -> bool {
+        match UdpSocket::bind((ip, 0)) {
+            Ok(_) => true,
+            Err(error) => error.kind() != io::ErrorKind::AddrNotAvailable && is_own_shortage(&error),
+        }
     }
 
     /// Registers a listening socket with the current runtime.
@@ -148,7 +173,7 @@ mod real {
 mod simulated {
     use std::future::Future;
     use std::io;
-    use std::net::{Ipv4Addr, SocketAddr};
+    use std::net::{IpAddr, Ipv4Addr, SocketAddr};
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
     use std::time::Duration;
@@ -170,6 +195,11 @@ mod simulated {
     /// Opens a connection.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         TcpStream::connect(address).await
+    }
+
+    /// Returns `true`, because a simulated host binds a port whatever the address is.
+    pub fn is_local(_: IpAddr) -> bool {
+        true
     }
 
     /// Returns the listener, which already belongs to the host's runtime.

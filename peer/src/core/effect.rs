@@ -183,6 +183,8 @@ pub enum Input {
     Resign(CampaignId),
     /// Leave the cluster gracefully, then exit. Idempotent.
     Stop,
+    /// This peer now listens at another address, and must join again from there. A leaving peer ignores this.
+    Moved(Address),
 }
 
 /// The period in which a peer is active, because it holds lease grants from a majority of the seeds.

@@ -1,5 +1,6 @@
 //! The peer's implementation of the interface that the HTTP server and the hooks use.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -45,6 +46,10 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
         self.0.elections().leaders()
+    }
+
+    fn local_address(&self) -> Option<SocketAddr> {
+        Some(self.0.local_address())
     }
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {

@@ -1,8 +1,9 @@
 //! The console: lines from stdin, until `exit` or the end of the input.
 
-use std::io::BufRead;
+use std::io::{BufRead, BufReader};
 
 use coterie_common::net::diagnostics;
+use coterie_common::net::terminal::ForegroundStdin;
 use tokio::sync::mpsc;
 
 /// The maximum number of queued lines. A full queue blocks the reader, which applies backpressure to stdin.
@@ -13,7 +14,7 @@ pub(super) fn start() -> mpsc::Receiver<String> {
     let (lines, receiver) = mpsc::channel(LINES_MAX);
     // If the thread cannot start, the peer runs without a console.
     let _ = std::thread::Builder::new().name("console".to_owned()).spawn(move || {
-        for line in std::io::stdin().lock().lines() {
+        for line in BufReader::new(ForegroundStdin).lines() {
             match line {
                 Ok(line) if line.trim() == "exit" => return,
                 Ok(line) => {

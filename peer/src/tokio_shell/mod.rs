@@ -2,7 +2,7 @@
 //!
 //! One task (`node`) owns the core. It waits for input or the core's deadline, steps the core, and starts the resulting
 //! effects. It never blocks on the network, the disk or the terminal. `console` reads stdin, `options` parses the
-//! command line, and `api` serves the integrations.
+//! command line, `relocation` follows the host's address, and `api` serves the integrations.
 
 #[cfg(feature = "cli")]
 mod api;
@@ -14,12 +14,14 @@ mod metrics;
 mod node;
 #[cfg(feature = "cli")]
 mod options;
+#[cfg(feature = "cli")]
+mod relocation;
 #[cfg(coterie_simulated)]
 pub mod tap;
 
 #[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
-pub use node::{CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, start};
+pub use node::{CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, start, start_since};
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
-pub use options::{MemberArgs, PeerArgs, main, parse_election, parse_tag};
+pub use options::{MemberArgs, PeerArgs, PreparedPeer, main, parse_election, parse_tag};

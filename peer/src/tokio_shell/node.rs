@@ -7,6 +7,7 @@ mod handle;
 mod inbound;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,8 @@ use coterie_common::net::{
     Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Timer, listener,
 };
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, View, Wire, majority};
-use tokio::sync::{broadcast, mpsc};
+use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Timestamp, View, Wire, majority};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
 
@@ -106,6 +107,16 @@ pub fn start(
     start_observed(listener, options, None)
 }
 
+/// Starts a peer whose startup began at the origin of `clock`. Its join timeout counts from then.
+pub fn start_since(
+    clock: Clock,
+    listener: Bound,
+    options: Options,
+) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
+    let (node, handle) = Node::new(clock, listener, options)?;
+    Ok((handle, tokio::spawn(node.run())))
+}
+
 /// A function that the node's task calls after each step, with the step's effects and the resulting view.
 pub(crate) type StepObserver = Box<dyn FnMut(&[Effect], &View) + Send + Sync>;
 
@@ -115,7 +126,7 @@ pub(crate) fn start_observed(
     options: Options,
     observer: Option<StepObserver>,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
-    let (mut node, handle) = Node::new(listener, options)?;
+    let (mut node, handle) = Node::new(Clock::start(), listener, options)?;
     node.observer = observer;
     Ok((handle, tokio::spawn(node.run())))
 }
@@ -158,6 +169,7 @@ impl AppChannels {
 /// The prober and its running tasks.
 struct Probing {
     prober: Prober,
+    pinger: Arc<Pinger>,
     running: BTreeMap<MemberId, AbortHandle>,
 }
 
@@ -179,6 +191,8 @@ struct Node {
     last_number: u64,
     /// The accept task. Dropping the set aborts it.
     _accepting: JoinSet<()>,
+    /// The address at which this host reaches the listener.
+    local_address: watch::Sender<SocketAddr>,
     inbox: Queue<(ConnectionKey, ConnectionEvent)>,
     node_events: Queue<NodeEvent>,
     exit_result: Option<Result<(), String>>,
@@ -186,31 +200,32 @@ struct Node {
 }
 
 impl Node {
-    fn new(listener: Bound, mut options: Options) -> Result<(Self, Handle), Failure> {
+    fn new(clock: Clock, listener: Bound, mut options: Options) -> Result<(Self, Handle), Failure> {
         let event_log = EventLog::open(Role::Peer, options.address, &options.journal)?;
         let (pinger, warning) = Pinger::new();
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
+        let pinger = Arc::new(pinger);
         options.core.seeds = options.seeds.iter().map(ToString::to_string).collect();
-        let clock = Clock::start();
-        options.core.started = wall();
+        let waited = u64::try_from(clock.now().since(Instant::START).as_micros()).unwrap_or(u64::MAX);
+        options.core.started = Timestamp::from_micros(wall().as_micros().saturating_sub(waited));
         options.core.signs = options.auth.is_secure();
         options.auth.set_credentials(Credentials {
             member: Some(options.address),
             token: options.core.token.clone(),
         });
         let node_events = mpsc::channel(INBOX_FRAMES_MAX);
-        let mut accepting = JoinSet::new();
-        accepting.spawn(listener::accept_loop(
-            tcp::adopt(listener)?,
-            options.auth.clone(),
-            node_events.0.clone(),
-            NodeEvent::Accepted,
-        ));
+        let local_address = watch::Sender::new(tcp::local_dial_address(listener.local_addr()?));
+        let accepting = accept_on(listener, &options.auth, &node_events.0)?;
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(1);
-        let (handle, campaigns) = Handle::new(node_events.0.clone(), broadcasts.0.clone(), events.clone());
+        let (handle, campaigns) = Handle::new(
+            node_events.0.clone(),
+            broadcasts.0.clone(),
+            events.clone(),
+            local_address.subscribe(),
+        );
         let activity = ActivityClock::new(handle.active_until().clone(), &clock);
         let core = Peer::new(options.address, options.core.clone(), entropy());
         options.auth.set_key(&core.key().into());
@@ -221,7 +236,8 @@ impl Node {
             core,
             event_log,
             probing: Probing {
-                prober: Prober::new(options.address, Arc::new(pinger), options.auth.clone()),
+                prober: Prober::new(options.address, Arc::clone(&pinger), options.auth.clone()),
+                pinger,
                 running: BTreeMap::new(),
             },
             connections: BTreeMap::new(),
@@ -237,6 +253,7 @@ impl Node {
             sessions: BTreeMap::new(),
             last_number: 0,
             _accepting: accepting,
+            local_address,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
             node_events,
             exit_result: None,
@@ -247,13 +264,7 @@ impl Node {
     }
 
     async fn run(mut self) -> Result<(), Failure> {
-        self.event_log.log(
-            &EventLine::new("LISTENING")
-                .with("address", self.options.address)
-                .with("config", self.options.config.as_str())
-                .with("quorum", majority(self.options.seeds.len()))
-                .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string())),
-        );
+        self.log_listening();
         let mut lines = self.options.console.then(console::start);
         self.step(Input::Start);
         let mut timer = Timer::new(self.clock);
@@ -278,6 +289,35 @@ impl Node {
         self.event_log.log(&EventLine::new("SHUTTING_DOWN").with("message", "Shutting down."));
         self.event_log.close();
         self.exit_result.unwrap_or(Ok(())).map_err(Failure::running)
+    }
+
+    fn log_listening(&self) {
+        self.event_log.log(
+            &EventLine::new("LISTENING")
+                .with("address", self.options.address)
+                .with("config", self.options.config.as_str())
+                .with("quorum", majority(self.options.seeds.len()))
+                .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string())),
+        );
+    }
+
+    /// Continues at `address` with a new run ID. The event log is reopened, because its lines and its file names
+    /// contain the address.
+    fn move_to(&mut self, address: Address, listener: Option<Bound>) -> io::Result<()> {
+        if let Some(listener) = listener {
+            self.local_address.send_replace(listener.local_addr()?);
+            self._accepting = accept_on(listener, &self.options.auth, &self.node_events.0)?;
+        }
+        let event_log = EventLog::open(Role::Peer, address, &self.options.journal)?;
+        std::mem::replace(&mut self.event_log, event_log).close();
+        self.options.address = address;
+        self.probing.prober =
+            Prober::new(address, Arc::clone(&self.probing.pinger), self.options.auth.clone());
+        let token = self.options.core.token.clone();
+        self.options.auth.set_credentials(Credentials { member: Some(address), token });
+        self.log_listening();
+        self.step(Input::Moved(address));
+        Ok(())
     }
 
     /// Returns the status line for a service manager.
@@ -345,6 +385,18 @@ impl Node {
             self.rotate_key();
         }
     }
+}
+
+/// Starts the task that accepts the connections of `socket`. Dropping the result closes the socket.
+fn accept_on(socket: Bound, auth: &Authenticator, to: &mpsc::Sender<NodeEvent>) -> io::Result<JoinSet<()>> {
+    let mut accepting = JoinSet::new();
+    accepting.spawn(listener::accept_loop(
+        tcp::adopt(socket)?,
+        auth.clone(),
+        to.clone(),
+        NodeEvent::Accepted,
+    ));
+    Ok(accepting)
 }
 
 /// Returns the next console line. Never completes if there is no console or the console has ended.

@@ -7,21 +7,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser};
+use coterie_common::clock::Clock;
 use coterie_common::election::{InvalidName, check_name};
 use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, TAG_BYTES_MAX};
 use coterie_common::net::Failure;
 use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration};
+use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::process::{self, exit, stop_signal};
+use coterie_common::net::startup::Startup;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::token_file::read_token;
-use coterie_common::net::{Authenticator, Identity, check, dial, resolve, tcp};
-use coterie_common::seed_list::{SeedEntry, SeedList};
-use coterie_common::{Address, Backoff, Role, Tags, Token, Wire, tag_bytes};
+use coterie_common::net::{Authenticator, Identity, check, tcp};
+use coterie_common::seed_list::SeedList;
+use coterie_common::{Role, Tags, Token, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
+use tokio::task::JoinHandle;
 
 use super::api::PeerApi;
 use super::candidate::keep_campaigning;
-use super::node::{Options, start};
+use super::node::{Handle, Options, start_since};
+use super::relocation::follow_address;
 use crate::core::{Config, OverlayKind};
 
 /// Command-line options of a peer.
@@ -76,7 +81,7 @@ pub struct MemberArgs {
     #[arg(help_heading = "Security")]
     token_file: Option<PathBuf>,
 
-    /// Exit 1 if the peer has not joined within this time; by default it retries forever [example: 30s]
+    /// Exit 1 if the peer has not joined within this time of its start; by default it retries forever [example: 30s]
     #[arg(long, value_name = "TIME", env = "COTERIE_JOIN_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = "Membership")]
     join_timeout: Option<Duration>,
@@ -108,20 +113,28 @@ impl PeerArgs {
         }
         let elections = self.elections()?;
         let (place, list) = self.node.place(Role::Peer)?;
-        let (listener, mut options) = self.member.prepare(&self.node, &place, list).await?;
-        let auth = options.auth.clone();
-        let local = tcp::local_dial_address(listener.local_addr()?);
+        let auth = Authenticator::for_seeds(&list.seeds)?;
         let integrations = self.integrations.prepare(&auth)?;
+        let startup = self.member.begin_startup();
+        let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
+        let mut stopped = std::pin::pin!(stop_signal());
+        let mut prepared = tokio::select! {
+            // Polling the signal first installs its handlers before any work is done.
+            biased;
+            () = &mut stopped => return Ok(()),
+            prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
+        };
+        let options = &mut prepared.options;
         options.http = integrations.http();
         options.console = true;
         options.core.messages = self.messages;
         options.core.message_interval = self.message_interval;
-        let (handle, running) = start(listener, options)?;
-        integrations.start(Role::Peer, local, auth, Arc::new(PeerApi(handle.clone())))?;
+        let (handle, running) = prepared.start()?;
+        integrations.start(Role::Peer, handle.local_address(), auth, Arc::new(PeerApi(handle.clone())))?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }
-        until_stopped(running, stop_signal(), async || handle.stop().await).await
+        until_stopped(running, stopped, async || handle.stop().await).await
     }
 
     /// Returns the distinct elections of `--campaign`.
@@ -136,38 +149,60 @@ impl PeerArgs {
     }
 }
 
+/// A peer that has its address and its listener, and has not started yet.
+#[derive(Debug)]
+pub struct PreparedPeer {
+    /// The options, which the program may still adjust.
+    pub options: Options,
+    listener: tcp::Bound,
+    own: OwnAddress,
+    clock: Clock,
+}
+
+impl PreparedPeer {
+    /// Starts the peer, and the task that follows its host's address.
+    pub fn start(self) -> Result<(Handle, JoinHandle<Result<(), Failure>>), Failure> {
+        let address = self.options.address;
+        tokio::spawn(warn_of_loopback(self.own.host.clone(), address, self.options.seeds.clone()));
+        let (handle, running) = start_since(self.clock, self.listener, self.options)?;
+        tokio::spawn(follow_address(handle.clone(), self.own, address));
+        Ok((handle, running))
+    }
+}
+
 impl MemberArgs {
-    /// Listens for a member at `place`, where port 0 selects a free port. Returns the listener and the options of a
-    /// peer that has no console and sends no demo messages.
+    /// Begins the startup that `--join-timeout` limits.
+    pub fn begin_startup(&self) -> Startup {
+        Startup::begin(self.join_timeout)
+    }
+
+    /// Listens for a member at `place`, where port 0 selects a free port. Waits for the address if necessary. The
+    /// result is a peer that has no console and sends no demo messages.
     pub async fn prepare(
         &self,
         node: &NodeArgs,
         place: &HostPort,
         list: SeedList,
-    ) -> Result<(tcp::Bound, Options), Failure> {
+        auth: Authenticator,
+        startup: &Startup,
+    ) -> Result<PreparedPeer, Failure> {
         let tags = self.tags()?;
         let token = self.token(&list)?;
-        let time_limit = self.join_timeout.filter(|_| place.host == "auto").unwrap_or(Duration::MAX);
-        let mut address = tokio::time::timeout(time_limit, find_address(place, &list.seeds))
-            .await
-            .map_err(|_| Failure::running(format!("no seed was reachable within {time_limit:?}")))??;
-        if list.seeds.iter().any(|seed| seed.to_string() == address.to_string()) {
-            return Err(Failure::usage(format!(
-                "{address} is in the seed list; give the peer a different address"
-            )));
-        }
-        let bind = node.listen.unwrap_or_else(|| address.socket());
-        let listener = tcp::bind_with_retry(bind)
-            .await
-            .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
-        if place.port == 0 {
-            address = Address::new(address.ip(), listener.local_addr()?.port());
-        }
+        let own = OwnAddress {
+            role: Role::Peer,
+            host: place.host.clone(),
+            port: place.port,
+            listen: node.listen,
+            listen_option: "--listen",
+        };
+        let listening = startup.limited(own.listen(&list.seeds, startup)).await;
+        let Listening { address, listener, .. } =
+            listening.map_err(|late| Failure::running(format!("failed to join {late}")))??;
         let options = Options {
             address,
             config: node.config_name(),
             http: None,
-            auth: Authenticator::for_seeds(&list.seeds)?,
+            auth,
             seeds: list.seeds,
             journal: node.event_log(),
             console: false,
@@ -183,7 +218,7 @@ impl MemberArgs {
                 ..Config::default()
             },
         };
-        Ok((listener, options))
+        Ok(PreparedPeer { options, listener, own, clock: startup.clock() })
     }
 
     /// Reads the join token. Rejects it in an insecure cluster, where it would be sent unencrypted.
@@ -204,22 +239,6 @@ impl MemberArgs {
                 "--tag: the tags take {bytes} bytes; the limit is {TAG_BYTES_MAX} bytes"
             ))),
         }
-    }
-}
-
-/// Resolves the address that this peer advertises. `auto` uses the local address of the first connection to a seed.
-async fn find_address(place: &HostPort, seeds: &[SeedEntry]) -> Result<Address, Failure> {
-    if place.host != "auto" {
-        return resolve::resolve(&place.host, place.port).await.map_err(Failure::running);
-    }
-    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-    loop {
-        for seed in seeds {
-            let dialled = dial::dial_host(&seed.host, seed.port, Duration::from_secs(2)).await;
-            let Ok(stream) = dialled else { continue };
-            return Ok(Address::new(stream.local_addr()?.ip(), place.port));
-        }
-        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -28,6 +28,6 @@ pub mod tap;
 pub use config::{ChangesFrom, Options, ProbeMode};
 #[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
-pub use node::{Handle, run, start, start_on};
+pub use node::{Handle, run, start, start_listening, start_on};
 #[cfg(feature = "cli")]
 pub use options::{SeedArgs, main};

@@ -76,15 +76,29 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
     started: impl FnOnce(&Handle) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let store = open(&options)?;
     let mut shutdown = std::pin::pin!(shutdown);
-    options.force_new_cluster = tokio::select! {
-        forced = successor::force(&store, &options) => forced?,
+    let store = tokio::select! {
+        store = open_and_recover(&mut options) => store?,
         () = &mut shutdown => return Ok(()),
     };
     let (handle, running) = start_on(store, listener, options)?;
     started(&handle)?;
     until_stopped(running, shutdown, async || handle.stop().await).await
+}
+
+/// Opens the data directory, and performs `--force-new-cluster` if that option is set.
+pub(super) async fn open_and_recover(options: &mut Options) -> Result<Store, Failure> {
+    let store = open(options)?;
+    options.force_new_cluster = successor::force(&store, options).await?;
+    Ok(store)
+}
+
+/// Starts a seed in this process that accepts connections on all of `listeners`.
+pub fn start_listening(
+    listeners: Vec<Bound>,
+    options: Options,
+) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
+    spawn_node(open(&options)?, listeners, options)
 }
 
 /// Starts a seed in this process.
@@ -101,7 +115,16 @@ pub fn start_on(
     listener: Bound,
     options: Options,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
-    let node = Node::new(store, listener, options)?;
+    spawn_node(store, vec![listener], options)
+}
+
+/// Starts the seed's task.
+pub(super) fn spawn_node(
+    store: Store,
+    listeners: Vec<Bound>,
+    options: Options,
+) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
+    let node = Node::new(store, listeners, options)?;
     Ok((Handle::new(node.task_events.0.clone()), tokio::spawn(node.run())))
 }
 
@@ -134,7 +157,7 @@ struct Node {
 }
 
 impl Node {
-    fn new(store: Store, listener: Bound, options: Options) -> Result<Self, Failure> {
+    fn new(store: Store, listeners: Vec<Bound>, options: Options) -> Result<Self, Failure> {
         let mut names: Vec<&SeedEntry> = options.list.iter().collect();
         names.sort_by_key(ToString::to_string);
         let ids: BTreeMap<SeedId, SeedEntry> =
@@ -164,12 +187,14 @@ impl Node {
             tracing::warn!("{warning}");
         }
         let mut accepting = JoinSet::new();
-        accepting.spawn(listener::accept_loop(
-            tcp::adopt(listener)?,
-            options.auth.clone(),
-            task_events.0.clone(),
-            TaskEvent::Accepted,
-        ));
+        for socket in listeners {
+            accepting.spawn(listener::accept_loop(
+                tcp::adopt(socket)?,
+                options.auth.clone(),
+                task_events.0.clone(),
+                TaskEvent::Accepted,
+            ));
+        }
         Ok(Node {
             handshakes: Handshakes::new(ids),
             directories,

@@ -12,15 +12,19 @@ use coterie_common::limits::FIRST_EPOCH_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
+use coterie_common::net::own_address::{AUTO, Listening, OwnAddress};
 use coterie_common::net::process::{self, exit, stop_signal};
-use coterie_common::net::{Authenticator, Identity, check, resolve, tcp};
+use coterie_common::net::resolve::resolve_all;
+use coterie_common::net::startup::Startup;
+use coterie_common::net::task::until_stopped;
+use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::{Address, Epoch, Role, Version, Wire, majority};
 use coterie_integrations::IntegrationArgs;
 
 use super::api::SeedApi;
 use super::config::{ChangesFrom, Options, ProbeMode};
-use super::node::{clear_copy_mark, run};
+use super::node::{clear_copy_mark, open_and_recover, spawn_node};
 use crate::raft;
 
 /// Command-line options for a seed.
@@ -215,8 +219,45 @@ impl SeedArgs {
         }
         process::survive_file_size_limit()?;
         let (place, list) = self.node.place(Role::Seed)?;
-        let (own, address) = find_own(&place, &list).await?;
-        warn_of_loopback(&own, address, &list);
+        let auth = Authenticator::for_seeds(&list.seeds)?;
+        let integrations = self.integrations.prepare(&auth)?;
+        let startup = Startup::begin(None);
+        let preparing = async {
+            let (listeners, mut options) = self.prepare(&place, list, &auth, &startup).await?;
+            options.http = integrations.http();
+            startup.set_cause(match options.force_new_cluster {
+                Some(_) => "--force-new-cluster is checking whether the other seeds have a quorum".to_owned(),
+                None => "opening the data directory".to_owned(),
+            });
+            let store = open_and_recover(&mut options).await?;
+            Ok::<_, Failure>((store, listeners, options))
+        };
+        let mut stopped = std::pin::pin!(stop_signal());
+        let (store, listeners, options) = tokio::select! {
+            // Polling the signal first installs its handlers before any work is done.
+            biased;
+            () = &mut stopped => return Ok(()),
+            prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
+        };
+        let local = tcp::local_dial_address(listeners[0].local_addr()?);
+        let max_version = options.max_version;
+        let (handle, running) = spawn_node(store, listeners, options)?;
+        let leaders = tokio::sync::watch::Sender::default();
+        let api = SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders };
+        integrations.start(Role::Seed, local, auth, Arc::new(api))?;
+        until_stopped(running, stopped, async || handle.stop().await).await
+    }
+
+    /// Validates the options and listens, waiting for the seed's address if necessary. The first listener is the one
+    /// at the advertised address.
+    async fn prepare(
+        &self,
+        place: &HostPort,
+        list: SeedList,
+        auth: &Authenticator,
+        startup: &Startup,
+    ) -> Result<(Vec<tcp::Bound>, Options), Failure> {
+        let own = find_own(place, &list, startup).await?;
         let bootstrap_without = find_listed(&self.bootstrap_without, &list)?;
         let all = list.seeds.len();
         let without = bootstrap_without.len();
@@ -228,17 +269,19 @@ impl SeedArgs {
             )));
         }
         let key = own_key(&key_file_of(&self.key_file, &own.host, own.port), &own)?;
-        let bind = self.node.listen.unwrap_or_else(|| address.socket());
-        let listener = tcp::bind_with_retry(bind)
-            .await
-            .map_err(|e| Failure::running(format!("cannot listen on {bind}: {e}")))?;
+        let requested = OwnAddress {
+            role: Role::Seed,
+            host: place.host.clone(),
+            port: place.port,
+            listen: self.node.listen,
+            listen_option: "--listen",
+        };
+        let Listening { address, listener, others } = requested.listen(&list.seeds, startup).await?;
+        warn_of_loopback(&own, address, &list);
         // Use the host as the list spells it, so that the directory stays the same when a name resolves to a new
         // address.
         let host = file_name_part(&own.host);
         let data = self.data_dir.replace("{ip}", &host).replace("{port}", &own.port.to_string());
-        let auth = Authenticator::for_seeds(&list.seeds)?;
-        let local = tcp::local_dial_address(listener.local_addr()?);
-        let integrations = self.integrations.prepare(&auth)?;
         if let Some(key) = &key {
             auth.set_key(key);
         }
@@ -247,7 +290,7 @@ impl SeedArgs {
             own,
             address,
             config: self.node.config_name(),
-            http: integrations.http(),
+            http: None,
             list: list.seeds,
             data: PathBuf::from(data),
             journal: self.node.event_log(),
@@ -258,8 +301,8 @@ impl SeedArgs {
             max_version: self.max_cluster_version.map_or(Version::LATEST, Version),
             first_epoch: self.first_epoch.map(Epoch),
             bootstrap_without,
-            directories: self.directories,
-            force_new_cluster: self.force_new_cluster,
+            directories: self.directories.clone(),
+            force_new_cluster: self.force_new_cluster.clone(),
             changes_from: self.changes_from,
             requires_tokens: self.admit == AdmitPolicy::Token,
             auth: auth.clone(),
@@ -268,14 +311,7 @@ impl SeedArgs {
         if let Some(run) = self.clear_copy_mark {
             clear_copy_mark(&options, run)?;
         }
-        let max_version = options.max_version;
-        run(listener, options, stop_signal(), |handle| {
-            let leaders = tokio::sync::watch::Sender::default();
-            let requested =
-                SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders };
-            integrations.start(Role::Seed, local, auth, Arc::new(requested))
-        })
-        .await
+        Ok((std::iter::once(listener).chain(others).collect(), options))
     }
 }
 
@@ -283,8 +319,8 @@ fn warn_of_loopback(own: &SeedEntry, address: Address, list: &SeedList) {
     let others = list.seeds.iter().filter(|seed| *seed != own).map(|seed| seed.host.as_str());
     if is_unreachable_loopback(&own.host, address.ip(), others) {
         tracing::warn!(
-            "{own} resolves to {address}, which other hosts cannot reach; put this seed's IP address in the \
-             seed list, or fix the name in /etc/hosts"
+            "{own} resolves to the loopback address {address}, which other hosts cannot reach; put this seed's IP \
+             address in the seed list, or fix the name in /etc/hosts"
         );
     }
 }
@@ -310,18 +346,24 @@ fn find_listed(names: &[String], list: &SeedList) -> Result<Vec<SeedEntry>, Fail
     names.iter().map(line).collect()
 }
 
-/// Finds this seed's entry in the seed list, by its text or else by its resolved address.
-async fn find_own(place: &HostPort, list: &SeedList) -> Result<(SeedEntry, Address), Failure> {
-    if place.host == "auto" {
+/// Finds this seed's entry in the seed list, by its text or else by its addresses. Waits while a name that could decide
+/// this does not resolve.
+async fn find_own(place: &HostPort, list: &SeedList, startup: &Startup) -> Result<SeedEntry, Failure> {
+    if place.host == AUTO {
         return Err(Failure::usage("`auto` is only for peers; give the seed its host from the seed list"));
     }
-    let address = resolve::resolve(&place.host, place.port).await.map_err(Failure::running)?;
-    if let Some(own) = list.seeds.iter().find(|seed| seed.host == place.host && seed.port == place.port) {
-        return Ok((own.clone(), address));
+    let at_port: Vec<&SeedEntry> = list.seeds.iter().filter(|seed| seed.port == place.port).collect();
+    if let Some(own) = at_port.iter().find(|seed| seed.host == place.host) {
+        return Ok((*own).clone());
     }
-    for seed in list.seeds.iter().filter(|seed| seed.port == place.port) {
-        if resolve::resolve(&seed.host, seed.port).await == Ok(address) {
-            return Ok((seed.clone(), address));
+    loop {
+        match find_by_address(place, &at_port).await {
+            Ok(Some(own)) => return Ok(own),
+            Ok(None) => break,
+            Err(reason) => {
+                let HostPort { host, port } = place;
+                startup.pause(format!("cannot find {host}:{port} in the seed list yet: {reason}")).await;
+            }
         }
     }
     let names: Vec<String> = list.seeds.iter().map(ToString::to_string).collect();
@@ -331,6 +373,25 @@ async fn find_own(place: &HostPort, list: &SeedList) -> Result<(SeedEntry, Addre
         place.port,
         names.join(", ")
     )))
+}
+
+/// Returns the one of `seeds` that shares an address with `place`. Fails if there is none, but a lookup has failed.
+async fn find_by_address(place: &HostPort, seeds: &[&SeedEntry]) -> Result<Option<SeedEntry>, String> {
+    if seeds.is_empty() {
+        return Ok(None);
+    }
+    let own = resolve_all(&place.host, place.port).await?;
+    let mut outcome = Ok(None);
+    for seed in seeds {
+        match resolve_all(&seed.host, seed.port).await {
+            Ok(listed) if listed.iter().any(|address| own.contains(address)) => {
+                return Ok(Some((*seed).clone()));
+            }
+            Ok(_) => {}
+            Err(reason) => outcome = Err(reason),
+        }
+    }
+    outcome
 }
 
 #[cfg(test)]

@@ -227,6 +227,12 @@ impl Membership {
         self.identity = Identity::new(cx.generate_key(), self.me);
     }
 
+    /// Takes the peer's new address from `cx`, with a run ID for it. The peer must be joining.
+    pub(crate) fn handle_moved(&mut self, cx: &mut Context) {
+        self.me = cx.me;
+        self.renew_identity(cx);
+    }
+
     /// Records the admission. The caller must apply the view in the same step, so that the member is in its own view.
     pub(crate) fn handle_admission(&mut self, now: Instant, cluster: ClusterId, incarnation: Incarnation) {
         let is_its_own = self.cluster.is_none_or(|own| own == cluster);

@@ -10,6 +10,7 @@ mod elections;
 mod history;
 mod membership;
 mod neighbours;
+mod relocation;
 mod seeds;
 
 use bytes::Bytes;
@@ -84,6 +85,7 @@ impl Peer {
             Input::SetTags(tags) => self.membership.set_tags(self.cx.now, tags),
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
+            Input::Moved(address) => self.handle_moved(address),
             Input::Stop => {
                 self.elections.stop(&mut self.cx);
                 // A joining peer exits immediately. If its registration still commits, the seeds later find the member

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::net::Stream;
+use coterie_common::net::tcp::Bound;
 use coterie_common::{
     Address, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, View, Wire,
 };
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
@@ -82,6 +84,8 @@ pub(super) enum NodeEvent {
     /// An input from the application.
     Input(Input),
     Warning(String, Option<String>),
+    /// The peer's new address, and its new listener unless the current one accepts connections there.
+    Move(Address, Option<Bound>),
     Stop,
 }
 
@@ -93,6 +97,7 @@ pub struct Handle {
     events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,
     elections: Elections,
+    local_address: watch::Receiver<SocketAddr>,
 }
 
 impl Handle {
@@ -100,10 +105,11 @@ impl Handle {
         node_events: mpsc::Sender<NodeEvent>,
         broadcasts: mpsc::Sender<Bytes>,
         events: broadcast::Sender<PeerEvent>,
+        local_address: watch::Receiver<SocketAddr>,
     ) -> (Self, CampaignTable) {
         let active_until = ActiveUntil::default();
         let (campaigns, elections) = CampaignTable::new(active_until.clone());
-        (Handle { node_events, broadcasts, events, active_until, elections }, campaigns)
+        (Handle { node_events, broadcasts, events, active_until, elections, local_address }, campaigns)
     }
 
     /// Returns the handle for starting campaigns and reading the leaders.
@@ -153,6 +159,16 @@ impl Handle {
     /// Sets or clears the health warning about `subject`.
     pub async fn set_warning(&self, subject: String, reason: Option<String>) {
         let _ = self.node_events.send(NodeEvent::Warning(subject, reason)).await;
+    }
+
+    /// Returns the address at which this host reaches the peer now.
+    pub fn local_address(&self) -> SocketAddr {
+        *self.local_address.borrow()
+    }
+
+    /// Makes the peer join again at `address`, as a new member. `listener` replaces the peer's listener.
+    pub async fn move_to(&self, address: Address, listener: Option<Bound>) {
+        let _ = self.node_events.send(NodeEvent::Move(address, listener)).await;
     }
 
     /// Makes the peer leave the cluster and stop.

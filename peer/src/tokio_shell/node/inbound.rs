@@ -54,6 +54,11 @@ impl Node {
             }
             NodeEvent::Input(input) => self.step(input),
             NodeEvent::Warning(subject, reason) => self.core.set_warning(&subject, reason),
+            NodeEvent::Move(address, listener) => {
+                if let Err(error) = self.move_to(address, listener) {
+                    self.exit_result = Some(Err(format!("cannot move to {address}: {error}")));
+                }
+            }
             NodeEvent::Stop => {
                 notify::stopping();
                 // Send the queued broadcasts before leaving.
