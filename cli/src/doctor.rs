@@ -10,6 +10,7 @@ use coterie_common::clock::wall;
 use coterie_common::message::{ClusterId, SeedStatus};
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::observer::Observer;
+use coterie_common::net::ports::ephemeral_range;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
 use coterie_common::seed_list::{parse_port, split_host_port};
@@ -29,7 +30,7 @@ type CheckResult = Result<String, String>;
 pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
     let names = seed.addresses()?;
     let mut results = vec![check_descriptor_limit(), check_icmp()];
-    results.extend(names.iter().filter_map(|name| check_port(name, ephemeral_ports()?)));
+    results.extend(names.iter().filter_map(|name| check_port(name, ephemeral_range()?)));
     for name in &names {
         results.extend(check_host_name(name).await);
     }
@@ -84,13 +85,6 @@ fn check_icmp() -> CheckResult {
         }
         None => Ok("ICMP is allowed".to_owned()),
     }
-}
-
-/// Returns the ephemeral port range. It is available on Linux only.
-fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
-    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
-    let mut ends = range.split_whitespace().map(str::parse);
-    Some(ends.next()?.ok()?..=ends.next()?.ok()?)
 }
 
 /// Whether `list`, such as `5011,6001-6100`, contains `port`.

@@ -139,7 +139,7 @@ impl IntegrationArgs {
         let tls = tls
             .map(|(chain, key)| Reloading::load([("--http-cert", chain), ("--http-key", key)], parse_config));
         let bind = |option: &str, at: SocketAddr| {
-            tcp::bind(at).map_err(|e| {
+            tcp::bind_blocking(at).map_err(|e| {
                 Failure::running(format!("{option} {at}: cannot listen: {e}{}", bind_advice(at, &e)))
             })
         };

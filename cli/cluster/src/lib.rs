@@ -19,7 +19,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
-use coterie_common::net::ports::{LISTENING, free};
+use coterie_common::net::ports::{LISTENING, bind_advice, free};
 use coterie_common::net::tcp;
 use coterie_common::{Address, Role};
 use rand::RngExt;
@@ -298,7 +298,10 @@ fn consecutive_addresses(ip: IpAddr, base: u16, count: usize) -> io::Result<Vec<
             io::Error::other(format!("{count} consecutive ports from {base} would exceed 65535"))
         })?;
         let address = Address::new(ip, port);
-        tcp::bind(address.socket()).map_err(|e| io::Error::new(e.kind(), format!("{address}: {e}")))?;
+        let explain = |e: io::Error| {
+            io::Error::new(e.kind(), format!("{address}: {e}{}", bind_advice(address.socket(), &e)))
+        };
+        tcp::bind(address.socket()).map_err(explain)?;
         addresses.push(address);
     }
     Ok(addresses)

@@ -163,9 +163,7 @@ impl OwnAddress {
         let problem = format!("cannot listen on {bind}: {error}{}", ports::bind_advice(bind, error));
         let permanent = |problem| Obstacle::Permanent(Failure::running(problem));
         match error.kind() {
-            io::ErrorKind::AddrInUse if ports::is_held_by_connection(bind.port()) => {
-                Obstacle::Temporary(problem)
-            }
+            io::ErrorKind::AddrInUse if ports::is_held_by_connection(bind) => Obstacle::Temporary(problem),
             io::ErrorKind::AddrNotAvailable if self.listen.is_some() => permanent(format!(
                 "{problem}; give {} an address of this host, or {}",
                 self.listen_option,

@@ -35,22 +35,32 @@ pub fn ephemeral_range() -> Option<RangeInclusive<u16>> {
     Some(ends.next()?.ok()?..=ends.next()?.ok()?)
 }
 
-/// Returns whether `port`, which is in use, is held by an outgoing connection and not by a listener.
-pub(super) fn is_held_by_connection(port: u16) -> bool {
-    ephemeral_range().is_some_and(|range| range.contains(&port)) && !has_listener(port)
+/// Returns whether `address`, which is in use, is held by an outgoing connection and not by a listener.
+pub(super) fn is_held_by_connection(address: SocketAddr) -> bool {
+    ephemeral_range().is_some_and(|range| range.contains(&address.port())) && !has_listener(address)
 }
 
-/// Returns whether a socket of this host listens on `port`, at any address.
-fn has_listener(port: u16) -> bool {
-    /// The code of the state LISTEN in the kernel's tables.
-    const LISTEN: &str = "0A";
-    let suffix = format!(":{port:04X}");
+/// Returns whether a listener of this host overlaps with `address`.
+fn has_listener(address: SocketAddr) -> bool {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().filter_map(|table| File::open(table).ok());
-    let mut rows = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
-    rows.any(|row| {
-        let columns: Vec<&str> = row.split_whitespace().take(4).collect();
-        matches!(columns[..], [_, local, _, LISTEN] if local.ends_with(&suffix))
-    })
+    let rows = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
+    let overlaps = |ip: IpAddr| ip == address.ip() || ip.is_unspecified() || address.ip().is_unspecified();
+    rows.filter_map(|row| parse_listener(&row)).any(|at| at.port() == address.port() && overlaps(at.ip()))
+}
+
+/// Returns the local address in a row of Linux's socket table, if the socket listens.
+fn parse_listener(row: &str) -> Option<Address> {
+    /// The code of the state LISTEN.
+    const LISTEN: &str = "0A";
+    let columns: Vec<&str> = row.split_whitespace().take(4).collect();
+    let [_, local, _, LISTEN] = columns[..] else { return None };
+    let (ip, port) = local.split_once(':')?;
+    // The IP address is a sequence of 32-bit words in the host's byte order.
+    let word = |at: usize| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let bytes = (0..ip.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let ip = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    Some(Address::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// Returns what to do about a failure to bind `address`. The text is empty or begins with a semicolon.
@@ -59,7 +69,7 @@ pub fn bind_advice(address: SocketAddr, error: &io::Error) -> String {
     const UNPRIVILEGED: u16 = 1_024;
     let port = address.port();
     match (error.kind(), ephemeral_range()) {
-        (io::ErrorKind::AddrInUse, Some(range)) if is_held_by_connection(port) => format!(
+        (io::ErrorKind::AddrInUse, Some(range)) if is_held_by_connection(address) => format!(
             "; port {port} is in the ephemeral range ({} to {}), so an outgoing connection can hold it; choose a port \
              outside that range, or add it to net.ipv4.ip_local_reserved_ports",
             range.start(),
@@ -82,7 +92,7 @@ mod tests {
     #[tokio::test]
     async fn node_can_listen_on_the_port_of_its_outgoing_connection() {
         let server = tcp::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        assert!(has_listener(server.local_addr().unwrap().port()));
+        assert!(has_listener(server.local_addr().unwrap()));
         // The kernel may share a port with other programs' connections, which do prevent the bind.
         let mut clients = Vec::new();
         for _ in 0..20 {

@@ -41,14 +41,25 @@ pub async fn bind_with_retry(address: SocketAddr) -> io::Result<Bound> {
     let clock = Clock::start();
     loop {
         match bind(address) {
-            Err(error)
-                if error.kind() == io::ErrorKind::AddrInUse && clock.now() < Instant::START + IN_USE_MAX =>
-            {
-                sleep(BIND_RETRY_INTERVAL).await;
-            }
+            Err(error) if may_retry(&error, &clock) => sleep(BIND_RETRY_INTERVAL).await,
             bound => return bound,
         }
     }
+}
+
+/// Like [`bind_with_retry`], but blocks the thread. Call it only before the node starts.
+pub fn bind_blocking(address: SocketAddr) -> io::Result<Bound> {
+    let clock = Clock::start();
+    loop {
+        match bind(address) {
+            Err(error) if may_retry(&error, &clock) => std::thread::park_timeout(BIND_RETRY_INTERVAL),
+            bound => return bound,
+        }
+    }
+}
+
+fn may_retry(error: &io::Error, clock: &Clock) -> bool {
+    error.kind() == io::ErrorKind::AddrInUse && clock.now() < Instant::START + IN_USE_MAX
 }
 
 /// Returns the address at which this host reaches its own `listener`. A wildcard address becomes the loopback address.
