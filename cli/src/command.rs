@@ -30,6 +30,7 @@ use crate::revoke::revoke;
 use crate::rtt::rtt;
 use crate::seed_client::{self, AnySeed};
 use crate::share;
+use crate::status::{StatusArgs, status};
 use crate::token::token;
 use crate::top::top;
 use crate::up::{self, UpArgs};
@@ -144,18 +145,12 @@ pub enum Command {
     ///
     /// Prints the leader, the Raft term and log position, the seeds and how many voters are available, the cluster ID,
     /// the epoch, any health warnings, and the counters. The exit status is 0 whenever a seed answers, even if it is
-    /// unhealthy. For a health check, use the --check option of the seed command.
+    /// unhealthy, unless you pass --require-leader. For a health check, use the --check option of the seed command.
     ///
     /// The last lines show the cluster version, and each seed's supported versions and release. For those the command
     /// queries every seed, even with --seed, and waits up to one second.
     #[command(after_help = "Example:\n  coterie status --seed 127.0.0.1:5011")]
-    Status {
-        #[command(flatten)]
-        seed: AnySeed,
-        /// Print a description below each counter
-        #[arg(long, help_heading = "Output")]
-        explain: bool,
-    },
+    Status(StatusArgs),
     /// Show how a member's death was detected
     ///
     /// Prints a timeline: the first suspicion, the votes of the jurors (the peers asked to check the suspect), the
@@ -435,7 +430,7 @@ impl Command {
             Command::Rtt { from, to, seed } => block_on(rtt(seed, from, to)),
             Command::Doctor { seed } => block_on(doctor(seed)),
             Command::Send { seed, words } => block_on(seed_client::send(seed, words.join(" "))),
-            Command::Status { seed, explain } => block_on(seed_client::status(seed, explain)),
+            Command::Status(args) => block_on(status(args)),
             Command::SeedAdd { address, key, seed } => change(seed, SeedChange::Add { address, key }),
             Command::Keygen { config, exchange, to } => {
                 keygen(config.as_deref(), exchange.as_deref(), to.as_deref())

@@ -19,6 +19,7 @@ mod screen;
 pub mod seed_client;
 mod seed_key;
 pub mod share;
+pub mod status;
 pub mod token;
 pub mod top;
 mod traces;

@@ -1,4 +1,4 @@
-//! Seed selection for the operator commands, and the commands `send`, `status`, `seed-add`, `seed-remove` and
+//! Seed selection for the operator commands, and the commands `send`, `seed-add`, `seed-remove` and
 //! `seed-replace`. Each opens an observer session on a seed's cluster port.
 
 use std::cell::Cell;
@@ -17,11 +17,9 @@ use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, Member, RejectReason, Rejection};
-use coterie_seed::core::Counter;
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
-use crate::versions;
 
 /// How long a change to the seed set may take before the command prints what it is waiting for.
 const WAIT_NOTICE_AFTER: Duration = Duration::from_secs(2);
@@ -92,7 +90,7 @@ impl AnySeed {
         Ok(auth)
     }
 
-    /// Runs `request` against each seed in turn and returns the first success, or the most informative error.
+    /// Runs `request` against each seed in turn and returns the first success, or every seed's error.
     pub(crate) async fn query<T>(
         &self,
         request: impl AsyncFn(Observer) -> Result<T, Failure>,
@@ -102,7 +100,7 @@ impl AnySeed {
             let Some(session) = attempts.connect(self, &name).await? else { continue };
             match request(session).await {
                 Ok(answer) => return Ok(answer),
-                Err(failure) => attempts.session_error = Some(failure),
+                Err(failure) => attempts.record(failure),
             }
         }
         Err(attempts.into_error().unwrap_or_else(no_seed))
@@ -172,24 +170,38 @@ impl AnySeed {
     }
 }
 
-/// The latest errors of a command that tries the seeds in turn.
+/// The errors of a command that tries the seeds in turn.
 #[derive(Default)]
 pub(crate) struct Attempts {
-    /// The error from the last seed that was reached.
-    pub(crate) session_error: Option<Failure>,
-    connect_error: Option<Failure>,
+    /// The seed that is being tried.
+    current: String,
+    /// The latest error of each seed, and whether that seed was reached.
+    errors: Vec<(String, bool, Failure)>,
 }
 
 impl Attempts {
     /// Opens a session with the seed `name`. If the connection fails, records the error and returns `None`.
     pub(crate) async fn connect(&mut self, seed: &AnySeed, name: &str) -> Result<Option<Observer>, Failure> {
+        name.clone_into(&mut self.current);
+        self.errors.retain(|(seed, ..)| seed != name);
         let session = Observer::open(&seed.auth_for(name)?, name).await;
-        Ok(session.map_err(|failure| self.connect_error = Some(failure)).ok())
+        Ok(session.map_err(|failure| self.errors.push((name.to_owned(), false, failure))).ok())
     }
 
-    /// Returns the error to report. An error from a seed that was reached says more than a connection error.
-    pub(crate) fn into_error(self) -> Option<Failure> {
-        self.session_error.or(self.connect_error)
+    /// Records the error of the session that `connect` last opened.
+    pub(crate) fn record(&mut self, failure: Failure) {
+        self.errors.push((self.current.clone(), true, failure));
+    }
+
+    /// Returns an error that names each seed with its cause. The seeds that were reached come first, because their
+    /// errors say more.
+    pub(crate) fn into_error(mut self) -> Option<Failure> {
+        self.errors.sort_by_key(|(_, was_reached, _)| !was_reached);
+        let causes: Vec<String> = self.errors.iter().map(|(.., failure)| failure.to_string()).collect();
+        Some(match self.errors.first()? {
+            (.., Failure::Usage(_)) => Failure::usage(causes.join("; ")),
+            (.., Failure::Running(_)) => Failure::running(causes.join("; ")),
+        })
     }
 }
 
@@ -233,7 +245,7 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
                 return print(&format!("passed to {peer} for broadcast")).map(drop);
             }
             SessionMessage::BroadcastResult(Err(reason)) => {
-                attempts.session_error = Some(session.failure(&reason));
+                attempts.record(session.failure(&reason));
             }
             _ => {
                 return Err(
@@ -276,7 +288,7 @@ async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failur
         };
         match wait_for_change(&mut session, is_answer).await? {
             Err(rejection) if rejection.reason == RejectReason::NotAllowed => {
-                attempts.session_error = Some(session.failure(&rejection.to_string()));
+                attempts.record(session.failure(&rejection.to_string()));
             }
             answer => return answer.map_err(|rejection| session.failure(&rejection.to_string())),
         }
@@ -306,46 +318,4 @@ pub(crate) async fn wait_for_change<T>(
         "{name} has not answered yet; it waits up to {max_secs} s for a leader with a quorum"
     ));
     answered.await
-}
-
-/// Runs `coterie status`. If `explains` is set, prints a description below each counter.
-pub async fn status(seed: AnySeed, explains: bool) -> Result<(), Failure> {
-    let status = seed.status().await?;
-    let leader = status.leader.as_deref().unwrap_or("none");
-    print(&format!(
-        "seed {}: leader {leader}, term {}, applied {}",
-        status.seed, status.term, status.applied
-    ))?;
-    let vote = |votes: bool| if votes { "" } else { " (non-voter)" };
-    let seeds: Vec<String> =
-        status.seeds.iter().map(|(seed, votes)| format!("{seed}{}", vote(*votes))).collect();
-    print(&format!("seeds {}", seeds.join(", ")))?;
-    let cluster = status.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
-    print(&format!("cluster {cluster}, log ends with {}", status.last))?;
-    let voters = status.seeds.iter().filter(|(_, votes)| *votes).count();
-    print(&format!("{} of {voters} voters available", status.available))?;
-    print(&format!("epoch {}, {} members, {} sessions", status.epoch, status.members, status.sessions))?;
-    if status.metrics.health_score > 1 {
-        print(&format!(
-            "health score {} (1 is healthy, 8 is the worst): this seed is slow or gets few replies, so it extends its \
-             timeouts",
-            status.metrics.health_score
-        ))?;
-    }
-    if let Some(age) = status.stale_for {
-        print(&format!("out of sync with the cluster for {} s; this data may be stale", age.as_secs()))?;
-    }
-    for (warning, duration) in &status.warnings {
-        print(&format!("health warning for {} s: {warning}", duration.as_secs()))?;
-    }
-    if !status.metrics.counters.is_empty() {
-        print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
-    }
-    for (name, count) in &status.metrics.counters {
-        print(&format!("{} {count}", coterie_integrations::standard_metric_name(name)))?;
-        if let Some(text) = Counter::from_name(name).filter(|_| explains).map(Counter::description) {
-            print(&format!("  {text}"))?;
-        }
-    }
-    versions::print_status_lines(&seed, &status).await
 }

@@ -134,7 +134,7 @@ async fn request_upgrade(
                 }
             }
         };
-        attempts.session_error = Some(failure);
+        attempts.record(failure);
     }
     Err(attempts.into_error().unwrap_or_else(no_seed))
 }
@@ -169,12 +169,16 @@ pub(crate) fn describe(build: &NodeBuild) -> String {
     format!("versions={versions} release={}", build.release().unwrap_or(build.kind()))
 }
 
-/// Prints the last lines of `coterie status`: the cluster version, and the build of each seed that `status` lists.
+/// Queries the versions of the seeds that `status` lists, for `coterie status`.
+pub(crate) async fn survey_seeds(seed: &AnySeed, status: &SeedStatus) -> Result<VersionSurvey, Failure> {
+    let auth = seed.auth_for(&status.seed)?;
+    Ok(VersionSurvey::take(&auth, status, SurveyScope::Seeds, STATUS_TIME_MAX).await)
+}
+
+/// Prints the last lines of `coterie status`: the cluster version, and the build of each seed.
 ///
 /// Scripts select the earlier lines by first words such as `cluster` and `seed`, so these lines start differently.
-pub(crate) async fn print_status_lines(seed: &AnySeed, status: &SeedStatus) -> Result<(), Failure> {
-    let auth = seed.auth_for(&status.seed)?;
-    let survey = VersionSurvey::take(&auth, status, SurveyScope::Seeds, STATUS_TIME_MAX).await;
+pub(crate) fn print_status_lines(survey: &VersionSurvey) -> Result<(), Failure> {
     let version = survey.cluster_version.map_or_else(|| "unknown".to_owned(), |version| version.to_string());
     print(&format!("versions: cluster version {version}"))?;
     for (seed, build) in &survey.seeds {

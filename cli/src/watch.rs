@@ -42,7 +42,7 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
             if shown.has_view && !std::mem::replace(&mut shown.is_interrupted, true) {
                 diagnostics::print_line(&format!("coterie: {failure}; trying again"));
             }
-            attempts.session_error = Some(failure);
+            attempts.record(failure);
         }
         // If no seed has ever answered, the configuration is probably wrong. Fail instead of waiting.
         if !shown.has_view {

@@ -284,16 +284,16 @@ impl LocalMember {
         let handle = self.handle.clone();
         let auth = self.auth.clone();
         let task = self.runtime.spawn(async move {
-            let mut problem = "no seeds are known".to_owned();
+            let mut problems = Vec::new();
             for seed in handle.seeds().await.ok_or(Error::Ended)? {
                 let answer = async { query(Observer::open(&auth, &seed).await?).await };
                 match tokio::time::timeout(SEED_QUERY_TIMEOUT, answer).await {
                     Ok(Ok(answer)) => return Ok(answer),
-                    Ok(Err(failure)) => problem = failure.to_string(),
-                    Err(_) => problem = format!("{seed}: timed out after {SEED_QUERY_TIMEOUT:?}"),
+                    Ok(Err(failure)) => problems.push(failure.to_string()),
+                    Err(_) => problems.push(format!("{seed}: timed out after {SEED_QUERY_TIMEOUT:?}")),
                 }
             }
-            Err(Error::Unsure(problem))
+            Err(Error::Unsure(problems.join("; ")))
         });
         task.await.unwrap_or(Err(Error::Ended))
     }

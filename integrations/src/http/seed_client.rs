@@ -59,7 +59,7 @@ impl SeedClient<'_> {
         request: SessionMessage,
         mut extract: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<(T, Observer), Problem> {
-        let mut last_error = "this node has no seed to query; check its seed list".to_owned();
+        let mut errors = Vec::new();
         for seed in self.node.seeds().await {
             let answer = async {
                 let mut session = Observer::open(self.auth, &seed).await?;
@@ -67,10 +67,13 @@ impl SeedClient<'_> {
             };
             match answer.await {
                 Ok(answer) => return Ok(answer),
-                Err(failure) => last_error = failure.to_string(),
+                Err(failure) => errors.push(failure.to_string()),
             }
         }
-        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
+        if errors.is_empty() {
+            errors.push("this node has no seed to query; check its seed list".to_owned());
+        }
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, errors.join("; ")))
     }
 
     /// Fetches the history of past epochs, newest first.

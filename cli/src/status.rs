@@ -1,0 +1,152 @@
+//! `coterie status`: shows one seed's state as text or JSON.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, ValueEnum};
+use coterie_common::message::{ClusterId, SeedStatus};
+use coterie_common::net::Failure;
+use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
+use coterie_seed::core::Counter;
+use serde_json::{Value, json};
+
+use crate::seed_client::{AnySeed, print};
+use crate::versions::{print_status_lines, survey_seeds};
+
+/// Command-line options of `coterie status`.
+#[derive(Args, Debug)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    seed: AnySeed,
+    /// Print a description below each counter; applies to the text format
+    #[arg(long, help_heading = "Output")]
+    explain: bool,
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = "Output")]
+    format: StatusFormat,
+    /// Exit with status 1, after the usual output, if the seed has no leader with a quorum
+    #[arg(long, help_heading = "Output")]
+    require_leader: bool,
+}
+
+/// Output formats of `coterie status`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum StatusFormat {
+    /// Lines for people, with the counters that are above zero
+    Text,
+    /// One object, with all counters
+    Json,
+}
+
+/// Prints the status of the first seed that answers.
+pub async fn status(args: StatusArgs) -> Result<(), Failure> {
+    let StatusArgs { seed, explain, format, require_leader } = args;
+    let status = seed.status().await?;
+    match format {
+        StatusFormat::Text => {
+            // The survey waits for seeds that hang, so print the rest first.
+            print_text(&status, explain)?;
+            print_status_lines(&survey_seeds(&seed, &status).await?)?;
+        }
+        StatusFormat::Json => {
+            print(&to_json(&status, &survey_seeds(&seed, &status).await?).to_string())?;
+        }
+    }
+    if require_leader && status.leader.is_none() {
+        return Err(Failure::running(describe_no_leader(&status)));
+    }
+    Ok(())
+}
+
+fn voter_count(status: &SeedStatus) -> usize {
+    status.seeds.iter().filter(|(_, votes)| *votes).count()
+}
+
+fn describe_no_leader(status: &SeedStatus) -> String {
+    let SeedStatus { seed, available, .. } = status;
+    match status.cluster {
+        None => format!("{seed} has no leader: it is not in a cluster yet"),
+        Some(_) => {
+            format!("{seed} has no leader: {available} of {} voters are available", voter_count(status))
+        }
+    }
+}
+
+/// Prints the seed's own state. If `explains` is set, prints a description below each counter.
+fn print_text(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
+    let leader = status.leader.as_deref().unwrap_or("none");
+    print(&format!(
+        "seed {}: leader {leader}, term {}, applied {}",
+        status.seed, status.term, status.applied
+    ))?;
+    let vote = |votes: bool| if votes { "" } else { " (non-voter)" };
+    let seeds: Vec<String> =
+        status.seeds.iter().map(|(seed, votes)| format!("{seed}{}", vote(*votes))).collect();
+    print(&format!("seeds {}", seeds.join(", ")))?;
+    let cluster = status.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
+    print(&format!("cluster {cluster}, log ends with {}", status.last))?;
+    let voters = voter_count(status);
+    print(&format!("{} of {voters} voters available", status.available))?;
+    print(&format!("epoch {}, {} members, {} sessions", status.epoch, status.members, status.sessions))?;
+    if status.metrics.health_score > 1 {
+        print(&format!(
+            "health score {} (1 is healthy, 8 is the worst): this seed is slow or gets few replies, so it extends its \
+             timeouts",
+            status.metrics.health_score
+        ))?;
+    }
+    if let Some(age) = status.stale_for {
+        print(&format!("out of sync with the cluster for {} s; this data may be stale", age.as_secs()))?;
+    }
+    for (warning, duration) in &status.warnings {
+        print(&format!("health warning for {} s: {warning}", duration.as_secs()))?;
+    }
+    if !status.metrics.counters.is_empty() {
+        print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
+    }
+    for (name, count) in &status.metrics.counters {
+        print(&format!("{} {count}", standard_metric_name(name)))?;
+        if let Some(text) = Counter::from_name(name).filter(|_| explains).map(Counter::description) {
+            print(&format!("  {text}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Builds the JSON output. A key that `/v1/seeds` also has means the same here.
+fn to_json(status: &SeedStatus, survey: &VersionSurvey) -> Value {
+    let seeds = status.seeds.iter().map(|(seed, votes)| {
+        let answer = survey.seeds.iter().find(|(name, _)| name == seed).map(|(_, answer)| answer.as_ref());
+        let build = BuildJson::from(answer.and_then(Result::ok).unwrap_or(&NodeBuild::Unknown));
+        json!({ "seed": seed, "votes": votes, "build": build, "error": answer.and_then(Result::err) })
+    });
+    let warnings = status
+        .warnings
+        .iter()
+        .map(|(what, duration)| json!({ "what": what, "seconds": duration.as_secs_f64() }));
+    let zeros = Counter::ALL.iter().map(|counter| (counter.name(), 0));
+    let counted = status.metrics.counters.iter().map(|(name, count)| (name.as_str(), *count));
+    let mut counters = BTreeMap::new();
+    counters.extend(zeros.chain(counted).map(|(name, count)| (standard_metric_name(name), count)));
+    json!({
+        "seed": status.seed,
+        "leader": status.leader,
+        "is_leader": status.leader.as_ref() == Some(&status.seed),
+        "term": status.term,
+        "applied": status.applied,
+        "last": status.last.index,
+        "cluster": status.cluster.map(|cluster| cluster.to_string()),
+        "cluster_id": status.cluster.map(ClusterId::to_hex),
+        "cluster_version": status.cluster.and(survey.cluster_version).map(|version| version.0),
+        "voters": voter_count(status),
+        "voters_available": status.available,
+        "epoch": status.epoch.0,
+        "members": status.members,
+        "sessions": status.sessions,
+        "suspected": status.suspected.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "health_score": status.metrics.health_score,
+        "behind_seconds": status.stale_for.unwrap_or_default().as_secs_f64(),
+        "health_warnings": warnings.collect::<Vec<_>>(),
+        "seeds": seeds.collect::<Vec<_>>(),
+        "counters": counters,
+    })
+}
