@@ -6,7 +6,7 @@
 #[macro_export]
 macro_rules! counters {
     ($($variant:ident $name:literal $description:literal;)*) => {
-        /// An event that the node counts. The node reports only the counters that are above zero.
+        /// An event that the node counts. A status lists only the counters that are above zero; metrics have all.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Counter {
             $(#[doc = $description] $variant,)*

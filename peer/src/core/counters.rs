@@ -38,7 +38,13 @@ coterie_common::counters! {
     LinksSilentTogether "links_silent_together"
         "Times that most links went silent at once, so that this peer raised its own health score";
     LoopsLate "loops_late" "Times that this process stalled; pings that went unanswered during a stall do not count";
+    MembersDied "members_died" "Members that were declared dead while this peer ran";
+    MembersJoined "members_joined" "Members that joined while this peer ran, including those that replaced another";
+    MembersLeft "members_left" "Members that left gracefully while this peer ran";
+    MembersReplaced "members_replaced"
+        "Members that a new process at the same address replaced before their death was detected";
     MessagesUnfit "messages_unfit" "Broadcast requests that were dropped because the sender's name was too long";
+    OwnRemovals "own_removals" "Times that the seeds removed this peer although it was running";
     ProbesAbstained "probes_abstained" "Probes that ended without a verdict";
     ProbesOfOneConnection "probes_of_one_connection"
         "Probes limited to one connection by the probe budget; such a probe cannot report silence";

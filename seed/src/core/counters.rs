@@ -35,6 +35,11 @@ coterie_common::counters! {
     LoopsLate "loops_late" "Times that this process stalled; it reads pending input before it judges any member";
     MembersBackAfterSilence "members_back_after_silence"
         "Members that rejoined after they were removed for not responding";
+    MembersDied "members_died" "Members that were declared dead while this seed ran";
+    MembersJoined "members_joined" "Members that joined while this seed ran, including those that replaced another";
+    MembersLeft "members_left" "Members that left gracefully while this seed ran";
+    MembersReplaced "members_replaced"
+        "Members that a new process at the same address replaced before their death was detected";
     MeshFramesOutOfPlace "mesh_frames_out_of_place"
         "Messages from other seeds that were ignored because their sender or connection was wrong";
     NeighboursOverLimit "neighbours_over_limit"

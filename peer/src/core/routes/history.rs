@@ -87,6 +87,7 @@ impl Peer {
         let from = self.seeds.name_of(seed);
         let delta = self.membership.apply_whole_view(&mut self.cx, from, roster, ended);
         if let Some(delta) = delta.as_ref().filter(|_| had_view) {
+            delta.changes().iter().for_each(|change| self.count_change(change));
             self.cx.emit(Effect::ChangesSkipped);
             if delta.changes().is_empty() {
                 self.cx.emit(Effect::Changed { epoch: self.membership.view().epoch, changes: Vec::new() });

@@ -16,6 +16,10 @@ impl Peer {
     /// Handles a frame on a session. Any frame except a close or a statement of versions shows that the seed serves
     /// this peer.
     pub(super) fn handle_session_frame(&mut self, seed: SeedSlot, message: Message) {
+        // Only peers have run IDs.
+        if let Message::Pong { run_id: Some(_), .. } = message {
+            return self.seeds.close(&mut self.cx, seed, "is a peer, not a seed");
+        }
         if !matches!(message, Message::Close(_) | Message::Versions(_)) {
             // A close must not reset the backoff, or a seed that only closes would be redialled rapidly.
             self.seeds.handle_frame(&self.cx, seed);
@@ -179,10 +183,25 @@ impl Peer {
             return self.seeds.send(&mut self.cx, seed, Message::Session(request));
         }
         let delta = self.membership.apply_changes(epoch, changes);
+        delta.changes().iter().for_each(|change| self.count_change(change));
         self.handle_view_delta(Some(delta));
     }
 
     // ---- the view ----
+
+    /// Counts a change of the view in the metrics. The members of the first view are not changes.
+    pub(super) fn count_change(&mut self, change: &Change) {
+        match change.event {
+            Event::Joined(_) => self.cx.count(Counter::MembersJoined),
+            Event::Replaced { .. } => {
+                self.cx.count(Counter::MembersJoined);
+                self.cx.count(Counter::MembersReplaced);
+            }
+            Event::Left(_) => self.cx.count(Counter::MembersLeft),
+            Event::Died(..) => self.cx.count(Counter::MembersDied),
+            Event::Updated(_) => {}
+        }
+    }
 
     /// Propagates view changes to the other modules, in log order. The view itself is already updated.
     pub(super) fn handle_view_delta(&mut self, delta: Option<ViewDelta>) {
@@ -231,6 +250,7 @@ impl Peer {
         if self.membership.is_leaving() {
             return self.finish();
         }
+        self.cx.count(Counter::OwnRemovals);
         self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
         self.membership.log_declared_dead(&mut self.cx, incarnation, epoch);
         self.drop_links();

@@ -92,6 +92,7 @@ impl Seed {
         if self.leadership.is_new_entry(index) {
             for change in changes {
                 self.cx.log(self.change_line(change));
+                self.count_change(change);
                 if let Event::Died(dead, _) = change.event {
                     let now = self.cx.wall_time(self.cx.now);
                     self.cx.confirmed.record(dead, now);
@@ -99,6 +100,21 @@ impl Seed {
             }
         } else if index > self.cx.config.printed {
             changes.iter().for_each(|change| self.missed.count(change));
+        }
+    }
+
+    /// Counts a new change in the metrics. Replayed entries and snapshots are not counted, because a restart would
+    /// otherwise look like a burst of deaths.
+    fn count_change(&mut self, change: &Change) {
+        match change.event {
+            Event::Joined(_) => self.cx.count(Counter::MembersJoined),
+            Event::Replaced { .. } => {
+                self.cx.count(Counter::MembersJoined);
+                self.cx.count(Counter::MembersReplaced);
+            }
+            Event::Left(_) => self.cx.count(Counter::MembersLeft),
+            Event::Died(..) => self.cx.count(Counter::MembersDied),
+            Event::Updated(_) => {}
         }
     }
 
