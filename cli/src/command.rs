@@ -26,7 +26,7 @@ use crate::lead::{LaunchArgs, LeadArgs, SuperviseArgs, launch, lead, supervise};
 use crate::manual;
 use crate::members::{MembersArgs, members};
 use crate::reach::reach;
-use crate::revoke::revoke;
+use crate::revoke::{revoke, revoke_member_only};
 use crate::rtt::rtt;
 use crate::seed_client::{self, AnySeed};
 use crate::share;
@@ -341,6 +341,11 @@ pub enum Command {
             help_heading = "Security"
         )]
         uses: u32,
+        /// Admit any number of addresses until the token expires or is revoked
+        ///
+        /// Use this for a workload whose addresses change, such as the pods of a Deployment. It needs cluster version 4.
+        #[arg(long, conflicts_with = "uses", help_heading = "Security")]
+        reusable: bool,
         /// Write the token to this file, readable only by its owner, instead of stdout
         #[arg(long, value_name = "FILE", help_heading = "Output")]
         to: Option<PathBuf>,
@@ -348,7 +353,7 @@ pub enum Command {
     /// Revoke a member or a join token in a secure cluster
     ///
     /// A revoked member is removed and needs a new token to rejoin. The token that admitted it admits no new members.
-    /// With --token, only the token is revoked, and current members stay.
+    /// With --token, only the token is revoked, and current members stay. With --keep-token, only the member is.
     ///
     /// A majority of the seeds must each accept the request. Each needs its own key file, and by default accepts the
     /// request only from its own host, so repeat the command on other seeds' hosts until it succeeds. Until then it
@@ -362,6 +367,12 @@ pub enum Command {
         /// Revoke the join token in this file instead of a member
         #[arg(long, value_name = "FILE", help_heading = "Security")]
         token: Option<PathBuf>,
+        /// Remove the member, but let its token admit other addresses
+        ///
+        /// No token admits the member's address for 10 minutes. A holder of the token can still join from another
+        /// address or port. Pass this option at every seed. It needs cluster version 4.
+        #[arg(long, conflicts_with = "token", help_heading = "Security")]
+        keep_token: bool,
         #[command(flatten)]
         seed: AnySeed,
     },
@@ -435,8 +446,14 @@ impl Command {
             Command::Keygen { config, exchange, to } => {
                 keygen(config.as_deref(), exchange.as_deref(), to.as_deref())
             }
-            Command::Revoke { member, token, seed } => block_on(revoke(seed, member, token)),
-            Command::Token { key_file, lasts, uses, to } => token(&key_file, lasts, uses, to.as_deref()),
+            Command::Revoke { member: Some(member), keep_token: true, seed, .. } => {
+                block_on(revoke_member_only(seed, member))
+            }
+            Command::Revoke { member, token, seed, .. } => block_on(revoke(seed, member, token)),
+            Command::Token { key_file, lasts, uses, reusable, to } => {
+                let uses = if reusable { coterie_common::Token::REUSABLE } else { uses };
+                token(&key_file, lasts, uses, to.as_deref())
+            }
             Command::SeedRemove { address, seed } => change(seed, SeedChange::Remove(address)),
             Command::SeedReplace { address, force, seed } => {
                 change(seed, SeedChange::Replace { address, force })
