@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::dial::{dial, dial_host};
+use super::dial::{describe_handshake, dial, dial_host};
 use super::stream::Stream;
 use super::tcp::TcpStream;
 #[cfg(feature = "tls")]
@@ -335,7 +335,7 @@ impl Authenticator {
         let (host, port) = split_host_port(name)?;
         let stream = dial_host(host, parse_port(port)?, time_limit).await?;
         let stream = timeout(time_limit, self.secure_outbound(stream, expected)).await;
-        stream.map_err(|_| "does not answer".to_owned())?.map_err(|error| error.to_string())
+        stream.map_err(|_| "does not answer".to_owned())?.map_err(|error| describe_handshake(&error))
     }
 }
 

@@ -4,6 +4,8 @@
 //! the inbox is full, the reader stops, so TCP applies backpressure. The writer sends the queued frames in one call,
 //! which combines small frames into one packet.
 
+mod warnings;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Sleep, sleep, timeout};
 
+pub use self::warnings::ConnectionWarnings;
 use super::auth::Authenticator;
 use super::outbox::{ConnectionEvent, Outbox, Recall, write};
 use super::stream::{Detached, ReadHalf, Stream};
@@ -29,6 +32,9 @@ const READ_BYTES: usize = 4 << 10;
 
 /// How long to discard input after closing, so that the remote end reads the last frame instead of a reset.
 const LINGER: Duration = Duration::from_millis(500);
+
+/// The error of a connection on which the remote end sent nothing at all.
+const NO_MESSAGE: &str = "sent no message in time";
 
 /// A Raft connection that moves to another Tokio runtime with its buffered input. The inbox that it leaves receives
 /// [`ConnectionEvent::Ended`].
@@ -156,7 +162,7 @@ impl<K: Copy> Reader<K> {
     async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
         let mut reassembler = Reassembler::default();
         // One timer limits the wait for the first byte, and then for the end of each message that has begun.
-        let mut timeout_reason = "sent no message";
+        let mut timeout_reason = NO_MESSAGE;
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
         let mut was_inside = false;
         // A seed chooses the queue by the message that follows `Versions`, so that frame waits here.
@@ -197,7 +203,7 @@ impl<K: Copy> Reader<K> {
             }
             let is_inside = self.frames.is_inside_frame() || reassembler.is_inside_message();
             if is_inside && (took_one || !was_inside) {
-                timeout_reason = "did not finish sending a message";
+                timeout_reason = "did not finish sending a message in time";
                 limit = Some(Box::pin(sleep(FRAME_TIME_MAX)));
             } else if took_one && !is_inside {
                 limit = None;
@@ -206,7 +212,7 @@ impl<K: Copy> Reader<K> {
             self.frames.buffer().reserve(READ_BYTES);
             let count = tokio::select! {
                 count = self.read.read_buf(self.frames.buffer()) => count,
-                () = expire(&mut limit) => return Err(format!("{timeout_reason} in time")),
+                () = expire(&mut limit) => return Err(timeout_reason.to_owned()),
             };
             if count.unwrap_or(0) == 0 {
                 return Ok(None);

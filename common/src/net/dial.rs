@@ -66,3 +66,14 @@ fn describe(error: &io::Error) -> String {
         _ => error.to_string(),
     }
 }
+
+/// Describes the error of an outbound TLS handshake for the user.
+pub(super) fn describe_handshake(error: &io::Error) -> String {
+    if is_hang_up(error) {
+        "closed the connection during the TLS handshake; it may run without keys in its seed list".to_owned()
+    } else if error.kind() == io::ErrorKind::InvalidData {
+        format!("failed the TLS handshake ({error}); it is probably not a node of a secure Coterie cluster")
+    } else {
+        error.to_string()
+    }
+}

@@ -11,10 +11,13 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
 use super::auth::Authenticator;
+use super::connection::ConnectionWarnings;
 use super::lock;
 use super::platform::{descriptor_limit, is_own_shortage};
 use super::stream::Stream;
 use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
+use crate::Address;
+use crate::clock::Clock;
 use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
 
 /// The delay before accepting again when no descriptor is available.
@@ -75,17 +78,29 @@ pub async fn accept_loop<A>(
 ) {
     let mut handshakes = JoinSet::new();
     let mut pending = VecDeque::new();
+    let clock = Clock::start();
+    let mut warnings = ConnectionWarnings::default();
     while !arrivals.is_closed() {
         let arrived = tokio::select! {
             biased;
-            Some(done) = handshakes.join_next() => done.ok().flatten(),
+            Some(done) = handshakes.join_next() => match done {
+                Ok((_, Ok(Ok(stream)))) => Some(stream),
+                Ok((Some(remote), Ok(Err(error)))) => {
+                    if let Some(cause) = handshake_mistake(&error) {
+                        warnings.report(clock.now(), &Address::to_string(&remote), &cause);
+                    }
+                    None
+                }
+                // The handshake timed out or was evicted, or the connection had already ended.
+                Ok(_) | Err(_) => None,
+            },
             stream = accept(&listener) => if auth.is_secure() {
                 let auth = auth.clone();
-                let host = stream.peer_addr().map(|remote| remote.ip()).ok();
+                let remote = stream.peer_addr().ok().map(Address::from);
                 let handshake = handshakes.spawn(async move {
-                    timeout(HANDSHAKE_TIME_MAX, auth.secure_inbound(stream)).await.ok()?.ok()
+                    (remote, timeout(HANDSHAKE_TIME_MAX, auth.secure_inbound(stream)).await)
                 });
-                pending.push_back((host, handshake));
+                pending.push_back((remote.map(Address::ip), handshake));
                 None
             } else {
                 Some(stream.into())
@@ -98,6 +113,18 @@ pub async fn accept_loop<A>(
         if pending.len() > HANDSHAKES_MAX {
             evict_handshake(&mut pending);
         }
+    }
+}
+
+/// Describes an inbound handshake that failed because of what the client sent. Returns `None` if the connection merely
+/// ended, as those of TCP health checks and cancelled probes do.
+fn handshake_mistake(error: &io::Error) -> Option<String> {
+    match error.kind() {
+        io::ErrorKind::Unsupported => Some(error.to_string()),
+        io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
+            Some(format!("failed the TLS handshake ({error}); the cluster port does not serve HTTPS"))
+        }
+        _ => None,
     }
 }
 

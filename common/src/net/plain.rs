@@ -9,6 +9,7 @@ use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 
 use super::tcp::TcpStream;
+use crate::frame::foreign_protocol;
 use crate::message::{CloseReason, Registration, SessionMessage};
 use crate::{Address, Message, RejectReason, Rejection, Wire, codec};
 
@@ -27,7 +28,8 @@ const LINGER: Duration = Duration::from_millis(500);
 const TLS_REQUIRED: &str =
     "this cluster is secure and requires TLS; use the seed list that has the seeds' keys";
 
-/// Returns the connection if it begins with TLS. Otherwise sends the client an error and fails.
+/// Returns the connection if it begins with TLS. Otherwise sends the client an error, and fails with
+/// [`io::ErrorKind::Unsupported`] and a description of what the client sent.
 pub(super) async fn reject_plaintext(mut stream: TcpStream) -> io::Result<TcpStream> {
     let mut first = [0; FRAME_HEAD + VERSIONS_START.len()];
     let count = stream.peek(&mut first).await?;
@@ -42,9 +44,14 @@ pub(super) async fn reject_plaintext(mut stream: TcpStream) -> io::Result<TcpStr
         Some(_) | None => (Message::Close(CloseReason::Rejected(TLS_REQUIRED.to_owned())), Wire::Native),
     };
     let here = Address::from(stream.local_addr()?);
-    stream.write_all(&codec::encode(&message, wire, here)).await?;
-    stream.shutdown().await?;
-    // Drain the input, because closing with unread data resets the connection and discards the error.
-    let _ = timeout(LINGER, copy(&mut stream, &mut sink())).await;
-    Err(io::Error::other(TLS_REQUIRED))
+    let reply = async {
+        stream.write_all(&codec::encode(&message, wire, here)).await?;
+        stream.shutdown().await?;
+        // Drain the input, because closing with unread data resets the connection and discards the error.
+        copy(&mut stream, &mut sink()).await
+    };
+    let _ = timeout(LINGER, reply).await;
+    let cause = foreign_protocol(&first[..count])
+        .map_or_else(|| format!("connected without TLS, but {TLS_REQUIRED}"), |error| error.to_string());
+    Err(io::Error::new(io::ErrorKind::Unsupported, cause))
 }

@@ -226,19 +226,30 @@ pub async fn read_message<T>(
     stream: &mut Stream,
     wanted: impl Fn(Message) -> Option<T>,
 ) -> io::Result<Option<T>> {
+    Ok(read_answer(stream, wanted).await?.ok())
+}
+
+/// Like [`read_message`], but returns the reason if the remote end closes the connection or violates the protocol.
+pub(super) async fn read_answer<T>(
+    stream: &mut Stream,
+    wanted: impl Fn(Message) -> Option<T>,
+) -> io::Result<Result<T, String>> {
     let mut frames = Frames::default();
     loop {
-        loop {
-            let Ok(frame) = frames.next_frame() else { return Ok(None) };
-            let Some(payload) = frame else { break };
-            let Ok(Decoded { message, .. }) = codec::decode(&payload) else { return Ok(None) };
-            if let Some(found) = message.and_then(&wanted) {
-                return Ok(Some(found));
+        while let Some(frame) = frames.next_frame().transpose() {
+            let decode = |payload: bytes::Bytes| codec::decode(&payload).map_err(|error| error.to_string());
+            match frame.map_err(|error| error.to_string()).and_then(decode) {
+                Ok(Decoded { message, .. }) => {
+                    if let Some(found) = message.and_then(&wanted) {
+                        return Ok(Ok(found));
+                    }
+                }
+                Err(violation) => return Ok(Err(violation)),
             }
         }
         frames.buffer().reserve(256);
         if stream.read_buf(frames.buffer()).await? == 0 {
-            return Ok(None);
+            return Ok(Err("closed the connection".to_owned()));
         }
     }
 }

@@ -6,6 +6,7 @@ use tokio::time::timeout;
 
 use super::probe;
 use super::{Authenticator, Failure, Identity};
+use crate::message::CloseReason;
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Message};
 
@@ -26,8 +27,12 @@ pub async fn request_node<T>(
         let mut stream = auth.dial_named(node, expected, REQUEST_TIMEOUT).await?;
         let me = Address::from(stream.local_addr().map_err(|e| e.to_string())?);
         stream.send_message(request, expected.wire(), me).await.map_err(|e| e.to_string())?;
-        let answer = probe::read_message(&mut stream, wanted).await.map_err(|e| e.to_string())?;
-        answer.ok_or_else(|| "closed the connection".to_owned())
+        let answer_or_close = |message| match message {
+            Message::Close(CloseReason::Rejected(reason)) => Some(Err(reason)),
+            Message::Close(reason) => Some(Err(format!("closed the connection: {reason}"))),
+            message => wanted(message).map(Ok),
+        };
+        probe::read_answer(&mut stream, answer_or_close).await.map_err(|e| e.to_string())??
     };
     let answer = timeout(REQUEST_TIMEOUT, answer).await.unwrap_or_else(|_| Err("no answer".to_owned()));
     answer.map_err(|problem| Failure::running(format!("{node}: {problem}")))

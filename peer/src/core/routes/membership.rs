@@ -138,7 +138,7 @@ impl Peer {
 
     /// Appends to `text` the known reasons that the seeds are unavailable.
     fn with_reasons(&self, text: String) -> String {
-        let reasons = self.seeds.reasons();
+        let reasons = self.seeds.reasons(self.cx.now);
         if reasons.is_empty() { text } else { format!("{text}: {reasons}") }
     }
 

@@ -39,6 +39,9 @@ use crate::core::config::Config;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SeedSlot};
 
+/// The error of a session on which the seed has sent nothing.
+const NO_ANSWER: &str = "accepted the connection but does not answer";
+
 /// This peer's sessions with the seeds.
 #[derive(Clone, Debug)]
 pub(crate) struct SeedSessions {
@@ -173,9 +176,27 @@ impl SeedSessions {
         self.clusters.set_quorum_timeout(self.slots.longest_timeout());
     }
 
-    /// Returns the known reasons that seeds are unavailable, for the operator.
-    pub(crate) fn reasons(&self) -> String {
-        self.reasons.describe(&self.slots, self.registration.in_flight_at())
+    /// Returns the known reasons that this peer cannot register, for the operator.
+    pub(crate) fn reasons(&self, now: Instant) -> String {
+        let names_several = self.clusters.are_several(self.identified());
+        let waits_for = |seed: SeedSlot| {
+            if self.registration.in_flight_at() == Some(seed) {
+                return Some("has not answered the registration yet".to_owned());
+            }
+            let slot = self.slots.get(seed);
+            if slot.is_without_cluster(now) {
+                let reason = if slot.has_answered() { "is not in a cluster yet" } else { NO_ANSWER };
+                return Some(reason.to_owned());
+            }
+            let cluster = self.clusters.cluster_of(seed).filter(|_| names_several)?;
+            Some(format!("belongs to cluster {cluster}"))
+        };
+        let reasons = self.reasons.describe(&self.slots, waits_for);
+        if names_several {
+            format!("{reasons}; the seed list names several clusters, so remove the seeds of all but one")
+        } else {
+            reasons
+        }
     }
 
     /// Sets or clears the health warnings about the quorum and the lease.
@@ -483,7 +504,8 @@ impl SeedSessions {
         let opened = self.slots.open_missing(cx.now, self.quorum());
         for (seed, overdue) in overdue {
             match overdue {
-                Overdue::Timeout => self.close(cx, seed, "timed out"),
+                Overdue::Timeout if self.slots.get(seed).has_answered() => self.close(cx, seed, "timed out"),
+                Overdue::Timeout => self.close(cx, seed, NO_ANSWER),
                 Overdue::Ping => {
                     if std::mem::replace(&mut self.slots.get_mut(seed).sent_health_score, health_score)
                         != health_score

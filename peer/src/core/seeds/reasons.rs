@@ -25,12 +25,15 @@ impl SessionErrors {
         self.by_seed.remove(&seed);
     }
 
-    /// Lists the errors of the current seeds, such as `10.0.0.1:5011 refused the connection`. `registering_with` is the
-    /// seed that has not answered the registration yet.
-    pub(super) fn describe(&self, slots: &SeedSlots, registering_with: Option<SeedSlot>) -> String {
+    /// Lists the errors of the current seeds, such as `10.0.0.1:5011 refused the connection`. For a seed without an
+    /// error, `waits_for` may give another reason.
+    pub(super) fn describe(
+        &self,
+        slots: &SeedSlots,
+        waits_for: impl Fn(SeedSlot) -> Option<String>,
+    ) -> String {
         let reason = |seed: SeedSlot| {
-            let waits = (registering_with == Some(seed)).then_some("has not answered the registration yet");
-            let error = self.by_seed.get(&seed).map(String::as_str).or(waits)?;
+            let error = self.by_seed.get(&seed).cloned().or_else(|| waits_for(seed))?;
             Some(format!("{} {error}", slots.names[seed.0]))
         };
         slots.in_use().filter_map(reason).collect::<Vec<_>>().join(", ")
@@ -41,7 +44,7 @@ impl SessionErrors {
         let known = slots.in_state(|state| matches!(state, SessionState::Up { introduced: true, .. }));
         let names: Vec<&str> = known.map(|seed| slots.names[seed.0].as_str()).collect();
         if names.is_empty() {
-            format!("no session is open: {}", self.describe(slots, None))
+            format!("no session is open: {}", self.describe(slots, |_| None))
         } else {
             format!("no quorum or no leader at {}", names.join(", "))
         }

@@ -64,6 +64,8 @@ pub(super) struct Slot {
     pub(super) is_in_use: bool,
     /// Whether the last session failed and no frame has arrived since.
     pub(super) is_unanswered: bool,
+    /// Whether a frame has arrived on the current or last session.
+    has_answered: bool,
     /// The session timeout that the seed announced.
     pub(super) session_timeout: Duration,
     /// Whether the operator was warned that this timeout differs from the peer's own.
@@ -99,6 +101,7 @@ impl Slot {
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
             is_unanswered: false,
+            has_answered: false,
             session_timeout: Duration::MAX,
             warned_of_mismatch: false,
             min_ping_interval: Duration::ZERO,
@@ -115,6 +118,11 @@ impl Slot {
     /// Returns whether the session is open.
     pub(super) fn is_up(&self) -> bool {
         matches!(self.state, SessionState::Up { .. })
+    }
+
+    /// Returns whether a frame has arrived on the current or last session.
+    pub(super) fn has_answered(&self) -> bool {
+        self.has_answered
     }
 
     /// Returns whether no session is open or opening.
@@ -154,6 +162,7 @@ impl Slot {
         self.lease = Duration::ZERO;
         self.leaders = Arc::default();
         self.is_leader = false;
+        self.has_answered = false;
         self.sent_health_score = LocalHealth::HEALTHY;
         self.digests = DigestProgress::default();
         self.is_ready = false;
@@ -194,6 +203,7 @@ impl Slot {
             *last_frame_at = now;
             self.backoff.reset();
             self.is_unanswered = false;
+            self.has_answered = true;
         }
     }
 }

@@ -68,6 +68,8 @@ pub(super) struct OpenConnection {
     pub(super) was_authorized: bool,
     /// The other end's statement about its program, if it made one before its first message.
     pub(super) build: Option<Build>,
+    /// Whether the other end has sent its reason for closing the connection.
+    pub(super) has_close_reason: bool,
 }
 
 /// A seed's open connections, and the queues of their events.
@@ -140,7 +142,15 @@ impl Connections {
         let outbox = connection::spawn(self.last, &self.auth, stream, inbox);
         self.open.insert(
             self.last,
-            OpenConnection { outbox, kind, key, pass, was_authorized: false, build: None },
+            OpenConnection {
+                outbox,
+                kind,
+                key,
+                pass,
+                was_authorized: false,
+                build: None,
+                has_close_reason: false,
+            },
         );
         self.last
     }

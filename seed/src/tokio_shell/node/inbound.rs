@@ -140,14 +140,17 @@ impl Node {
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
                     let remote = self.connections.get(id).map(|connection| connection.outbox.remote());
-                    let remote = remote.unwrap_or_default();
-                    // Rate-limit the warning by host, not by port.
-                    let host = remote.rsplit_once(':').map_or(remote.as_str(), |(host, _)| host);
-                    let text = format!("the connection with {remote} was closed: {error}");
-                    self.warnings.warn(self.clock.now(), &format!("broken off {host}"), &text);
+                    self.warnings.connections.report(self.clock.now(), &remote.unwrap_or_default(), &error);
                     if let Some(ConnectionKind::MeshOut(seed)) = self.connections.get(id).map(|c| c.kind) {
                         self.set_connection_warning(seed, Some(error));
                     }
+                } else if let Some(connection) = self.connections.get(id)
+                    && let ConnectionKind::MeshOut(seed) = connection.kind
+                    && !connection.has_close_reason
+                    && self.connections.process_at(id).is_none()
+                {
+                    let cause = "accepted the connection and closed it without an answer";
+                    self.set_connection_warning(seed, Some(cause.to_owned()));
                 }
                 if let Some(connection) = self.connections.remove(id) {
                     self.handle_closed(id, connection.kind);
@@ -194,6 +197,9 @@ impl Node {
                 Err(copied_directory_failure(&self.options, &self.log.store, &report))
             }
             (ConnectionKind::MeshOut(seed), Message::Close(reason)) => {
+                if let Some(connection) = self.connections.get_mut(id) {
+                    connection.has_close_reason = true;
+                }
                 self.set_connection_warning(seed, Some(format!("closed the connection: {reason}")));
                 Ok(())
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Instant;
+use coterie_common::net::connection::ConnectionWarnings;
 
 /// The minimum interval between two warnings on the same subject, such as a rejected connection.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
@@ -16,6 +17,8 @@ const WARN_SUBJECTS_MAX: usize = 32;
 pub(super) struct WarningLimiter {
     /// The time of the last warning on each subject.
     warned_at: BTreeMap<String, Instant>,
+    /// The warnings about closed connections. They have their own limit, so that a port scan hides no other warning.
+    pub(super) connections: ConnectionWarnings,
 }
 
 impl WarningLimiter {
