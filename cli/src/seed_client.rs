@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,7 +13,8 @@ use coterie_common::limits::REGISTRATION_TIME_MAX;
 use coterie_common::message::{Credentials, Roster, SeedChange, SeedStatus, SessionMessage};
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
-use coterie_common::net::options::find_seed_list;
+use coterie_common::net::options::parse_target;
+use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::SeedList;
@@ -28,11 +30,21 @@ const WAIT_NOTICE_AFTER: Duration = Duration::from_secs(2);
 #[derive(Args, Clone, Debug)]
 pub struct AnySeed {
     /// Contact only this seed [default: try each seed in the seed list until one answers]
-    #[arg(long, value_name = "IP:PORT", env = "COTERIE_SEED", help_heading = "Connection")]
+    #[arg(long, value_name = "IP:PORT", env = "COTERIE_SEED", value_parser = parse_target, help_heading = "Connection")]
     seed: Option<String>,
     /// Seed list file [default: config.csv, config.txt or config.json in the current directory]
     #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG", help_heading = "Connection")]
     config: Option<PathBuf>,
+    /// The seeds, instead of a seed list file; KEY@HOST:PORT in a secure cluster [example: seed1:5011,seed2:5011]
+    #[arg(
+        long,
+        value_name = "HOST:PORT,...",
+        env = "COTERIE_SEEDS",
+        value_delimiter = ',',
+        conflicts_with = "config"
+    )]
+    #[arg(help_heading = "Connection")]
+    seeds: Vec<String>,
     /// File with a join token, which allows reads in a secure cluster
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
     token_file: Option<PathBuf>,
@@ -42,6 +54,9 @@ pub struct AnySeed {
     /// seed allows reads only.
     #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE", help_heading = "Security")]
     key_file: Option<String>,
+    /// The seed list, once it is read. A pipe can be read only once, and each warning should appear once.
+    #[arg(skip)]
+    list: OnceLock<SeedList>,
 }
 
 impl AnySeed {
@@ -53,17 +68,22 @@ impl AnySeed {
         Ok(self.read_seed_list()?.seeds.iter().map(ToString::to_string).collect())
     }
 
-    fn read_seed_list(&self) -> Result<SeedList, Failure> {
-        let file = find_seed_list(self.config.as_deref())?;
-        let named = |e: io::Error| Failure::usage(format!("{}: {e}", file.display()));
-        let text = std::fs::read_to_string(&file).map_err(named)?;
-        SeedList::parse(&file, &text).map_err(|e| Failure::usage(e.to_string()))
+    fn source(&self) -> Result<SeedSource, Failure> {
+        SeedSource::find(self.config.as_deref(), &self.seeds)
+    }
+
+    fn read_seed_list(&self) -> Result<&SeedList, Failure> {
+        if let Some(list) = self.list.get() {
+            return Ok(list);
+        }
+        let list = self.source()?.load()?;
+        Ok(self.list.get_or_init(|| list))
     }
 
     /// Builds the authenticator from the seed list's keys and the join token. With `--seed` and no seed list, the
     /// cluster is assumed to be insecure.
     pub(crate) fn auth(&self) -> Result<Authenticator, Failure> {
-        let auth = match find_seed_list(self.config.as_deref()) {
+        let auth = match self.source() {
             Err(_) if self.seed.is_some() => Authenticator::default(),
             Ok(_) | Err(_) => Authenticator::for_seeds(&self.read_seed_list()?.seeds)?,
         };
@@ -77,8 +97,9 @@ impl AnySeed {
     pub(crate) fn auth_for(&self, name: &str) -> Result<Authenticator, Failure> {
         let auth = self.auth()?;
         if auth.is_secure() {
-            let list = find_seed_list(self.config.as_deref())?;
-            let key = find_seed_key(self.key_file.as_deref(), &list, &self.read_seed_list()?, name)?;
+            let source = self.source()?;
+            let list_file = source.file().unwrap_or(Path::new(""));
+            let key = find_seed_key(self.key_file.as_deref(), list_file, self.read_seed_list()?, name)?;
             match (key, &self.key_file) {
                 (Some(key), _) => auth.set_key(&key),
                 (None, Some(file)) if self.token_file.is_none() => {
@@ -152,8 +173,8 @@ impl AnySeed {
         if let Ok(address) = word.parse() {
             return Ok(address);
         }
-        let list = if self.has_list() { find_seed_list(self.config.as_deref()).ok() } else { None };
-        let directory = list.as_deref().and_then(Path::parent);
+        let source = self.source().ok().filter(|_| self.has_list());
+        let directory = source.as_ref().and_then(SeedSource::file).and_then(Path::parent);
         let named =
             directory.map_or(Ok(None), |directory| coterie_local_cluster::address_of(directory, word))?;
         named.ok_or_else(|| {
@@ -213,7 +234,7 @@ pub(crate) fn find_member(roster: &Roster, address: Address) -> Result<&Member, 
 }
 
 pub(crate) fn no_seed() -> Failure {
-    Failure::usage("no seed to contact; pass --seed or --config")
+    Failure::usage("no seed to contact; pass --seed, --seeds or --config")
 }
 
 /// Writes a line to stdout. Returns `false` if the pipe is closed, which is not an error.

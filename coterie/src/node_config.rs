@@ -8,7 +8,9 @@ use coterie_common::PublicKey;
 use coterie_common::Role;
 use coterie_common::net::event_log::{EventLogOptions, Events, Format};
 use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
+use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::startup::Startup;
+use coterie_common::net::variables::variable;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::{SeedEntry, SeedList, parse_host, parse_port, split_host_port};
 
@@ -87,23 +89,30 @@ impl NodeConfig {
         })
     }
 
-    /// Returns the seeds and the path of their file. Precedence: `seeds`, `seed_list`, then `COTERIE_CONFIG`.
+    /// Returns the seeds and the path of their file. Precedence: `seeds`, `seed_list`, `COTERIE_CONFIG`, then
+    /// `COTERIE_SEEDS`.
     fn load_seeds(&self) -> Result<(Vec<SeedEntry>, String), Error> {
         if !self.seeds.is_empty() {
-            let listed =
-                SeedList::parse("seeds", &self.seeds.join("\n")).map_err(|e| Error::Usage(e.to_string()))?;
-            return Ok((listed.seeds, String::new()));
+            // The entries can also be the lines of a file.
+            let text = self.seeds.join("\n");
+            let listed = match SeedList::parse_inline("seeds", &text) {
+                Err(_) if !text.contains('@') || text.contains('#') => SeedList::parse("seeds", &text),
+                inline => inline,
+            };
+            return Ok((listed.map_err(|e| Error::Usage(e.to_string()))?.seeds, String::new()));
         }
-        let named = self.seed_list.clone().or_else(|| std::env::var_os("COTERIE_CONFIG").map(PathBuf::from));
-        let Some(file) = named else {
-            let problem = "no seeds are configured; call `seeds` or `seed_list`, or set COTERIE_CONFIG";
+        let file = self.seed_list.clone().or_else(|| variable("COTERIE_CONFIG").map(PathBuf::from));
+        let inline = || {
+            let origin = "COTERIE_SEEDS";
+            variable(origin)
+                .map(|text| SeedSource::Inline { origin, text: text.to_string_lossy().into_owned() })
+        };
+        let Some(source) = file.map(SeedSource::File).or_else(inline) else {
+            let problem = "no seeds are configured; call `seeds` or `seed_list`, or set COTERIE_CONFIG or COTERIE_SEEDS";
             return Err(Error::Usage(problem.to_owned()));
         };
-        let name = file.display().to_string();
-        let text = std::fs::read_to_string(&file)
-            .map_err(|e| Error::Usage(format!("cannot read the seed list {name}: {e}")))?;
-        let listed = SeedList::parse(file, &text).map_err(|e| Error::Usage(e.to_string()))?;
-        Ok((listed.seeds, name))
+        let listed = source.load().map_err(|e| Error::Usage(format!("cannot read the seed list {e}")))?;
+        Ok((listed.seeds, source.file().map(|file| file.display().to_string()).unwrap_or_default()))
     }
 }
 

@@ -1,7 +1,9 @@
 //! Loading of the seed list, and the errors for an invalid one.
 
+use coterie_common::seed_list::SeedList;
+
 use super::output::stderr;
-use crate::common::{command, run};
+use crate::common::{TestCluster, command, run, wait_for_success};
 
 /// Starts a seed at 127.0.0.1:5011 with `text` as its seed list. Returns the exit code and stderr.
 pub(crate) fn run_seed_with_list(text: &str) -> (Option<i32>, String) {
@@ -79,4 +81,71 @@ fn options_conflicting_with_seed_list_are_rejected() {
         let output = command().args(args).current_dir(directory.path()).output().unwrap();
         assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(2), expected), "{args:?}");
     }
+}
+
+/// Each source names a different port, and the error for an unlisted seed shows which list was read.
+#[test]
+fn seed_list_sources_have_priority_order() {
+    let directory = tempfile::tempdir().unwrap();
+    for (file, port) in [("positional", 1), ("flag", 2), ("variable", 4), ("config.csv", 6)] {
+        std::fs::write(directory.path().join(file), format!("10.0.0.1,{port}")).unwrap();
+    }
+    for (args, config, seeds, port) in [
+        (&["positional", "--seeds", "10.0.0.1:3"][..], "variable", "invalid", 1),
+        (&["--config", "flag"], "variable", "invalid", 2),
+        (&["--seeds", "10.0.0.1:3"], "variable", "invalid", 3),
+        (&[], "variable\r", "invalid", 4),
+        (&[], "", " 10.0.0.1:5,\r", 5),
+        (&[], "", "", 6),
+    ] {
+        let mut seed = command();
+        seed.args(["seed", "5011"]).args(args).envs([("COTERIE_CONFIG", config), ("COTERIE_SEEDS", seeds)]);
+        let printed = stderr(&seed.current_dir(directory.path()).output().unwrap());
+        assert!(
+            printed.contains(&format!("is not in the seed list (10.0.0.1:{port})")),
+            "{args:?}: {printed}"
+        );
+    }
+}
+
+#[test]
+fn inline_seeds_with_keys_reach_a_secure_cluster() {
+    let cluster = TestCluster::form_secure(1, 0);
+    let list =
+        SeedList::parse_bytes("list", &std::fs::read(cluster.path().join("config.csv")).unwrap()).unwrap();
+    let [seed] = &list.seeds[..] else { panic!("{list:?}") };
+    let seeds = format!("{}@{seed}", seed.key.unwrap());
+    let token = cluster.path().join("join.token");
+    let token = token.to_str().unwrap();
+    wait_for_success(&["seed", "--check", &seed.to_string(), "--seeds", &seeds]);
+    wait_for_success(&["members", "--seeds", &seeds, "--token-file", token]);
+    let mut lead = command();
+    lead.args(["lead", "job", "--join-timeout", "30s", "--", "true"]);
+    let output =
+        lead.envs([("COTERIE_SEEDS", seeds.as_str()), ("COTERIE_TOKEN_FILE", token)]).output().unwrap();
+    assert!(output.status.success(), "{}", stderr(&output));
+}
+
+#[test]
+fn keygen_keeps_a_spreadsheet_export() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("seeds.csv");
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    std::fs::write(&file, utf16("\u{feff}Our seeds;;\r\nPort;Host;Rack\r\n5011;Seed1.;Süd\r\n;;\r\n"))
+        .unwrap();
+    let output = run(&["keygen", "--config", file.to_str().unwrap()]);
+    assert!(output.status.success(), "{}", stderr(&output));
+    let private =
+        coterie_common::net::key_file::read_key(&directory.path().join("seed_seed1_5011.key")).unwrap();
+    let key = private.secret.public();
+    let expected = format!("\u{feff}Our seeds;;\r\nPort;Host;Rack;key\r\n5011;Seed1.;Süd;{key}\r\n;;\r\n");
+    assert_eq!(std::fs::read(&file).unwrap(), utf16(&expected));
+}
+
+#[test]
+fn oversized_seed_list_is_rejected() {
+    let list = |bytes: usize| format!("127.0.0.1,1\n#{}", "x".repeat(bytes - 13));
+    assert!(run_seed_with_list(&list(1 << 20)).1.contains("is not in the seed list"));
+    let expected = "seed: LIST: is larger than 1 MiB; check the path\n".to_owned();
+    assert_eq!(run_seed_with_list(&list((1 << 20) + 1)), (Some(2), expected));
 }

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use clap::Parser;
 use coterie_cli::command::Cli;
+use coterie_common::net::arguments::parse_from;
 
 use crate::common::{command, run};
 use crate::observed::manifest;
@@ -25,6 +26,22 @@ fn released_command_lines_parse() {
     }
 }
 
+/// Whether `variable` gives the same options as `flag`, and they hold the value. No value of a variable is a bad path.
+fn sets_path(subcommand: &str, variable: &str, flag: &str) -> bool {
+    let other_arguments: &[&str] = match (subcommand, flag) {
+        (_, "--http-token") => &["--http", "0"],
+        (_, "--on-death-file") => &["--on-death", "true"],
+        ("rtt", _) => &["p1", "p2"],
+        ("send" | "revoke" | "seed-add" | "seed-remove" | "seed-replace", _) => &["10.0.0.1:1"],
+        _ => &[],
+    };
+    let words = [&["coterie", subcommand], other_arguments].concat();
+    let by_variable = parse_from::<Cli>(&words, &|name| (name == variable).then(|| "some/path".into()));
+    let by_flag = parse_from::<Cli>([&words[..], &[flag, "some/path"]].concat(), &|_| None);
+    let [by_variable, by_flag] = [by_variable, by_flag].map(|cli| cli.ok().map(|cli| format!("{cli:?}")));
+    by_variable == by_flag && by_flag.is_some_and(|options| options.contains("some/path"))
+}
+
 /// A bad value in the variable must fail exactly as it does in the flag, which shows that the variable sets the flag.
 #[test]
 fn released_variables_set_their_flags() {
@@ -40,11 +57,11 @@ fn released_variables_set_their_flags() {
             String::from_utf8_lossy(&configure(&mut command).output().unwrap().stderr).into_owned()
         };
         let unset = stderr(&|command| command);
-        // Text rejects the first value, and paths reject the second.
-        let sets_flag = [OsStr::from_bytes(b"\xff"), OsStr::new("")].into_iter().any(|bad| {
-            let by_variable = stderr(&|command| command.env(variable, bad));
-            by_variable != unset && by_variable == stderr(&|command| command.arg(flag).arg(bad))
-        });
+        let bad = OsStr::from_bytes(b"\xff");
+        let by_variable = stderr(&|command| command.env(variable, bad));
+        let fails_alike =
+            by_variable != unset && by_variable == stderr(&|command| command.arg(flag).arg(bad));
+        let sets_flag = fails_alike || sets_path(subcommand, variable, flag);
         assert!(sets_flag, "{variable} no longer sets {flag} of `coterie {subcommand}`");
     }
 }

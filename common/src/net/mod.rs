@@ -1,5 +1,7 @@
 //! The operating-system half of the crate: sockets, TLS, probes, the event log, options and process setup.
 
+#[cfg(feature = "cli")]
+pub mod arguments;
 pub mod auth;
 #[cfg(feature = "tls")]
 mod certificate;
@@ -30,6 +32,7 @@ pub mod process;
 pub mod request;
 pub mod resolve;
 pub mod resources;
+pub mod seed_source;
 mod sink;
 pub mod startup;
 pub mod stream;
@@ -43,6 +46,7 @@ mod timer;
 mod tls;
 #[cfg(feature = "cli")]
 pub mod token_file;
+pub mod variables;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

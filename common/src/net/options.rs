@@ -5,25 +5,28 @@
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, ValueEnum};
 
 use super::event_log::{EventLogOptions, Events, Format, PLACEHOLDERS};
-use super::{Authenticator, Failure};
+use super::seed_source::SeedSource;
+pub use super::seed_source::find_seed_list;
+use super::variables::variable;
+use super::{Authenticator, Failure, arguments};
 use crate::Role;
 use crate::limits::LEASE_RANGE;
 use crate::network::NetworkKind;
-use crate::seed_list::{SeedList, parse_host, parse_port, split_host_port};
+use crate::seed_list::{SeedList, canonical, parse_host, parse_port, split_host_port};
 use crate::timeouts::{self, Timeouts};
 
 /// Command-line options that seeds and peers share.
 #[derive(Args, Clone, Debug)]
 pub struct NodeArgs {
     /// Address that other nodes connect to: `IP PORT`, `IP:PORT`, or `PORT` for 127.0.0.1. IP can be a host name,
-    /// or `auto` for a peer. CONFIG is the seed list and overrides --config
+    /// or `auto` for a peer. CONFIG is the seed list and overrides --config and --seeds
     #[arg(value_name = "[IP] PORT [CONFIG]", num_args = 0..=3)]
     pub place: Vec<String>,
 
@@ -31,6 +34,17 @@ pub struct NodeArgs {
     #[arg(long, value_name = "FILE", env = "COTERIE_CONFIG")]
     #[arg(help_heading = "Network")]
     pub config: Option<PathBuf>,
+
+    /// The seeds, instead of a seed list file; KEY@HOST:PORT in a secure cluster [example: seed1:5011,seed2:5011]
+    #[arg(
+        long,
+        value_name = "HOST:PORT,...",
+        env = "COTERIE_SEEDS",
+        value_delimiter = ',',
+        conflicts_with = "config"
+    )]
+    #[arg(help_heading = "Network")]
+    pub seeds: Vec<String>,
 
     /// Address to bind, if it differs from the address that other nodes connect to [example: 0.0.0.0:6001]
     #[arg(long, value_name = "IP:PORT", env = "COTERIE_LISTEN", value_parser = parse_listen)]
@@ -86,7 +100,7 @@ pub struct NodeArgs {
     pub timeouts: Option<Timeouts>,
 
     /// Check a running node instead of starting one: exit 0 if it replies within a second and is ready, otherwise 1
-    #[arg(long, value_name = "IP:PORT", conflicts_with = "place")]
+    #[arg(long, value_name = "IP:PORT", conflicts_with = "place", value_parser = parse_target)]
     #[arg(help_heading = "Connection")]
     pub check: Option<String>,
 }
@@ -96,23 +110,27 @@ pub struct NodeArgs {
 /// This is `released` if only that variable is set, and `standard` otherwise. Pass the result to clap as the option's
 /// `env`, so that both variables go through the option's own parser and the flag overrides both.
 pub fn env_name(standard: &'static str, released: &'static str) -> &'static str {
-    let is_set = |name: &str| std::env::var_os(name).is_some();
+    let is_set = |name: &str| variable(name).is_some();
     if is_set(released) && !is_set(standard) { released } else { standard }
 }
 
-/// Parses this process's command line. An error is one line. `--help` and `--version` print and exit with code 0.
+/// Parses this process's command line and variables. An error is one line. `--help` and `--version` print and exit with code 0.
 pub fn parse<C: Parser>() -> Result<C, Failure> {
-    C::try_parse().map_err(|error| match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-            match error.print().and_then(|()| std::io::stdout().flush()) {
-                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-                    Failure::running(format!("stdout: {error}"))
+    arguments::parse_from(std::env::args_os(), &|name| std::env::var_os(name)).map_err(|error| {
+        match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
+                match error.print().and_then(|()| std::io::stdout().flush()) {
+                    Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+                        Failure::running(format!("stdout: {error}"))
+                    }
+                    Ok(()) | Err(_) => std::process::exit(0),
                 }
-                Ok(()) | Err(_) => std::process::exit(0),
             }
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                Failure::usage("missing command; see --help")
+            }
+            _ => Failure::usage(one_line(&error.render().to_string())),
         }
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Failure::usage("missing command; see --help"),
-        _ => Failure::usage(one_line(&error.render().to_string())),
     })
 }
 
@@ -151,34 +169,38 @@ impl NodeArgs {
     pub fn place(&self, role: Role) -> Result<(HostPort, SeedList), Failure> {
         let mut words = self.place.clone();
         if words.is_empty() {
-            words.push(prompt_for_address(role)?);
+            words = prompt_for_address(role)?;
         }
         let (place, rest) = parse_host_port(&words).map_err(Failure::usage)?;
-        let file = match rest {
-            [] => find_seed_list(self.config.as_deref())?,
-            [config] => PathBuf::from(config),
+        let source = match rest {
+            [] => self.seed_source()?,
+            [config] => SeedSource::File(config.into()),
             _ => return Err(Failure::usage(format!("unexpected argument {:?}; see --help", rest[1]))),
         };
-        Ok((place, read_seed_list(&file)?))
+        Ok((place, source.load()?))
+    }
+
+    fn seed_source(&self) -> Result<SeedSource, Failure> {
+        SeedSource::find(self.config.as_deref(), &self.seeds)
     }
 
     /// Returns the seed list of a node that has no address argument.
     pub fn seed_list(&self) -> Result<SeedList, Failure> {
-        read_seed_list(&find_seed_list(self.config.as_deref())?)
+        self.seed_source()?.load()
     }
 
     /// Returns an authenticator with the seed list's keys, for a request to a node. It is insecure if there is no list.
     pub fn auth(&self) -> Result<Authenticator, Failure> {
-        match find_seed_list(self.config.as_deref()) {
-            Ok(file) => Ok(Authenticator::for_seeds(&read_seed_list(&file)?.seeds)?),
+        match self.seed_source() {
+            Ok(source) => Ok(Authenticator::for_seeds(&source.load()?.seeds)?),
             Err(_) => Ok(Authenticator::default()),
         }
     }
 
-    /// Returns the seed list's file name, for the first line of the event log.
+    /// Returns the seed list's file name, or `--seeds`, for the first line of the event log.
     pub fn config_name(&self) -> String {
         let rest = parse_host_port(&self.place).map_or(&[][..], |(_, rest)| rest);
-        let found = || find_seed_list(self.config.as_deref()).unwrap_or_default().display().to_string();
+        let found = || self.seed_source().map(|source| source.to_string()).unwrap_or_default();
         rest.first().cloned().unwrap_or_else(found)
     }
 
@@ -193,27 +215,16 @@ impl NodeArgs {
     }
 }
 
-/// The default file names of the seed list, in order of preference.
-const SEED_LISTS: [&str; 3] = ["config.csv", "config.txt", "config.json"];
-
-/// Returns `requested`, or else the first default seed list that exists.
-pub fn find_seed_list(requested: Option<&Path>) -> Result<PathBuf, Failure> {
-    if let Some(requested) = requested {
-        return Ok(requested.to_owned());
+/// Parses the address of a node to contact. A bare port means 127.0.0.1, and a host is spelled as in a parsed seed list.
+pub fn parse_target(text: &str) -> Result<String, String> {
+    if text.contains(',') {
+        return Err("expected one address; --seeds takes several".to_owned());
     }
-    let found = SEED_LISTS.iter().map(PathBuf::from).find(|file| file.exists());
-    let names = SEED_LISTS.join(", ");
-    found.ok_or_else(|| Failure::usage(format!("no seed list: pass --config FILE, or create one of {names}")))
-}
-
-/// Reads the seed list, and logs its warnings.
-fn read_seed_list(file: &Path) -> Result<SeedList, Failure> {
-    let text = std::fs::read(file).map_err(|e| Failure::usage(format!("{}: {e}", file.display())))?;
-    let text = String::from_utf8(text)
-        .map_err(|_| Failure::usage(format!("{}: the seed list is not valid UTF-8", file.display())))?;
-    let list = SeedList::parse(file, &text).map_err(Failure::usage)?;
-    list.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    Ok(list)
+    if let Ok(port) = parse_port(text) {
+        return Ok(format!("127.0.0.1:{port}"));
+    }
+    // A seed list cannot hold a wildcard address, but connecting to one reaches this host.
+    Ok(canonical(text).unwrap_or_else(|_| text.to_owned()))
 }
 
 /// Parses an address from the first one or two `words`, and returns it with the remaining words.
@@ -233,7 +244,7 @@ pub fn parse_host_port(words: &[String]) -> Result<(HostPort, &[String]), String
 
 /// Parses the host that a node advertises. For a wildcard address, the error points to `--listen`.
 fn parse_own_host(text: &str) -> Result<String, String> {
-    let is_wildcard = text.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    let is_wildcard = text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     parse_host(text).map_err(|problem| {
         if is_wildcard {
             format!("{problem}; give a reachable address, and use --listen to bind all interfaces")
@@ -244,8 +255,8 @@ fn parse_own_host(text: &str) -> Result<String, String> {
 }
 
 /// Prompts for the node's address. Fails if stdin is not a terminal.
-fn prompt_for_address(role: Role) -> Result<String, Failure> {
-    if !std::io::stdin().is_terminal() {
+fn prompt_for_address(role: Role) -> Result<Vec<String>, Failure> {
+    if !std::io::stdin().is_terminal() || super::terminal::is_in_background() {
         let port = match role {
             Role::Seed => 5011,
             Role::Peer => 6001,
@@ -257,7 +268,7 @@ fn prompt_for_address(role: Role) -> Result<String, Failure> {
     std::io::stderr().flush()?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
-    Ok(line.trim().replace(' ', ":"))
+    Ok(line.split_whitespace().map(str::to_owned).collect())
 }
 
 /// Returns the command-line spelling of an option's value.
@@ -300,8 +311,18 @@ fn parse_log_file(text: &str) -> Result<String, String> {
     }
 }
 
+/// Parses an address to bind. The only host name that it accepts is `localhost`, which needs no lookup.
+pub fn parse_bind_address(text: &str) -> Option<SocketAddr> {
+    match split_host_port(text) {
+        Ok((host, port)) if parse_host(host).is_ok_and(|host| host == "localhost") => {
+            Some(([127, 0, 0, 1], port.parse::<u16>().ok()?).into())
+        }
+        Ok(_) | Err(_) => text.parse().ok(),
+    }
+}
+
 fn parse_listen(text: &str) -> Result<SocketAddr, String> {
-    let address: SocketAddr = text.parse().map_err(|_| "expected IP:PORT, such as 0.0.0.0:6001")?;
+    let address = parse_bind_address(text).ok_or("expected IP:PORT, such as 0.0.0.0:6001 or [::]:6001")?;
     parse_port(&address.port().to_string()).map(|_| address)
 }
 
@@ -321,6 +342,8 @@ mod tests {
         assert_eq!(place("10.0.0.1:5011 list.txt"), Ok(("10.0.0.1".to_owned(), 5011, 1)));
         assert_eq!(place("10.0.0.1 5011 list.txt"), Ok(("10.0.0.1".to_owned(), 5011, 1)));
         assert_eq!(place("[::1]:5011"), Ok(("::1".to_owned(), 5011, 0)));
+        assert_eq!(place("[::1] 5011"), Ok(("::1".to_owned(), 5011, 0)));
+        assert_eq!(place("Seed.Example.:5011"), Ok(("seed.example".to_owned(), 5011, 0)));
         assert_eq!(place("auto 5011"), Ok(("auto".to_owned(), 5011, 0)));
     }
 
@@ -344,6 +367,26 @@ mod tests {
         for words in ["0.0.0.0 5011", "0.0.0.0:5011", "[::]:5011", ":: 5011"] {
             assert!(place(words).unwrap_err().contains("--listen"), "{words}");
         }
+    }
+
+    #[test]
+    fn target_is_spelled_as_in_a_seed_list() {
+        for (given, expected) in [
+            ("Seed.Example.:1", "seed.example:1"),
+            ("[0:0::1]:1", "[::1]:1"),
+            ("5011", "127.0.0.1:5011"),
+            ("0.0.0.0:1", "0.0.0.0:1"),
+        ] {
+            assert_eq!(parse_target(given).unwrap(), expected);
+        }
+        assert!(parse_target("a:1,b:2").unwrap_err().contains("--seeds"));
+    }
+
+    #[test]
+    fn bind_address_may_be_localhost() {
+        assert_eq!(parse_bind_address("localhost:80"), "127.0.0.1:80".parse().ok());
+        assert_eq!(parse_bind_address("[::]:80"), "[::]:80".parse().ok());
+        assert_eq!(parse_bind_address("seed1:80"), None);
     }
 
     #[derive(Parser, Debug)]
