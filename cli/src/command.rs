@@ -291,8 +291,8 @@ pub enum Command {
     /// Generate seed keys for a secure cluster
     ///
     /// Generates a key for each seed in the seed list that has none. Each private key is written beside the list, to a
-    /// file such as seed_10.0.0.1_5011.key, and each public key is added to the list as a third column. The list must
-    /// have one ip,port line per seed.
+    /// file such as seed_10.0.0.1_5011.key, and each public key is added to the list in the key column. The list must
+    /// be in CSV format.
     ///
     /// A seed list with keys makes the cluster secure: connections use TLS, votes are signed, and peers need a join
     /// token by default. Copy the list to every node, and each key file to its own seed only.
@@ -308,7 +308,7 @@ pub enum Command {
         /// new members afterwards.
         #[arg(long, value_name = "IP:PORT", value_parser = canonical, help_heading = "Security")]
         exchange: Option<String>,
-        /// Write the keys and an updated copy of the seed list to this existing directory, and leave the original as is
+        /// Write the keys and an updated copy of the seed list to this directory, and leave the original as is
         #[arg(long, value_name = "DIR", help_heading = "Output")]
         to: Option<PathBuf>,
     },

@@ -61,7 +61,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Adds seeds to contact, each as `host:port`.
+    /// Adds seeds to contact, each as `host:port`, or as `key@host:port` in a secure cluster.
     ///
     /// They do not all have to be running. If any seeds are given here, no seed list file is read.
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
@@ -72,7 +72,7 @@ impl Join {
     /// Reads the seeds from a seed list file, in any format that `--config` accepts.
     ///
     /// If neither this method nor [`seeds`](Self::seeds) is called, the environment variable `COTERIE_CONFIG` must name
-    /// the file.
+    /// the file, or `COTERIE_SEEDS` must list the seeds.
     pub fn seed_list(mut self, file: impl Into<PathBuf>) -> Self {
         self.node.seed_list = Some(file.into());
         self

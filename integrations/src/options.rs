@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use coterie_common::net::options::parse_bind_address;
 use coterie_common::net::ports::bind_advice;
 use coterie_common::net::{Authenticator, Failure, tcp};
 
@@ -157,6 +158,6 @@ impl IntegrationArgs {
 fn parse_http(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),
-        Err(_) => text.parse().map_err(|_| format!("expected PORT or IP:PORT, got {text:?}")),
+        Err(_) => parse_bind_address(text).ok_or_else(|| format!("expected PORT or IP:PORT, got {text:?}")),
     }
 }

@@ -24,8 +24,8 @@ pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
 
 /// If `DIES_WITH` is set, asks the kernel to kill this process when its parent exits for any reason.
 pub fn die_with_parent() -> Result<(), String> {
-    let Ok(parent) = std::env::var(DIES_WITH) else { return Ok(()) };
-    signal::die_with(&parent)
+    let Some(parent) = coterie_common::net::variables::variable(DIES_WITH) else { return Ok(()) };
+    signal::die_with(&parent.to_string_lossy())
 }
 
 /// The command that starts a node.

@@ -7,9 +7,10 @@ from typing import AsyncIterator, Iterable, Iterator, Optional, TypeVar
 from . import aio
 from .errors import DeadlineError
 from .loop_thread import LoopThread, StoppedError
+from .seed_list import read_seeds
 from .view import Change, Message, MemberId, View
 
-__all__ = ["Change", "DeadlineError", "Member", "MemberId", "Message", "View", "join"]
+__all__ = ["Change", "DeadlineError", "Member", "MemberId", "Message", "View", "join", "read_seeds"]
 
 T = TypeVar("T")
 

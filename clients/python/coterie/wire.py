@@ -8,6 +8,8 @@ import json
 import ssl
 from typing import Any, Iterable, Mapping, Optional, Union
 
+from . import seed_list
+
 FRAME_BYTES_MAX = 2 << 20
 WAITING_BYTES_MAX = 8 << 20
 """What may wait for another program to read it. More, and the connection is over."""
@@ -35,15 +37,7 @@ def split(address: str) -> tuple[str, int]:
 def seeds(entries: Iterable[str]) -> dict[str, Optional[str]]:
     """The addresses of seeds, and their keys if they have any. An entry is `ip:port`, or a line of a seed list: `ip,port,key`,
     a comment, or nothing."""
-    found: dict[str, Optional[str]] = {}
-    for entry in entries:
-        place, *rest = (word.strip() for word in entry.partition("#")[0].split(","))
-        if place and rest:
-            place = f"[{place}]:{rest[0]}" if ":" in place else f"{place}:{rest[0]}"
-        if place:
-            split(place)
-            found[place] = rest[1] if len(rest) > 1 and rest[1] else None
-    return found
+    return seed_list.parse(entries)
 
 
 def join(ip: str, port: int) -> str:

@@ -1,0 +1,44 @@
+"""The client reads a seed list as the nodes do."""
+
+import json
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+sys.path.insert(0, str(ROOT / "clients/python"))
+
+import coterie  # noqa: E402
+from coterie import wire  # noqa: E402
+
+CASES = json.loads((ROOT / "common/tests/seed_lists.json").read_text())
+
+
+class SeedListTest(unittest.TestCase):
+    def test_saved_lists_give_the_seeds_of_the_nodes(self):
+        with tempfile.TemporaryDirectory() as directory:
+            file = Path(directory) / "list"
+            for text, inline in CASES["accepted"]:
+                entries = [entry.rpartition("@") for entry in inline.split()]
+                expected = [(address, key or None) for key, _, address in entries]
+                self.assertEqual(list(wire.seeds([inline]).items()), expected)
+                for encoding in ("utf-8", "utf-16", "utf-16-be"):
+                    with self.subTest(text=text, encoding=encoding):
+                        file.write_bytes(text.encode(encoding))
+                        self.assertEqual(list(wire.seeds(coterie.read_seeds(file)).items()), expected)
+
+    def test_ambiguous_lists_are_rejected(self):
+        for text, line, cause in CASES["rejected"]:
+            with self.subTest(text=text):
+                if cause == "lists no seeds":
+                    self.assertEqual(wire.seeds([text]), {})
+                    continue
+                with self.assertRaises(ValueError) as raised:
+                    wire.seeds([text])
+                self.assertIn(cause, str(raised.exception))
+                if not text.startswith(("{", '["', "[{")):
+                    self.assertIn(f"line {line}:", str(raised.exception))
+
+    def test_entries_may_mix_formats(self):
+        self.assertEqual(list(wire.seeds(["a:1", "b,2\n", "", "# c,3"])), ["a:1", "b:2"])
