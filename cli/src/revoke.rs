@@ -3,30 +3,40 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie_common::limits::{LEASE_RANGE, REGISTRATION_TIME_MAX};
+use coterie_common::limits::{ADDRESS_BAR_TIME, LEASE_RANGE, REGISTRATION_TIME_MAX};
 use coterie_common::message::{Revoked, SessionMessage};
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::token_file::read_token;
-use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{RejectReason, Rejection};
+use coterie_common::net::{Authenticator, Failure, diagnostics};
+use coterie_common::{MemberId, RejectReason, Rejection, Version};
 
 use crate::seed_client::{AnySeed, find_member, print};
+
+/// Revokes `member` with its token, or the token in the file `token`.
+pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
+    let revoked = match (&member, &token) {
+        (Some(member), _) => Revoked::Member(resolve_member(&seed, member).await?),
+        (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
+        (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
+    };
+    send_to_seeds(&seed, revoked).await
+}
+
+/// Revokes `member`, and leaves its token valid for other addresses.
+pub async fn revoke_member_only(seed: AnySeed, member: String) -> Result<(), Failure> {
+    send_to_seeds(&seed, Revoked::MemberOnly(resolve_member(&seed, &member).await?)).await
+}
 
 /// Sends the revocation to each seed in turn, until a majority has recorded it.
 ///
 /// A seed that has granted the member a lease rejects the request at first, and sends its result when the lease has
 /// expired. The other seeds are contacted meanwhile, so that their grants expire at the same time.
-pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
-    let revoked = match (&member, &token) {
-        (Some(member), _) => resolve_member(&seed, member).await?,
-        (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
-        (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
-    };
+async fn send_to_seeds(seed: &AnySeed, revoked: Revoked) -> Result<(), Failure> {
     let mut progress = Progress::default();
     let mut waiting = Vec::new();
     for name in seed.addresses()? {
         let auth = seed.auth_for(&name)?;
-        let mut session = match Observer::open(&auth, &name).await {
+        let mut session = match open(&auth, &name, revoked.version()).await {
             Ok(session) => session,
             Err(failure) => {
                 diagnostics::print_line(&failure.to_string());
@@ -49,6 +59,22 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
         }
     }
     Err(Failure::running(progress.shortfall()))
+}
+
+/// Opens a session with a seed that can decode a request of `version`.
+async fn open(auth: &Authenticator, name: &str, version: Version) -> Result<Observer, Failure> {
+    let mut session = Observer::open(auth, name).await?;
+    if version > Version::FIRST {
+        // The seed states its versions before its first answer.
+        session.status().await?;
+        if !session.supports(version) {
+            return Err(session.failure(&format!(
+                "--keep-token needs cluster version {version}, which this seed does not support; install a newer \
+                 release on the seeds and run `coterie upgrade`"
+            )));
+        }
+    }
+    Ok(session)
 }
 
 /// A seed's answer: how many more seeds must record the revocation, or why the answering seed has not recorded it.
@@ -104,15 +130,20 @@ impl Progress {
 }
 
 fn report_success(revoked: Revoked) -> Result<(), Failure> {
-    print(match revoked {
-        Revoked::Member(_) => "revoked: the member is removed and needs a new token to rejoin",
-        Revoked::Token(_) => "revoked: the token admits no new members",
+    print(&match revoked {
+        Revoked::Member(_) => "revoked: the member is removed and needs a new token to rejoin".to_owned(),
+        Revoked::MemberOnly(member) => format!(
+            "revoked: the member is removed, and {} is barred for {} minutes; its token still admits other addresses",
+            member.address,
+            ADDRESS_BAR_TIME.as_secs() / 60
+        ),
+        Revoked::Token(_) => "revoked: the token admits no new members".to_owned(),
     })
     .map(drop)
 }
 
-async fn resolve_member(seed: &AnySeed, member: &str) -> Result<Revoked, Failure> {
+async fn resolve_member(seed: &AnySeed, member: &str) -> Result<MemberId, Failure> {
     let address = seed.resolve_node(member, "")?;
     let (roster, _) = seed.members().await?;
-    Ok(Revoked::Member(find_member(&roster, address)?.id))
+    Ok(find_member(&roster, address)?.id)
 }

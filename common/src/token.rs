@@ -20,7 +20,7 @@ pub struct Token {
     pub number: u64,
     /// The time after which the token admits no new peers.
     pub until: Timestamp,
-    /// The number of addresses that the token may admit.
+    /// The number of addresses that the token may admit, or [`Token::REUSABLE`].
     pub uses: u32,
     /// The public key of the signing seed.
     pub seed: PublicKey,
@@ -36,6 +36,14 @@ pub struct TokenId {
 }
 
 impl Token {
+    /// The value of `uses` that marks a reusable token.
+    pub const REUSABLE: u32 = u32::MAX;
+
+    /// Returns whether the token admits any number of addresses. That needs the fourth cluster version.
+    pub fn is_reusable(&self) -> bool {
+        self.uses == Token::REUSABLE
+    }
+
     /// Creates a token signed with `key`.
     pub fn signed(key: &SecretKey, number: u64, until: Timestamp, uses: u32) -> Self {
         let signature = key.sign(&signed_bytes(number, until, uses));

@@ -465,11 +465,21 @@ fn third_version() -> Vec<(Message, &'static str)> {
     sessions.chain([(Message::Mesh(request), mesh_bytes)]).collect()
 }
 
+/// Returns the messages that version 4 adds, each with its bytes.
+fn fourth_version() -> Vec<(Message, &'static str)> {
+    let revoke = SessionMessage::Revoke(Revoked::MemberOnly(id(6001)));
+    vec![(Message::Session(revoke), "05042702007f000001fb7117fb7117")]
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
     let encoded = |(message, _): &(Message, &str)| hex(&codec::encode(message, Wire::Native, at(1))[4..]);
-    for (version, added) in [(Version::SECOND, second_version()), (Version::THIRD, third_version())] {
+    for (version, added) in [
+        (Version::SECOND, second_version()),
+        (Version::THIRD, third_version()),
+        (Version::FOURTH, fourth_version()),
+    ] {
         let recorded: Vec<&str> = added.iter().map(|(_, bytes)| *bytes).collect();
         assert_eq!(added.iter().map(encoded).collect::<Vec<_>>(), recorded);
         assert!(added.iter().all(|(message, _)| message.version() == version));

@@ -316,6 +316,7 @@ impl ForwardedRequest {
         match self {
             ForwardedRequest::Upgrade(_) => Version::SECOND,
             ForwardedRequest::Own(request) => request.version(),
+            ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
             _ => Version::FIRST,
         }
     }

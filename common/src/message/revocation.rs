@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterId, SeedId};
 use crate::binary::to_bytes;
-use crate::{MemberId, PublicKey, SecretKey, Signature, TokenId};
+use crate::{MemberId, PublicKey, SecretKey, Signature, TokenId, Version};
 
 /// The target of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -16,6 +16,31 @@ pub enum Revoked {
     Member(MemberId),
     /// A join token. The members that it has admitted stay.
     Token(TokenId),
+    /// A member, without its token. It is removed, and its address is barred for a time.
+    MemberOnly(MemberId),
+}
+
+impl Revoked {
+    /// Returns both revocations that remove `member`.
+    pub fn kinds_of(member: MemberId) -> [Revoked; 2] {
+        [Revoked::Member(member), Revoked::MemberOnly(member)]
+    }
+
+    /// Returns the member that the revocation removes.
+    pub fn member(self) -> Option<MemberId> {
+        match self {
+            Revoked::Member(member) | Revoked::MemberOnly(member) => Some(member),
+            Revoked::Token(_) => None,
+        }
+    }
+
+    /// Returns the first version that has this kind of revocation.
+    pub fn version(self) -> Version {
+        match self {
+            Revoked::Member(_) | Revoked::Token(_) => Version::FIRST,
+            Revoked::MemberOnly(_) => Version::FOURTH,
+        }
+    }
 }
 
 /// One seed's signed statement that an operator requested a revocation.

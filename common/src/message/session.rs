@@ -244,6 +244,7 @@ impl SessionMessage {
             | SessionMessage::Backup(_) => Version::SECOND,
             SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
             SessionMessage::Own(request) => request.version(),
+            SessionMessage::Revoke(revoked) => revoked.version(),
             _ => Version::FIRST,
         }
     }

@@ -1,7 +1,8 @@
 //! The entries of the Raft log, and the outcomes of applying them.
 //!
 //! An entry contains everything needed to validate it again, such as the ballot and its votes. Its timestamps are
-//! informational: no seed decides by them, because that would need synchronised clocks.
+//! informational: no seed decides by them, because that would need synchronised clocks. The one exception is the
+//! bar on a revoked member's address, which like the expiry of a token needs only roughly correct clocks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -100,6 +101,7 @@ impl Body {
         match self {
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
+            Body::Revoke(revocation) => revocation.revoked.version(),
             _ => Version::FIRST,
         }
     }

@@ -85,7 +85,8 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
         10 => {
             let seed = stream.below(4);
             let cluster = ClusterId([1; 16]);
-            Body::Revoke(Revocation::new(cluster, &key_of(seed), SeedId(seed), Revoked::Member(member)))
+            let revoked = Revoked::kinds_of(member)[ballot.number as usize % 2];
+            Body::Revoke(Revocation::new(cluster, &key_of(seed), SeedId(seed), revoked))
         }
         _ => return from_bytes(stream.slice()).ok(),
     }))

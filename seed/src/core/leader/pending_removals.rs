@@ -15,7 +15,7 @@ pub(crate) struct PendingRemovals {
     /// Deaths and replacing joins, with the ballot that each came from.
     ballots: BTreeSet<(MemberId, BallotId)>,
     /// Revocations, with the seed that signed each.
-    revocations: BTreeSet<(MemberId, SeedId)>,
+    revocations: BTreeSet<(Revoked, SeedId)>,
 }
 
 impl PendingRemovals {
@@ -26,8 +26,8 @@ impl PendingRemovals {
 
     /// Records that `revocation` is proposed.
     pub(super) fn insert_revocation(&mut self, revocation: &Revocation) {
-        if let Revoked::Member(member) = revocation.revoked {
-            self.revocations.insert((member, revocation.seed));
+        if revocation.revoked.member().is_some() {
+            self.revocations.insert((revocation.revoked, revocation.seed));
         }
     }
 
@@ -43,8 +43,8 @@ impl PendingRemovals {
                 self.ballots
                     .remove(&(MemberId { address: candidate.address, incarnation: *replaces }, *ballot));
             }
-            Body::Revoke(Revocation { seed, revoked: Revoked::Member(member), .. }) => {
-                self.revocations.remove(&(*member, *seed));
+            Body::Revoke(Revocation { seed, revoked, .. }) => {
+                self.revocations.remove(&(*revoked, *seed));
             }
             _ => {}
         }
@@ -56,8 +56,8 @@ impl PendingRemovals {
         self.ballots.range(first..).next().is_some_and(|(removed, _)| *removed == member)
     }
 
-    /// Returns whether the revocation of `member` by `seed` is proposed.
+    /// Returns whether a revocation of `member` by `seed` is proposed.
     pub(crate) fn has_revocation(&self, seed: SeedId, member: MemberId) -> bool {
-        self.revocations.contains(&(member, seed))
+        Revoked::kinds_of(member).into_iter().any(|revoked| self.revocations.contains(&(revoked, seed)))
     }
 }

@@ -1,12 +1,13 @@
 //! The use of join tokens in a secure cluster.
 //!
 //! A token admits a limited number of addresses until it expires. It readmits those addresses at any time, so a member
-//! that restarts or is removed needs no new token.
+//! that restarts or is removed needs no new token. From the fourth version on, `reusable` holds the addresses of
+//! reusable tokens, and only their revocations are here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::ADMISSIONS_KEPT;
-use coterie_common::message::{Candidate, SeedId, SeedRecord};
+use coterie_common::message::{SeedId, SeedRecord};
 use coterie_common::{Address, RejectReason, Rejection, Timestamp, Token, TokenId};
 use serde::{Deserialize, Serialize};
 
@@ -41,31 +42,23 @@ impl UsedToken {
 
 impl Admissions {
     /// Returns whether `token` has admitted `address` before.
-    fn has_admitted(&self, token: &Token, address: Address) -> bool {
-        self.tokens.get(&token.id()).is_some_and(|used| used.admitted.contains(&address))
+    pub(super) fn has_admitted(&self, token: TokenId, address: Address) -> bool {
+        self.tokens.get(&token).is_some_and(|used| used.admitted.contains(&address))
     }
 
-    /// Returns whether `token` has admitted `address` before and is not revoked.
-    pub(super) fn has_admitted_unrevoked(&self, token: &Token, address: Address) -> bool {
-        self.has_admitted(token, address) && self.tokens.get(&token.id()).is_some_and(|used| !used.is_revoked)
+    /// Returns whether `token` is revoked.
+    pub(super) fn is_revoked(&self, token: TokenId) -> bool {
+        self.tokens.get(&token).is_some_and(|used| used.is_revoked)
     }
 
-    /// Checks a joiner's token at time `now`. Each voter calls this. The registry checks the use limit again when it
-    /// applies the entry.
-    pub(super) fn check_joiner(
-        &self,
-        seeds: &BTreeMap<SeedId, SeedRecord>,
-        joiner: &Candidate,
-        now: Timestamp,
-    ) -> Result<(), Rejection> {
-        let Some(token) = joiner.token.as_deref() else {
-            return reject("this cluster is secure and requires a token; create one with `coterie token`");
-        };
-        if self.has_admitted(token, joiner.address) {
-            return Ok(());
-        }
-        self.check_valid(seeds, token, now)?;
-        self.check_uses(token, joiner.address)
+    /// Returns the tokens that have a record.
+    pub(super) fn tokens(&self) -> impl Iterator<Item = TokenId> {
+        self.tokens.keys().copied()
+    }
+
+    /// Returns the tokens that have admitted `address`.
+    pub(super) fn tokens_of(&self, address: Address) -> impl Iterator<Item = TokenId> {
+        self.tokens.iter().filter(move |(_, used)| used.admitted.contains(&address)).map(|(token, _)| *token)
     }
 
     /// Checks that a seed signed `token`, and that it is neither expired nor revoked.
@@ -84,11 +77,7 @@ impl Admissions {
                 token.until
             ));
         }
-        if self.tokens.get(&token.id()).is_some_and(|used| used.is_revoked) {
-            reject(REVOKED)
-        } else {
-            Ok(())
-        }
+        if self.is_revoked(token.id()) { reject(REVOKED) } else { Ok(()) }
     }
 
     /// Checks that `token` has already admitted `address`, or has uses left and is not revoked.
@@ -120,18 +109,12 @@ impl Admissions {
     /// Revokes every token that admitted `address`. Those tokens also stop readmitting `address` and the other ports of
     /// its host, except for the current `members`.
     pub(super) fn ban(&mut self, address: Address, members: &BTreeSet<Address>) {
-        let by = self.tokens.iter().filter(|(_, used)| used.admitted.contains(&address));
         let is_banned =
             |other: &Address| other.ip() == address.ip() && (*other == address || !members.contains(other));
-        for token in by.map(|(token, _)| *token).collect::<Vec<_>>() {
+        for token in self.tokens_of(address).collect::<Vec<_>>() {
             self.revoke(token);
             self.change(token, |used| used.admitted.retain(|other| !is_banned(other)));
         }
-    }
-
-    /// Returns the number of recorded tokens, and the number of revoked ones.
-    pub(super) fn token_counts(&self) -> (usize, usize) {
-        (self.tokens.len(), self.tokens.values().filter(|used| used.is_revoked).count())
     }
 
     /// Checks that the stored count is correct and within the limit.
@@ -177,9 +160,12 @@ mod tests {
         let mut admissions = Admissions::default();
         admissions.add(&first, address(0));
         (1..ADMISSIONS_KEPT).for_each(|number| admissions.add(&second, address(number)));
-        assert!(admissions.has_admitted(&first, address(0)));
+        assert!(admissions.has_admitted(first.id(), address(0)));
         admissions.add(&second, address(ADMISSIONS_KEPT));
-        assert!(!admissions.has_admitted(&first, address(0)) && admissions.has_admitted(&second, address(1)));
+        assert!(
+            !admissions.has_admitted(first.id(), address(0))
+                && admissions.has_admitted(second.id(), address(1))
+        );
     }
 
     #[test]

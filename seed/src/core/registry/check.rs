@@ -52,6 +52,8 @@ impl Registry {
         } else {
             self.ended.check()?;
             self.admissions.check_count()?;
+            self.header.fourth.reusable.check(|address| self.at(address).is_some())?;
+            self.header.fourth.bars.check()?;
             self.header.elections.check(|member| self.member(member).is_some())
         }
     }

@@ -7,7 +7,9 @@ use coterie_common::Version;
 use coterie_common::message::ClusterId;
 use serde::{Deserialize, Serialize};
 
+use super::bars::Bars;
 use super::elections::Elections;
+use super::reusable::ReusableTokens;
 
 /// The part of the registry whose encoding depends on the cluster version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,7 +26,10 @@ pub(super) struct Header {
 
 /// The state that the fourth version adds. Fields may be appended until a release has that version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct FourthState {}
+pub(super) struct FourthState {
+    pub(super) reusable: ReusableTokens,
+    pub(super) bars: Bars,
+}
 
 #[derive(Serialize, Deserialize)]
 enum Stored {

@@ -12,12 +12,15 @@
 //! and no node waits for others to install a view.
 
 mod admissions;
+mod bars;
 mod check;
 mod elections;
 mod header;
+mod reusable;
 mod revocations;
 mod seed_set;
 mod succession;
+mod tokens;
 mod tombstones;
 mod voters;
 
@@ -27,12 +30,12 @@ use std::time::Duration;
 
 use coterie_common::limits::{DEATHS_KEPT, EPOCHS_KEPT};
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, Credentials, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
-    TagUpdate, Vote,
+    BallotId, Candidate, ClusterId, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject, TagUpdate,
+    Vote,
 };
 use coterie_common::{
     Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member,
-    MemberId, Past, PublicKey, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
+    MemberId, Past, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
 };
 use serde::{Deserialize, Serialize};
 
@@ -109,7 +112,7 @@ impl Registry {
                 }
                 applied
             }
-            Body::Revoke(revocation) => revocations::apply(self, index, revocation, &mut changes),
+            Body::Revoke(revocation) => revocations::apply(self, index, entry.at, revocation, &mut changes),
             Body::Join { ballot, candidate, replaces, votes } => {
                 self.join(index, *ballot, candidate, *replaces, votes, &mut changes)
             }
@@ -187,11 +190,10 @@ impl Registry {
         if !self.is_valid_quorum(ballot, &Subject::admission(candidate, replaces), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
-        if let Some(token) = &candidate.token {
-            if let Err(rejection) = self.admissions.check_uses(token, address) {
-                return Applied::Rejected(rejection);
-            }
-            self.admissions.add(token, address);
+        if let Some(token) = &candidate.token
+            && let Err(rejection) = self.check_uses(token, address)
+        {
+            return Applied::Rejected(rejection);
         }
         let id = MemberId { address, incarnation: Incarnation(index) };
         let tags = candidate.tags.clone();
@@ -210,6 +212,9 @@ impl Registry {
         self.tag_bytes += tag_bytes(&new.tags);
         let displaced = self.members.insert(address, new);
         assert!(displaced.is_none(), "{id} overwrote a current member: {displaced:?}");
+        if let Some(token) = &candidate.token {
+            self.record_admission(token, address);
+        }
         Applied::Joined(id.incarnation)
     }
 
@@ -305,6 +310,7 @@ impl Registry {
         self.tag_bytes -= tag_bytes(&member.tags);
         self.ended.add(&member, epoch, ending);
         self.header.elections.remove_member(epoch.0, member.id);
+        self.header.fourth.reusable.remove_member(epoch.0, address);
         Some(member.id)
     }
 
@@ -402,32 +408,9 @@ impl Registry {
         }
     }
 
-    /// Checks that the joiner's token admits it at time `now`.
-    pub fn check_token(&self, joiner: &Candidate, now: Timestamp) -> Result<(), Rejection> {
-        self.admissions.check_joiner(&self.seeds, joiner, now)
-    }
-
-    /// Checks that a client that has proved `key` and presents `pass` may send requests. It must be a member, or have a
-    /// token that is valid or has admitted it before.
-    pub fn check_access(&self, key: PublicKey, pass: &Credentials, now: Timestamp) -> Result<(), Rejection> {
-        let is_member =
-            |address: Address| self.at(address).is_some_and(|member| member.life == key.run_id(address));
-        match &pass.token {
-            _ if pass.member.is_some_and(is_member) => Ok(()),
-            Some(token) => self.admissions.check_valid(&self.seeds, token, now).or_else(|rejection| {
-                let is_known =
-                    pass.member.is_some_and(|address| self.admissions.has_admitted_unrevoked(token, address));
-                if is_known { Ok(()) } else { Err(rejection) }
-            }),
-            None => {
-                Err(Rejection::new(RejectReason::NotAllowed, "the client is not a member and has no token"))
-            }
-        }
-    }
-
-    /// Returns how many tokens the registry records as used or revoked, and how many of them are revoked.
-    pub fn token_counts(&self) -> (usize, usize) {
-        self.admissions.token_counts()
+    /// Returns whether `seed` supports a revocation of either kind that would remove `member`.
+    pub fn supports_removal(&self, seed: SeedId, member: MemberId) -> bool {
+        Revoked::kinds_of(member).into_iter().any(|revoked| self.supports_revocation(seed, revoked))
     }
 
     /// Returns whether `seed` supports a revocation of `revoked` that still lacks a majority.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::REVOCATIONS_KEPT;
 use coterie_common::message::{Revocation, Revoked, SeedId};
-use coterie_common::{Address, Change, Ending, Epoch, Event, RejectReason};
+use coterie_common::{Change, Ending, Epoch, Event, RejectReason, Timestamp};
 
 use super::{Registry, rejected};
 use crate::core::entry::Applied;
@@ -13,6 +13,7 @@ use crate::core::entry::Applied;
 pub(super) fn apply(
     registry: &mut Registry,
     index: u64,
+    at: Timestamp,
     revocation: &Revocation,
     changes: &mut Vec<Change>,
 ) -> Applied {
@@ -23,7 +24,7 @@ pub(super) fn apply(
     if !registry.header.cluster.zip(key).is_some_and(is_signed) {
         return rejected(RejectReason::NotAllowed, "the revocation is not signed by the seed that it names");
     }
-    if let Revoked::Member(id) = revoked
+    if let Some(id) = revoked.member()
         && registry.member(id).is_none()
     {
         return Applied::Rejected(RejectReason::NotMember.into());
@@ -36,7 +37,7 @@ pub(super) fn apply(
         registry.revocations.push_back((revoked, supporters));
         enforce_limit(registry, seed);
     } else {
-        execute(registry, index, revoked, changes);
+        execute(registry, index, at, revoked, changes);
     }
     let max = max_per_seed(registry);
     assert!(max <= REVOCATIONS_KEPT, "one seed supports {max} pending revocations");
@@ -68,24 +69,23 @@ fn enforce_limit(registry: &mut Registry, seed: SeedId) {
     revocations.retain(|(_, supporters)| supporters.iter().any(|seed| seeds.contains_key(seed)));
 }
 
-fn execute(registry: &mut Registry, index: u64, revoked: Revoked, changes: &mut Vec<Change>) {
+fn execute(registry: &mut Registry, index: u64, at: Timestamp, revoked: Revoked, changes: &mut Vec<Change>) {
     match revoked {
-        Revoked::Token(token) => registry.admissions.revoke(token),
-        Revoked::Member(id) => {
-            let host_range = Address::new(id.address.ip(), 0)..=Address::new(id.address.ip(), u16::MAX);
-            let members = registry.members.range(host_range).map(|(address, _)| *address).collect();
-            registry.admissions.ban(id.address, &members);
-            let ended = registry.remove_member(id.address, Epoch(index), Ending::Left);
-            assert_eq!(ended, Some(id), "removed the wrong member");
-            changes.push(Change { epoch: Epoch(index), event: Event::Left(id) });
-        }
+        Revoked::Token(token) => registry.revoke_token(token),
+        Revoked::Member(id) => registry.revoke_tokens_of(id.address),
+        Revoked::MemberOnly(id) => registry.bar(id.address, at),
+    }
+    if let Some(id) = revoked.member() {
+        let ended = registry.remove_member(id.address, Epoch(index), Ending::Left);
+        assert_eq!(ended, Some(id), "removed the wrong member");
+        changes.push(Change { epoch: Epoch(index), event: Event::Left(id) });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use coterie_common::message::{ClusterId, SeedId};
-    use coterie_common::{Incarnation, MemberId, SecretKey, Timestamp, Token};
+    use coterie_common::{Incarnation, MemberId, SecretKey, Token};
 
     use super::*;
     use crate::core::entry::{Body, Entry};

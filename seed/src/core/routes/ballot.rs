@@ -73,6 +73,12 @@ impl Seed {
             {
                 self.reply(request, Answer::Recorded { index: self.registry.applied() });
             }
+            // An older seed could not read the entry.
+            ForwardedRequest::Revoke(Revocation { revoked, .. })
+                if revoked.version() > self.registry.version() =>
+            {
+                self.reply(request, Answer::Rejected(self.revocation_needs_upgrade(revoked)));
+            }
             ForwardedRequest::Revoke(revocation) => {
                 self.leader.seed_changes.revoke(
                     &mut self.cx,

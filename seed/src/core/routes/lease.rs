@@ -142,7 +142,7 @@ impl Seed {
     pub(super) fn handle_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64) {
         let is_member = self.leadership.leads() && self.registry.member(member).is_some();
         // A seed that restarts forgets that it supports a revocation. The log and the leader remember.
-        let has_revoked = self.registry.supports_revocation(from, Revoked::Member(member))
+        let has_revoked = self.registry.supports_removal(from, member)
             || self.leader.pending_removals.has_revocation(from, member);
         if !is_member || has_revoked || self.leader.is_removal_pending(member) {
             return;
@@ -195,13 +195,14 @@ impl Seed {
 
     /// Stops renewing the lease of a member that an operator revokes. Returns whether the revocation has to wait for
     /// the grant to end. In that case the operator gets `LeaseGranted` now and the result later, on the same session.
-    pub(super) fn withhold_revocation(&mut self, session: SessionId, member: MemberId) -> bool {
+    pub(super) fn withhold_revocation(&mut self, session: SessionId, revoked: Revoked) -> bool {
+        let Some(member) = revoked.member() else { return false };
         self.voter.stop_granting(member);
         if !self.has_granted(member) {
             return false;
         }
         self.cx.count(Counter::VotesWithheld);
-        self.voter.withhold_revocation(member, session, |session| self.sessions.contains(session));
+        self.voter.withhold_revocation(member, (session, revoked), |session| self.sessions.contains(session));
         let lease = self.longest_lease();
         let detail = format!(
             "{} may hold a lease; this seed records the revocation when the lease ends, within {lease:?}",
@@ -216,8 +217,8 @@ impl Seed {
     pub(super) fn release_revocations(&mut self) {
         for member in self.voter.withheld_revocations() {
             if !self.has_granted(member) {
-                for session in self.voter.release_revocation(member) {
-                    self.handle_revoke(session, Revoked::Member(member));
+                for (session, revoked) in self.voter.release_revocation(member) {
+                    self.handle_revoke(session, revoked);
                 }
             }
         }

@@ -115,17 +115,15 @@ impl Seed {
 
     /// Handles an operator's revocation. This seed signs it in its own name and forwards it to the leader.
     pub(super) fn handle_revoke(&mut self, id: SessionId, revoked: Revoked) {
-        let exists = match revoked {
-            Revoked::Member(member) => self.registry.member(member).is_some(),
-            Revoked::Token(_) => true,
-        };
+        let exists = revoked.member().is_none_or(|member| self.registry.member(member).is_some());
         let rejection = match (self.registry.cluster(), &self.cx.config.keys.own) {
             _ if !exists => RejectReason::NotMember.into(),
+            _ if self.registry.is_secure() && revoked.version() > self.registry.version() => {
+                self.revocation_needs_upgrade(revoked)
+            }
             (Some(cluster), Some(key)) if self.registry.is_secure() => {
                 let revocation = Revocation::new(cluster, &key.secret, self.leadership.me(), revoked);
-                if let Revoked::Member(member) = revoked
-                    && self.withhold_revocation(id, member)
-                {
+                if self.withhold_revocation(id, revoked) {
                     return;
                 }
                 return self.forward(ForwardedRequest::Revoke(revocation), Caller::Session(id));
@@ -137,6 +135,16 @@ impl Seed {
             ),
         };
         self.sessions.send(&mut self.cx, id, SessionMessage::Revocation(Err(rejection)));
+    }
+
+    /// Returns the rejection of a revocation that the cluster version does not allow.
+    pub(super) fn revocation_needs_upgrade(&self, revoked: Revoked) -> Rejection {
+        let detail = format!(
+            "--keep-token needs cluster version {}, but the cluster is at version {}; run `coterie upgrade`",
+            revoked.version(),
+            self.registry.version()
+        );
+        Rejection::new(RejectReason::BadRequest, detail)
     }
 
     /// Sends the changes since `epoch`. A request over the rate limit is dropped without closing the session, because a
@@ -212,7 +220,8 @@ impl Seed {
         Some(Evidence { dead, epoch: death.epoch, cause, reporter, jurors, ballot, seeds, stages })
     }
 
-    fn status(&self) -> SeedStatus {
+    /// Returns the status that this seed reports to clients.
+    pub fn status(&self) -> SeedStatus {
         let now = self.cx.now;
         let registry = &self.registry;
         let leadership = &self.leadership;

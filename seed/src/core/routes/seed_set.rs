@@ -26,10 +26,11 @@ impl Seed {
         if self.leadership.is_new_entry(index) && matches!(answer, Answer::Recorded { .. }) {
             self.cx.log(self.seed_change_line(body));
         }
-        if let Body::Revoke(Revocation { revoked: Revoked::Member(id), .. }) = body
-            && self.registry.member(*id).is_none()
+        if let Body::Revoke(revocation) = body
+            && let Some(id) = revocation.revoked.member()
+            && self.registry.member(id).is_none()
         {
-            for session in self.sessions.of(*id) {
+            for session in self.sessions.of(id) {
                 self.sessions.close(&mut self.cx, session, CloseReason::Rejected(REVOKED.to_owned()));
             }
         }
@@ -74,6 +75,10 @@ impl Seed {
                 let line = EventLine::new("REVOKE").with("seed", self.leadership.name(&self.registry, *seed));
                 match revoked {
                     Revoked::Member(id) => line.with("peer", id.address).with("incarnation", id.incarnation),
+                    Revoked::MemberOnly(id) => line
+                        .with("peer", id.address)
+                        .with("incarnation", id.incarnation)
+                        .show("keep_token", true),
                     Revoked::Token(token) => line.show("token", token),
                 }
             }

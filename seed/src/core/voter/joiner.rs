@@ -49,6 +49,7 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
             "the cluster is switching to secure mode; retry later",
         ));
     }
+    registry.check_bar(joiner.address, cx.wall_time(cx.now))?;
     if cx.config.keys.requires_tokens && registry.is_secure() {
         registry.check_token(joiner, cx.wall_time(cx.now))?;
     }

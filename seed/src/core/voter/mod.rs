@@ -30,7 +30,8 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
 use coterie_common::message::{
-    BallotId, Candidate, Cause, DeathProposal, ProbeCapacity, RegisterProposal, SeedId, Subject, VoteReply,
+    BallotId, Candidate, Cause, DeathProposal, ProbeCapacity, RegisterProposal, Revoked, SeedId, Subject,
+    VoteReply,
 };
 use coterie_common::{
     Address, Allowance, Effort, Finding, HostEvidence, Instant, LocalHealth, Member, MemberId,
@@ -457,14 +458,14 @@ impl Voter {
         self.revocations.contains(member)
     }
 
-    /// Keeps the revocation that `session` asked for until the grant to `member` has ended.
+    /// Keeps the revocation that a session asked for until the grant to `member` has ended.
     pub(crate) fn withhold_revocation(
         &mut self,
         member: MemberId,
-        session: SessionId,
+        request: (SessionId, Revoked),
         is_open: impl Fn(SessionId) -> bool,
     ) {
-        self.revocations.withhold(member, session, is_open);
+        self.revocations.withhold(member, request, is_open);
     }
 
     /// Returns the members whose revocation is withheld.
@@ -472,8 +473,8 @@ impl Voter {
         self.revocations.withheld()
     }
 
-    /// Stops withholding the revocation of `member`, and returns the sessions that asked for it.
-    pub(crate) fn release_revocation(&mut self, member: MemberId) -> BTreeSet<SessionId> {
+    /// Stops withholding the revocation of `member`, and returns the sessions with their requests.
+    pub(crate) fn release_revocation(&mut self, member: MemberId) -> BTreeSet<(SessionId, Revoked)> {
         self.revocations.release(member)
     }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::MemberId;
+use coterie_common::message::Revoked;
 
 use crate::core::effect::SessionId;
 
@@ -15,7 +16,7 @@ pub(super) struct Revocations {
     /// The members that get no more grants.
     members: BTreeSet<MemberId>,
     /// The revocations that wait for a grant to end, with the sessions that wait for the result.
-    withheld: BTreeMap<MemberId, BTreeSet<SessionId>>,
+    withheld: BTreeMap<MemberId, BTreeSet<(SessionId, Revoked)>>,
 }
 
 impl Revocations {
@@ -29,17 +30,17 @@ impl Revocations {
         self.members.contains(&member)
     }
 
-    /// Keeps the revocation that `session` asked for until the grant to `member` has ended. Drops closed sessions
+    /// Keeps the revocation that a session asked for until the grant to `member` has ended. Drops closed sessions
     /// first, so that repeated requests do not pile up.
     pub(super) fn withhold(
         &mut self,
         member: MemberId,
-        session: SessionId,
+        request: (SessionId, Revoked),
         is_open: impl Fn(SessionId) -> bool,
     ) {
         let sessions = self.withheld.entry(member).or_default();
-        sessions.retain(|session| is_open(*session));
-        sessions.insert(session);
+        sessions.retain(|(session, _)| is_open(*session));
+        sessions.insert(request);
     }
 
     /// Returns the members whose revocation is withheld.
@@ -47,8 +48,8 @@ impl Revocations {
         self.withheld.keys().copied().collect()
     }
 
-    /// Stops withholding the revocation of `member`, and returns the sessions that asked for it.
-    pub(super) fn release(&mut self, member: MemberId) -> BTreeSet<SessionId> {
+    /// Stops withholding the revocation of `member`, and returns the sessions with their requests.
+    pub(super) fn release(&mut self, member: MemberId) -> BTreeSet<(SessionId, Revoked)> {
         self.withheld.remove(&member).unwrap_or_default()
     }
 

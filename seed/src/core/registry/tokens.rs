@@ -1,0 +1,121 @@
+//! The rules for join tokens. They combine the records in `admissions`, `reusable` and `bars`.
+//!
+//! The checks that take a time depend on one seed's clock, so each seed runs them when it votes or answers a client.
+
+use coterie_common::message::{Candidate, Credentials};
+use coterie_common::{Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, Version};
+
+use super::Registry;
+
+fn reject(detail: impl Into<String>) -> Result<(), Rejection> {
+    Err(Rejection::new(RejectReason::NotAllowed, detail))
+}
+
+impl Registry {
+    /// Checks that the joiner's token admits it at time `now`.
+    pub fn check_token(&self, joiner: &Candidate, now: Timestamp) -> Result<(), Rejection> {
+        let Some(token) = joiner.token.as_deref() else {
+            return reject("this cluster is secure and requires a token; create one with `coterie token`");
+        };
+        if self.readmits(token.id(), joiner.address) {
+            return Ok(());
+        }
+        if self.header.fourth.bars.is_withdrawn(token.id(), joiner.address) {
+            return reject("the token was revoked for this address; create a new one with `coterie token`");
+        }
+        self.admissions.check_valid(&self.seeds, token, now)?;
+        // An earlier version records every address, so churn would evict the records of revoked tokens.
+        if token.is_reusable() && self.version() < Version::FOURTH {
+            return reject(format!(
+                "a reusable token needs cluster version {}, but the cluster is at version {}; run `coterie upgrade`",
+                Version::FOURTH,
+                self.version()
+            ));
+        }
+        self.admissions.check_uses(token, joiner.address)
+    }
+
+    /// Checks that no revocation bars `address` at time `now`.
+    pub fn check_bar(&self, address: Address, now: Timestamp) -> Result<(), Rejection> {
+        match self.header.fourth.bars.end_for(address).filter(|until| now < *until) {
+            Some(until) => reject(format!(
+                "a member at this address was revoked, so it is barred until {until}; wait, or use another address"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a client that has proved `key` and presents `pass` may send requests. It must be a member, or have a
+    /// token that is valid or has admitted it before.
+    pub fn check_access(&self, key: PublicKey, pass: &Credentials, now: Timestamp) -> Result<(), Rejection> {
+        let is_member =
+            |address: Address| self.at(address).is_some_and(|member| member.life == key.run_id(address));
+        match &pass.token {
+            _ if pass.member.is_some_and(is_member) => Ok(()),
+            Some(token) => self.admissions.check_valid(&self.seeds, token, now).or_else(|rejection| {
+                let id = token.id();
+                let is_known = pass.member.is_some_and(|address| self.readmits(id, address));
+                if is_known && !self.admissions.is_revoked(id) { Ok(()) } else { Err(rejection) }
+            }),
+            None => reject("the client is not a member and has no token"),
+        }
+    }
+
+    /// Returns how many tokens the registry records as used or revoked, and how many of them are revoked.
+    pub fn token_counts(&self) -> (usize, usize) {
+        let mut tokens = self.header.fourth.reusable.tokens();
+        tokens.extend(self.admissions.tokens());
+        (tokens.len(), tokens.iter().filter(|token| self.admissions.is_revoked(**token)).count())
+    }
+
+    /// Returns whether `token` admits `address` at any time, because it has admitted it before.
+    fn readmits(&self, token: TokenId, address: Address) -> bool {
+        let fourth = &self.header.fourth;
+        fourth.reusable.has_admitted(token, address)
+            || self.admissions.has_admitted(token, address) && !fourth.bars.is_withdrawn(token, address)
+    }
+
+    /// Checks again, for a join that is being applied, that `token` is not used up or revoked.
+    pub(super) fn check_uses(&self, token: &Token, address: Address) -> Result<(), Rejection> {
+        if self.header.fourth.reusable.has_admitted(token.id(), address) {
+            return Ok(());
+        }
+        self.admissions.check_uses(token, address)
+    }
+
+    /// Records that `token` has admitted the member at `address`.
+    pub(super) fn record_admission(&mut self, token: &Token, address: Address) {
+        if token.is_reusable() && self.version() >= Version::FOURTH {
+            self.header.fourth.reusable.add(token.id(), address);
+        } else {
+            self.admissions.add(token, address);
+        }
+    }
+
+    /// Stops `token` from admitting new addresses. A reusable token also stops readmitting its former addresses,
+    /// because other processes have them now.
+    pub(super) fn revoke_token(&mut self, token: TokenId) {
+        self.admissions.revoke(token);
+        self.header.fourth.reusable.forget_former(token);
+    }
+
+    /// Revokes the tokens of the member at `address`. A reusable token that admitted only an earlier member at that
+    /// address stays valid, because it may belong to another workload.
+    pub(super) fn revoke_tokens_of(&mut self, address: Address) {
+        let host_range = Address::new(address.ip(), 0)..=Address::new(address.ip(), u16::MAX);
+        let members = self.members.range(host_range).map(|(address, _)| *address).collect();
+        self.admissions.ban(address, &members);
+        if let Some(token) = self.header.fourth.reusable.forget_address(address) {
+            self.revoke_token(token);
+        }
+    }
+
+    /// Keeps the member at `address` from rejoining after time `at`, and leaves its token valid for others.
+    pub(super) fn bar(&mut self, address: Address, at: Timestamp) {
+        self.header.fourth.reusable.forget_address(address);
+        self.header.fourth.bars.add(address, at, &self.admissions);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,221 @@
+//! Tests of reusable tokens, and of revocations that keep the token.
+
+use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::limits::{ADDRESS_BAR_TIME, FORMER_ADDRESSES_KEPT};
+use coterie_common::message::{
+    BallotId, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, Subject, Vote,
+};
+use coterie_common::{Finding, Incarnation, MemberId, SecretKey};
+
+use super::*;
+use crate::core::entry::{Applied, Body, Entry};
+use crate::core::registry::tests::secure_cluster;
+
+const CLUSTER: ClusterId = ClusterId([7; 16]);
+
+/// The expiry of every token, in seconds.
+const EXPIRY: u64 = 100_000;
+
+fn address(port: u16) -> Address {
+    Address::new([10, 0, 0, 1].into(), port)
+}
+
+/// A secure cluster of three seeds, and its time.
+struct Cluster {
+    registry: Registry,
+    keys: [SecretKey; 3],
+    now: Timestamp,
+}
+
+impl Cluster {
+    fn at(version: Version) -> Self {
+        let (registry, keys) = secure_cluster();
+        let mut cluster = Cluster { registry, keys, now: Timestamp::from_micros(1) };
+        cluster.apply(Body::Upgrade(version));
+        cluster
+    }
+
+    /// Applies an entry, and checks that the result is consistent and survives a snapshot.
+    fn apply(&mut self, body: Body) -> Applied {
+        let entry = Entry::new(body).with_timestamp(self.now);
+        let applied = self.registry.apply(self.registry.applied() + 1, &entry).applied;
+        self.registry.verify();
+        assert_eq!(from_bytes::<Registry>(&to_bytes(&self.registry)).unwrap(), self.registry);
+        applied
+    }
+
+    fn token(&self, number: u64, uses: u32) -> Token {
+        Token::signed(&self.keys[0], number, Timestamp::from_micros(EXPIRY * 1_000_000), uses)
+    }
+
+    fn expire_tokens(&mut self) {
+        self.now = Timestamp::from_micros(EXPIRY * 1_000_000 + 1);
+    }
+
+    /// Returns the key of the member that the entry at `index` admits.
+    fn member_key(index: u64) -> SecretKey {
+        SecretKey::from_bytes([u8::try_from(index).unwrap(); 32])
+    }
+
+    fn candidate(&self, port: u16, token: &Token) -> Candidate {
+        let run_id = Self::member_key(self.registry.applied() + 1).public().run_id(address(port));
+        Candidate { token: Some(Box::new(token.clone())), ..Candidate::new(address(port), run_id) }
+    }
+
+    /// Applies a join without the voters' checks.
+    fn commit_join(&mut self, port: u16, token: &Token) -> Applied {
+        let candidate = self.candidate(port, token);
+        let replaces = self.registry.at(address(port)).map_or(Incarnation::NONE, |it| it.id.incarnation);
+        let ballot = BallotId { term: 1, number: 1 };
+        let subject = Subject::admission(&candidate, replaces);
+        let vote = |(seed, key)| {
+            Vote::new(SeedId(seed), ballot, subject.clone(), Finding::Alive).signed(CLUSTER, key)
+        };
+        let votes = (0..2).zip(&self.keys).map(vote).collect();
+        self.apply(Body::Join { ballot, candidate, replaces, votes })
+    }
+
+    /// Runs the voters' checks and applies the join. Returns the detail of a rejection.
+    fn join(&mut self, port: u16, token: &Token) -> Result<MemberId, String> {
+        self.registry.check_bar(address(port), self.now).map_err(|it| it.detail)?;
+        self.registry.check_token(&self.candidate(port, token), self.now).map_err(|it| it.detail)?;
+        match self.commit_join(port, token) {
+            Applied::Joined(incarnation) => Ok(MemberId { address: address(port), incarnation }),
+            other => panic!("the voters accepted a join that was not applied: {other:?}"),
+        }
+    }
+
+    fn leave(&mut self, member: MemberId) {
+        let request = OwnRequest::new(&Self::member_key(member.incarnation.0), OwnAction::Leave(member));
+        assert_eq!(self.apply(Body::Own(request)), Applied::Left);
+    }
+
+    fn support(&mut self, seed: usize, revoked: Revoked) -> Applied {
+        self.apply(Body::Revoke(Revocation::new(CLUSTER, &self.keys[seed], SeedId(seed as u64), revoked)))
+    }
+
+    fn revoke(&mut self, revoked: Revoked) {
+        (0..2).for_each(|seed| assert_eq!(self.support(seed, revoked), Applied::RevocationRecorded));
+    }
+}
+
+#[test]
+fn reusable_token_needs_fourth_version() {
+    let mut cluster = Cluster::at(Version::THIRD);
+    let token = cluster.token(1, Token::REUSABLE);
+    assert!(cluster.join(1, &token).unwrap_err().ends_with("run `coterie upgrade`"));
+    // Seeds of an older release vote for it, and every seed must then apply the rules of that release.
+    assert!(matches!(cluster.commit_join(1, &token), Applied::Joined(_)));
+    assert!(cluster.registry.admissions.has_admitted(token.id(), address(1)));
+    cluster.apply(Body::Upgrade(Version::FOURTH));
+    cluster.join(2, &token).unwrap();
+    assert!(!cluster.registry.admissions.has_admitted(token.id(), address(2)));
+    assert_eq!(cluster.registry.token_counts(), (1, 0));
+}
+
+#[test]
+fn expired_reusable_token_readmits_only_its_addresses() {
+    let mut cluster = Cluster::at(Version::FOURTH);
+    let token = cluster.token(1, Token::REUSABLE);
+    let removed = cluster.join(1, &token).unwrap();
+    cluster.join(2, &token).unwrap();
+    cluster.expire_tokens();
+    cluster.leave(removed);
+    let pass = Credentials { member: Some(address(1)), token: Some(token.clone()) };
+    assert_eq!(cluster.registry.check_access(Cluster::member_key(99).public(), &pass, cluster.now), Ok(()));
+    cluster.join(1, &token).unwrap();
+    cluster.join(2, &token).expect("a restart replaces the member");
+    assert!(cluster.join(3, &token).unwrap_err().contains("expired"));
+}
+
+#[test]
+fn churn_leaves_the_records_of_other_tokens() {
+    let mut cluster = Cluster::at(Version::FOURTH);
+    let (counted, revoked, busy) =
+        (cluster.token(1, 1), cluster.token(2, 1), cluster.token(3, Token::REUSABLE));
+    cluster.join(1, &counted).unwrap();
+    cluster.revoke(Revoked::Token(revoked.id()));
+    let before = cluster.registry.admissions.clone();
+    let mut churn = |ports: std::ops::Range<usize>| {
+        for port in ports.map(|port| u16::try_from(port).unwrap()) {
+            cluster.registry.record_admission(&busy, address(port));
+            cluster.registry.header.fourth.reusable.remove_member(0, address(port));
+        }
+        to_bytes(&cluster.registry).len()
+    };
+    // All these ports have encodings of the same length.
+    let first = 1_000 + FORMER_ADDRESSES_KEPT + 1;
+    assert_eq!(churn(1_000..first), churn(first..first + 500), "the registry has stopped growing");
+    assert_eq!(cluster.registry.admissions, before);
+}
+
+#[test]
+fn revoked_reusable_token_readmits_only_its_members() {
+    let mut cluster = Cluster::at(Version::FOURTH);
+    let token = cluster.token(1, Token::REUSABLE);
+    let [before, after] = [1, 2].map(|port| cluster.join(port, &token).unwrap());
+    cluster.leave(before);
+    cluster.revoke(Revoked::Token(token.id()));
+    cluster.leave(after);
+    for port in [1, 3] {
+        assert!(cluster.join(port, &token).unwrap_err().contains("revoked"));
+        assert!(matches!(cluster.commit_join(port, &token), Applied::Rejected(_)));
+    }
+    cluster.join(2, &token).unwrap();
+}
+
+#[test]
+fn revoking_a_member_spares_the_reusable_token_of_an_earlier_one() {
+    let mut cluster = Cluster::at(Version::FOURTH);
+    let [earlier, own] = [1, 2].map(|number| cluster.token(number, Token::REUSABLE));
+    cluster.join(1, &earlier).unwrap();
+    let member = cluster.join(1, &own).unwrap();
+    cluster.revoke(Revoked::Member(member));
+    assert!(cluster.join(1, &own).is_err() && cluster.join(2, &own).is_err());
+    cluster.join(2, &earlier).unwrap();
+    assert_eq!(cluster.registry.token_counts(), (2, 1));
+}
+
+#[test]
+fn keeping_the_token_needs_fourth_version_and_its_own_majority() {
+    let mut cluster = Cluster::at(Version::THIRD);
+    let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
+    assert!(matches!(cluster.support(0, Revoked::MemberOnly(member)), Applied::Rejected(_)));
+    cluster.apply(Body::Upgrade(Version::FOURTH));
+    cluster.support(0, Revoked::MemberOnly(member));
+    cluster.support(1, Revoked::Member(member));
+    assert!(cluster.registry.member(member).is_some());
+    assert!(cluster.registry.supports_removal(SeedId(0), member));
+    assert!(!cluster.registry.supports_removal(SeedId(2), member));
+    cluster.support(2, Revoked::MemberOnly(member));
+    assert_eq!((cluster.registry.members().len(), cluster.registry.token_counts()), (0, (1, 0)));
+}
+
+#[test]
+fn address_is_barred_for_a_time_while_its_reusable_token_admits_others() {
+    let mut cluster = Cluster::at(Version::FOURTH);
+    let [token, renewed] = [1, 2].map(|number| cluster.token(number, Token::REUSABLE));
+    let [first, second] = [1, 2].map(|port| cluster.join(port, &token).unwrap());
+    cluster.revoke(Revoked::MemberOnly(first));
+    cluster.revoke(Revoked::MemberOnly(second));
+    assert!(cluster.join(1, &token).unwrap_err().contains("barred until"));
+    assert!(cluster.join(1, &renewed).unwrap_err().contains("barred until"));
+    cluster.join(3, &token).unwrap();
+    cluster.now = cluster.now.after(ADDRESS_BAR_TIME);
+    cluster.join(1, &token).unwrap();
+    cluster.expire_tokens();
+    assert!(cluster.join(2, &token).unwrap_err().contains("expired"));
+}
+
+#[test]
+fn counted_token_never_readmits_the_address_and_keeps_its_use() {
+    let mut cluster = Cluster::at(Version::FOURTH);
+    let token = cluster.token(1, 2);
+    let member = cluster.join(1, &token).unwrap();
+    cluster.revoke(Revoked::MemberOnly(member));
+    cluster.join(2, &token).unwrap();
+    assert!(cluster.join(3, &token).unwrap_err().contains("use limit"));
+    cluster.now = cluster.now.after(ADDRESS_BAR_TIME);
+    assert!(cluster.join(1, &token).unwrap_err().contains("revoked for this address"));
+    cluster.join(1, &cluster.token(2, 1)).unwrap();
+}
