@@ -7,7 +7,10 @@ const { builtinRules } = createRequire(realpathSync(process.argv[1]))('eslint/us
 const recommended = [...builtinRules].filter(([, rule]) => rule.meta.docs.recommended);
 
 // Add a browser or Node.js global here when a file first uses it.
-const globals = ['console', 'document', 'fetch', 'process', 'window'];
+const globals = [
+  'AbortController', 'console', 'document', 'EventSource', 'EventTarget', 'fetch', 'MessageEvent', 'process',
+  'TextDecoderStream', 'URL', 'URLSearchParams', 'window',
+];
 
 export default [
   {

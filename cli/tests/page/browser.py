@@ -7,6 +7,7 @@ import functools
 import http.server
 import json
 import os
+import socket
 import threading
 import time
 from pathlib import Path
@@ -35,7 +36,19 @@ def wait(what, found, deadline=DEADLINE):
     raise AssertionError(f"{what}: not within {deadline} s")
 
 
+def reserve_port(test):
+    """Binds a port without listening. A node can still bind it, but the kernel gives it to nobody else."""
+    reservation = test.enterContext(socket.socket())
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", 0))
+    return reservation.getsockname()[1]
+
+
 class Quiet(http.server.SimpleHTTPRequestHandler):
+    def translate_path(self, path):
+        """Serves a node's page at the top level, as a node does. The page's URLs are relative."""
+        return str(PAGE / "index.html") if path == "/node.html" else super().translate_path(path)
+
     def log_message(self, *_):
         pass
 

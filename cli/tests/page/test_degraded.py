@@ -83,7 +83,7 @@ class DegradedTest(PageCase):
         answers = {"/health": "ok", "error": error} | {f"/v1/{path}": body for path, body in bodies.items()}
         source = f"{d3()}\nwindow.answers = {json.dumps(answers)};{STUB}"
         self.browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
-        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}page/index.html")
+        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}node.html")
 
     def answer(self, path, body):
         self.browser.execute_script("answers[arguments[0]] = arguments[1]", f"/v1/{path}", body)

@@ -25,7 +25,7 @@ class ElectionsTest(PageCase):
         answers = {"/health": "ok", "/v1/view": view({}, {}), "/v1/orders": {"names": {}}, "/v1/elections": elections}
         source = f"{d3()}\nwindow.answers = {json.dumps(answers)};{STUB}"
         self.browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
-        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}page/index.html")
+        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}node.html")
 
     def answer(self, path, body):
         self.browser.execute_script("answers[arguments[0]] = arguments[1]", path, body)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import unittest
 import urllib.request
 from pathlib import Path
 
-from browser import wait
+from browser import reserve_port, wait
 from page_checks import PageCase
 from test_page import PROGRAM
 
@@ -23,21 +22,13 @@ class Node:
     """A seed or a peer that keeps its ports across restarts."""
 
     def __init__(self, test, role, *arguments):
-        self.address, self.http = (f"127.0.0.1:{self.reserve_port(test)}" for _ in range(2))
+        self.address, self.http = (f"127.0.0.1:{reserve_port(test)}" for _ in range(2))
         self.directory = test.directory
         self.command = [PROGRAM, role, self.address, "--http", self.http, "--log-file", "none", *arguments]
         # A long timeout keeps a loaded machine from declaring members dead.
         self.command += ["--patience", "3s"]
         self.process = None
         test.addCleanup(self.kill)
-
-    @staticmethod
-    def reserve_port(test):
-        """Binds a port without listening. The node can still bind it, but the kernel gives it to nobody else."""
-        reservation = test.enterContext(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        return reservation.getsockname()[1]
 
     def start(self):
         quiet = subprocess.DEVNULL

@@ -12,7 +12,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import tempfile
 import unittest
@@ -22,7 +21,7 @@ from pathlib import Path
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from browser import Browser, wait
+from browser import Browser, reserve_port, wait
 
 PROGRAM = Path(__file__).parents[3] / "target/debug/coterie"
 
@@ -86,8 +85,7 @@ class PageTest(unittest.TestCase):
 
     def start_peer(self, *arguments):
         """One that `up` does not know; returns its first line."""
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address = f"127.0.0.1:{free.getsockname()[1]}"
+        address = f"127.0.0.1:{reserve_port(self)}"
         command = [PROGRAM, "peer", address, "--config", self.directory / "config.csv", "--log-file", "none"]
         command.extend(arguments)
         peer = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)

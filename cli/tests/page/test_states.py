@@ -57,7 +57,7 @@ class StatesTest(unittest.TestCase):
         node = NODE.replace("TOLD", json.dumps({**usual, **told}))
         browser = self.enterContext(Browser())
         browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": f"{d3()}\n{node}"})
-        browser.get(f"{self.enterContext(serve('integrations/src/ui'))}page/index.html")
+        browser.get(f"{self.enterContext(serve('integrations/src/ui'))}node.html")
         return browser
 
     def test_a_cluster_without_members_says_how_to_begin(self):

@@ -1,7 +1,8 @@
 //! The web page that a node serves at `/`.
 //!
 //! The files in `page/` are compiled into the program. The page gets its data from the node's HTTP API and loads
-//! nothing from other origins, so it works without internet access.
+//! nothing from other origins, so it works without internet access. Its URLs are relative, so a proxy may serve it under
+//! a prefix.
 
 use axum::Router;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
@@ -23,16 +24,18 @@ const D3: &str = concat!(
 );
 
 /// The URL path, media type and content of each file.
-const FILES: [(&str, &str, &str); 14] = [
+const FILES: [(&str, &str, &str); 16] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/page/d3.js", SCRIPT, D3),
+    ("/page/api.js", SCRIPT, include_str!("page/api.js")),
     ("/page/cluster.js", SCRIPT, include_str!("page/cluster.js")),
     ("/page/death.js", SCRIPT, include_str!("page/death.js")),
     ("/page/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/page/drawing.js", SCRIPT, include_str!("page/drawing.js")),
     ("/page/elections.js", SCRIPT, include_str!("page/elections.js")),
+    ("/page/events.js", SCRIPT, include_str!("page/events.js")),
     ("/page/layout.js", SCRIPT, include_str!("page/layout.js")),
     ("/page/main.js", SCRIPT, include_str!("page/main.js")),
     ("/page/orders.js", SCRIPT, include_str!("page/orders.js")),
@@ -63,7 +66,7 @@ mod tests {
         for (path, _, text) in FILES.iter().filter(|(path, ..)| *path != "/page/d3.js") {
             let named = text.split(['"', '\'']).filter_map(|word| {
                 let own = word.strip_prefix("./").map(|name| format!("/page/{name}"));
-                own.or_else(|| word.starts_with("/page/").then(|| word.to_owned()))
+                own.or_else(|| word.starts_with("page/").then(|| format!("/{word}")))
             });
             for name in named {
                 assert!(FILES.iter().any(|(path, ..)| *path == name), "{path} names {name}");

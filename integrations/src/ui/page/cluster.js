@@ -1,6 +1,8 @@
 // The cluster, as the node behind this page tells it.
 
+import { request } from './api.js';
 import { Elections } from './elections.js';
+import { openEvents } from './events.js';
 
 /** The first cluster version with elections. */
 const ELECTIONS_VERSION = 3;
@@ -15,10 +17,8 @@ const SEEDS_ANSWER_MS_MAX = 30_000;
 const ENDED_KEPT = 10_000;
 
 const json = async (path, patience = SEEDS_ANSWER_MS_MAX) => {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(patience) });
-  const said = await answer.json();
-  if (!answer.ok) throw Object.assign(new Error(said.detail), { status: answer.status });
-  return said;
+  const answer = await request(path, { signal: AbortSignal.timeout(patience) });
+  return answer.json();
 };
 
 /** A poll of the seeds that takes longer than this is overdue: its previous result may no longer be true. */
@@ -125,7 +125,7 @@ export class Cluster extends EventTarget {
   /** Begins to listen, or begins anew. */
   follow() {
     this.#source?.close();
-    this.#source = new EventSource('/v1/events');
+    this.#source = openEvents();
     this.#source.onopen = () => this.#found();
     this.#source.onerror = () => this.#lose();
     this.#source.addEventListener('view', ({ data }) => this.#begin(JSON.parse(data)));
@@ -139,7 +139,7 @@ export class Cluster extends EventTarget {
 
   /** What the node knows by itself. No answer means that it stands still or is cut off: no event says so. */
   async #askNode() {
-    const answer = await fetch('/health', { signal: AbortSignal.timeout(ANSWER_MS_MAX) }).catch(() => null);
+    const answer = await request('/health', { signal: AbortSignal.timeout(ANSWER_MS_MAX) }).catch(() => null);
     if (!answer?.ok) return this.#lose();
     // The connection on which events came may have died without a word.
     if (this.lost) this.follow();

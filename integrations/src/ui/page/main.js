@@ -1,5 +1,6 @@
 // The page: one line that answers, a map, lists, and all epochs.
 
+import { refusal } from './api.js';
 import { abbreviate, Cluster, isReady, nameOf } from './cluster.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
@@ -68,7 +69,7 @@ const seedFaults = () => new Map((hasSeedStatus() ? cluster.seeds.seeds : []).fi
 /** One look answers: do all agree, and if not, who does not. */
 const agreement = () => {
   const { agreement, diverged, lost, seedsError, trouble } = cluster;
-  if (lost) return ['behind', `no answer since ${lost.toLocaleTimeString()}`];
+  if (lost) return ['behind', refusal ? abbreviate(refusal, 160) : `no answer since ${lost.toLocaleTimeString()}`];
   if (diverged.length > 0) {
     const names = firstTwo(diverged.map((address) => cluster.nameAt(address)));
     return ['diverged', `views differ at the same epoch: this node disagrees with ${names}`];
@@ -125,6 +126,7 @@ const ago = (time) => {
 
 const notice = (members) => {
   const lastView = cluster.epoch > 0 ? ` The last view received is shown, epoch ${cluster.epoch}.` : '';
+  if (cluster.lost && refusal) return lastView.trim() || null;
   if (cluster.lost) return `This node does not answer. The page reconnects automatically.${lastView}`;
   if (cluster.diverged.length > 0) {
     const outage = lacksQuorum() ? ` Also, ${describeOutage()}.` : '';
@@ -254,7 +256,7 @@ search.oninput = show;
 the('keys').onclick = () => the('help').showModal();
 window.onhashchange = read;
 document.onkeydown = (event) => {
-  if (the('help').open) return;
+  if (the('help').open || the('login').open) return;
   if (event.target.matches('input, [role="tab"]') || event.ctrlKey || event.altKey || event.metaKey) {
     if (event.key === 'Escape') event.target.blur();
     return;
@@ -291,8 +293,10 @@ cluster.addEventListener('death', async ({ detail: { address, incarnation } }) =
 });
 read();
 cluster.follow();
-takeOrders().then((names) => {
+/** Retries until the node answers. It may be starting, or may require a token first. */
+const loadNames = () => takeOrders().then((names) => {
   cluster.names = names;
   show();
-});
+}, () => setTimeout(loadNames, LOOK_EVERY));
+loadNames();
 setInterval(() => document.hidden || cluster.look(), LOOK_EVERY);

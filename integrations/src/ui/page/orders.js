@@ -1,13 +1,12 @@
 // What `coterie up` can be told to do. Other clusters take no orders.
 
+import { request } from './api.js';
 import { ANSWER_MS_MAX } from './cluster.js';
 import { the } from './dom.js';
 
 const form = the('orders');
 const buttons = [...form.querySelectorAll('button')];
 let picked = null;
-// Writes to a secure cluster need this token. `coterie up --secure` prints a link with it. Browsers do not send the fragment.
-const token = new URLSearchParams(location.hash.slice(1)).get('token');
 
 const tell = (isDone, text) => {
   the('outcome').dataset.done = isDone;
@@ -16,13 +15,11 @@ const tell = (isDone, text) => {
 
 const order = async (line) => {
   const signal = AbortSignal.timeout(ANSWER_MS_MAX);
-  const request = { method: 'POST', headers: { 'content-type': 'text/plain' }, body: line, signal };
-  if (token) request.headers.authorization = `Bearer ${token}`;
   try {
-    const answer = await fetch('/v1/orders', request);
-    tell(answer.ok, answer.ok ? await answer.text() : (await answer.json()).detail);
-  } catch {
-    tell(false, 'this node does not answer');
+    const answer = await request('/v1/orders', { method: 'POST', headers: { 'content-type': 'text/plain' }, body: line, signal });
+    tell(true, await answer.text());
+  } catch (error) {
+    tell(false, error.status ? error.message : 'this node does not answer');
   }
 };
 
@@ -35,7 +32,7 @@ export const pick = (name, label) => {
 
 /** Shows the form where somebody takes orders. Returns what the nodes are called there, by their addresses. */
 export const takeOrders = async () => {
-  const { taken, names } = await (await fetch('/v1/orders')).json();
+  const { taken, names } = await (await request('/v1/orders')).json();
   form.hidden = !taken;
   return names;
 };

@@ -1,0 +1,78 @@
+// Requests to the node that serves this page, directly or through a reverse proxy.
+
+import { the } from './dom.js';
+
+/** The path under which the browser sees the node, such as `/` or `/coterie/`. */
+const ROOT = new URL('..', import.meta.url).pathname.replace(/^\/+/, '/');
+
+const STORAGE_KEY = `coterie-token:${ROOT}`;
+
+/** Calls `use` with the storage of this tab. Returns null if the browser blocks the storage. */
+const withStorage = (use) => {
+  try {
+    return use(window.sessionStorage);
+  } catch {
+    return null;
+  }
+};
+
+/** The token of `--http-token`. `coterie up --secure` prints a link with it. Browsers do not send the fragment. */
+let token = new URLSearchParams(window.location.hash.slice(1)).get('token')
+  ?? withStorage((storage) => storage.getItem(STORAGE_KEY));
+
+let isPromptDismissed = false;
+
+/** Why the node, which answers, serves no data: it is starting, or it requires a token. Otherwise null. */
+export let refusal = null;
+
+export const hasToken = () => Boolean(token);
+
+/** Converts a path of the API to the path that the browser requests. */
+export const locate = (path) => ROOT + path.slice(1);
+
+const promptForToken = (detail) => {
+  const dialog = the('login');
+  if (dialog.open) return;
+  const input = dialog.querySelector('input');
+  const isAccepted = !detail.includes('start this node with');
+  dialog.querySelector('p').textContent = !isAccepted ? 'This node accepts no token. Start it with --http-token.'
+    : token ? 'The node rejected the token.' : 'Enter the token from the file that --http-token names.';
+  dialog.returnValue = '';
+  dialog.onclose = () => {
+    isPromptDismissed = dialog.returnValue !== 'use';
+    if (!isPromptDismissed) {
+      token = input.value.trim();
+      withStorage((storage) => storage.setItem(STORAGE_KEY, token));
+    }
+    input.value = '';
+  };
+  dialog.showModal();
+};
+
+/** Sends a request. If the status is not 2xx, it throws an error, which has a `status` only if the node sent it. */
+export const request = async (path, options = {}) => {
+  const sent = token;
+  const headers = { ...options.headers };
+  // `Authorization` stays free for the login of a proxy.
+  if (sent) headers['coterie-token'] = sent;
+  // The node accepts this header as proof that a write comes from its own page.
+  if (options.method) headers['x-requested-with'] = 'fetch';
+  const response = await fetch(locate(path), { ...options, headers }).catch((error) => {
+    refusal = null;
+    throw error;
+  });
+  if (response.ok) {
+    if (path.startsWith('/v1/')) refusal = null;
+    return response;
+  }
+  const { status } = response;
+  const detail = (await response.json().catch(() => null))?.detail;
+  refusal = detail?.startsWith('this node is starting') ? detail : null;
+  if (!detail) throw new Error(`a proxy answered with status ${status}`);
+  if (status === 403) {
+    if (!options.method) refusal = 'this node requires a token; reload the page to enter it';
+    // The user may have entered another token since this request was sent.
+    if (sent === token && (options.method || !isPromptDismissed)) promptForToken(detail);
+  }
+  throw Object.assign(new Error(detail), { status });
+};
