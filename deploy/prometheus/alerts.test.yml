@@ -1,0 +1,263 @@
+# Tests of alerts.yml. Run them with `promtool test rules alerts.test.yml`.
+#
+# Each check lists all alerts that fire at that time, so it also shows that the other rules are quiet.
+rule_files:
+  - alerts.yml
+evaluation_interval: 30s
+tests:
+  - name: a short election is quiet, and a lost quorum raises one alert
+    interval: 1m
+    input_series:
+      - series: 'coterie_led{job="coterie", instance="s1"}'
+        values: 1 0 1 1 1 0x20
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1 0 1 1 1 0x20
+      - series: 'coterie_ready{job="coterie", instance="p1"}'
+        values: 1 0 1 1 1 0x20
+      - series: 'coterie_health_warnings{job="coterie", instance="s1"}'
+        values: 0x4 1x20
+      - series: 'coterie_led{job="coterie-other", instance="s9"}'
+        values: 1x25
+    promql_expr_test:
+      - expr: &firing count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - labels: '{alertname="CoterieNoLeader"}'
+            value: 1
+
+  - name: all seeds disappear
+    interval: 1m
+    input_series:
+      - series: 'coterie_led{job="coterie", instance="s1"}'
+        values: 1x4 stale
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="CoterieNoLeader"}'
+            value: 1
+
+  - name: a restart of a seed is quiet, and a lasting outage is not
+    interval: 1m
+    input_series:
+      - series: 'coterie_seeds{job="coterie", instance="s1"}'
+        values: 3x30
+      - series: 'coterie_seeds_available{job="coterie", instance="s1"}'
+        values: 3 2 2 3 3 2x25
+      - series: 'coterie_health_warnings{job="coterie", instance="s1"}'
+        values: 0 1 1 0 0 1x25
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x30
+      - series: 'up{job="coterie", instance="s2"}'
+        values: 1 0 0 1 1 0x25
+      - series: 'up{job="postgres", instance="db"}'
+        values: 0x30
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CoterieSeedUnavailable"}'
+            value: 1
+          - labels: '{alertname="CoterieTargetDown", instance="s2"}'
+            value: 1
+
+  - name: one node is not ready although there is a leader
+    interval: 1m
+    input_series:
+      - series: 'coterie_led{job="coterie", instance="s1"}'
+        values: 1x10
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x10
+      - series: 'coterie_ready{job="coterie", instance="p1"}'
+        values: 0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="CoterieNodeNotReady", instance="p1"}'
+            value: 1
+
+  - name: a health warning lasts
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="p1"}'
+        values: 1x15
+      - series: 'coterie_health_warnings{job="coterie", instance="p1"}'
+        values: 1x15
+      - series: 'coterie_ready{job="coterie", instance="p2"}'
+        values: 1x15
+      - series: 'coterie_health_warnings{job="coterie", instance="p2"}'
+        values: 0x15
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="CoterieHealthWarning", instance="p1"}'
+            value: 1
+
+  - name: two deaths are quiet although two nodes count them, and four are not
+    interval: 1m
+    input_series:
+      - series: 'coterie_members{job="coterie", instance="s1"}'
+        values: 10x40
+      - series: 'coterie_members_died_total{job="coterie", instance="s1"}'
+        values: 0x10 2x14 6x15
+      - series: 'coterie_members_died_total{job="coterie", instance="s2"}'
+        values: 0x10 2x14 6x15
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 28m
+        exp_samples:
+          - labels: '{alertname="CoterieManyDeaths"}'
+            value: 1
+      - expr: *firing
+        eval_time: 40m
+        exp_samples: []
+
+  - name: four deaths among 100 members are quiet
+    interval: 1m
+    input_series:
+      - series: 'coterie_members{job="coterie", instance="s1"}'
+        values: 100x20
+      - series: 'coterie_members_died_total{job="coterie", instance="s1"}'
+        values: 0x10 4x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
+  - name: a restart resets the counters quietly
+    interval: 1m
+    input_series:
+      - series: 'coterie_members{job="coterie", instance="s1"}'
+        values: 10x20
+      - series: 'coterie_members_died_total{job="coterie", instance="s1"}'
+        values: 50x10 0x10
+      - series: 'coterie_own_removals_total{job="coterie", instance="p1"}'
+        values: 2x10 0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
+  - name: a running member is removed
+    interval: 1m
+    input_series:
+      - series: 'coterie_own_removals_total{job="coterie", instance="p1"}'
+        values: 0x5 1x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - labels: '{alertname="CoterieRunningMemberRemoved", instance="p1"}'
+            value: 1
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a rolling restart is quiet, and repeated elections are not
+    interval: 1m
+    input_series:
+      - series: 'coterie_term{job="coterie", instance="s1"}'
+        values: 1+1x5 6x20 7+1x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - labels: '{alertname="CoterieFrequentElections"}'
+            value: 1
+
+  - name: a view that trails by one scrape is quiet, and one that stands still is not
+    interval: 1m
+    input_series:
+      - series: 'coterie_epoch{job="coterie", instance="s1"}'
+        values: 20+10x15
+      - series: 'coterie_epoch{job="coterie", instance="p1"}'
+        values: 10+10x15
+      - series: 'coterie_ready{job="coterie", instance="p1"}'
+        values: 1x15
+      - series: 'coterie_epoch{job="coterie", instance="p2"}'
+        values: 20x15
+      - series: 'coterie_ready{job="coterie", instance="p2"}'
+        values: 1x15
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - labels: '{alertname="CoterieViewStale", instance="p2"}'
+            value: 1
+
+  - name: one disk is slow
+    interval: 1m
+    input_series:
+      - series: 'coterie_log_write_seconds_bucket{job="coterie", instance="s1", le="0.1"}'
+        values: 0x20
+      - series: 'coterie_log_write_seconds_bucket{job="coterie", instance="s1", le="1"}'
+        values: 0+60x20
+      - series: 'coterie_log_write_seconds_bucket{job="coterie", instance="s1", le="+Inf"}'
+        values: 0+60x20
+      - series: 'coterie_log_write_seconds_bucket{job="coterie", instance="s2", le="0.1"}'
+        values: 0+60x20
+      - series: 'coterie_log_write_seconds_bucket{job="coterie", instance="s2", le="1"}'
+        values: 0+60x20
+      - series: 'coterie_log_write_seconds_bucket{job="coterie", instance="s2", le="+Inf"}'
+        values: 0+60x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="CoterieSlowDisk", instance="s1"}'
+            value: 1
+
+  - name: a health score stays high
+    interval: 1m
+    input_series:
+      - series: 'coterie_health_score{job="coterie", instance="p1"}'
+        values: 3x15
+      - series: 'coterie_health_score{job="coterie", instance="p2"}'
+        values: 3 3 1x13
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="CoterieNodeOverloaded", instance="p1"}'
+            value: 1

@@ -1,0 +1,118 @@
+# Prometheus alert rules for Coterie. docs/operate/monitoring.md shows how to load them.
+#
+# The rules treat each `job` label as one cluster. CoterieTargetDown expects "coterie" in the job's name.
+# Each `runbook` is a section of the manual. After a change, run `promtool test rules alerts.test.yml`.
+groups:
+  - name: coterie
+    rules:
+      # The range keeps the alert firing when no seed can be scraped.
+      - alert: CoterieNoLeader
+        expr: |
+          count by (job) (last_over_time(coterie_led[1h]))
+          unless max by (job) (coterie_led) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The seeds of {{ $labels.job }} have no leader, so no join, leave or death is committed."
+          runbook: docs/operate/alerts.md#coterienoleader
+
+      - alert: CoterieSeedUnavailable
+        expr: max by (job) (coterie_seeds) - max by (job) (coterie_seeds_available) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} of the seeds of {{ $labels.job }} cannot vote."
+          runbook: docs/operate/alerts.md#coterieseedunavailable
+
+      - alert: CoterieTargetDown
+        expr: up{job=~".*coterie.*"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          runbook: docs/operate/alerts.md#coterietargetdown
+
+      # Without a leader no node is ready, and CoterieNoLeader reports that once.
+      - alert: CoterieNodeNotReady
+        expr: |
+          coterie_ready == 0
+          unless on (job) max by (job) (coterie_led) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not ready."
+          runbook: docs/operate/alerts.md#coterienodenotready
+
+      # Every seed warns of an unavailable seed, and CoterieSeedUnavailable reports that once.
+      - alert: CoterieHealthWarning
+        expr: |
+          coterie_health_warnings > 0 and coterie_ready == 1
+          unless on (job) max by (job) (coterie_seeds) > max by (job) (coterie_seeds_available)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} health warnings."
+          runbook: docs/operate/alerts.md#coteriehealthwarning
+
+      # At least three deaths, and more than a tenth of the members. Every node counts each death, hence max.
+      - alert: CoterieManyDeaths
+        expr: |
+          round(max by (job) (increase(coterie_members_died_total[10m]))) >= 3
+          > 0.1 * max by (job) (max_over_time(coterie_members[10m]))
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} members of {{ $labels.job }} died within 10 minutes."
+          runbook: docs/operate/alerts.md#coteriemanydeaths
+
+      - alert: CoterieRunningMemberRemoved
+        expr: increase(coterie_own_removals_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The seeds removed {{ $labels.instance }} although it was running."
+          runbook: docs/operate/alerts.md#coterierunningmemberremoved
+
+      # A rolling restart of five seeds needs at most five elections.
+      - alert: CoterieFrequentElections
+        expr: changes(max by (job) (coterie_term)[15m:30s]) > 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "The Raft term of {{ $labels.job }} changed {{ $value }} times within 15 minutes."
+          runbook: docs/operate/alerts.md#coteriefrequentelections
+
+      # The offset hides the differences between scrapes of a cluster that keeps changing.
+      - alert: CoterieViewStale
+        expr: |
+          coterie_epoch < on (job) group_left () max by (job) (coterie_epoch offset 2m)
+          and coterie_ready == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The view of {{ $labels.instance }} is more than 2 minutes behind that of other nodes."
+          runbook: docs/operate/alerts.md#coterieviewstale
+
+      - alert: CoterieSlowDisk
+        expr: histogram_quantile(0.99, rate(coterie_log_write_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Durable writes of {{ $labels.instance }} take more than 250 ms."
+          runbook: docs/operate/alerts.md#coterieslowdisk
+
+      - alert: CoterieNodeOverloaded
+        expr: coterie_health_score > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has the health score {{ $value }}, so it detects failures later."
+          runbook: docs/operate/alerts.md#coterienodeoverloaded
