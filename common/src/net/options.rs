@@ -116,6 +116,7 @@ pub fn env_name(standard: &'static str, released: &'static str) -> &'static str 
 
 /// Parses this process's command line and variables. An error is one line. `--help` and `--version` print and exit with code 0.
 pub fn parse<C: Parser>() -> Result<C, Failure> {
+    super::subscriber::select_format::<C>();
     arguments::parse_from(std::env::args_os(), &|name| std::env::var_os(name)).map_err(|error| {
         match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {

@@ -19,7 +19,7 @@ pub fn exit(name: &str, result: Result<(), Failure>) -> ExitCode {
         Failure::Usage(_) => 2,
         Failure::Running(_) => 1,
     };
-    diagnostics::print_line(&format!("{name}: {failure}"));
+    diagnostics::print_error(&format!("{name}: {failure}"));
     diagnostics::close();
     ExitCode::from(code)
 }

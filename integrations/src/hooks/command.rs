@@ -8,11 +8,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use coterie_common::log_event::escape_controls;
-use coterie_common::net::notify;
+use coterie_common::net::{diagnostics, notify};
 use serde_json::Value;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
+
+/// The length at which a line of a command's output is split, if stderr is JSON.
+const LINE_BYTES_MAX: u64 = 16 << 10;
 
 /// Runs `command` with `event` on its stdin. Kills the command after `time_max`, or when the node exits.
 pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
@@ -20,10 +23,16 @@ pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Res
     // Redirect stdout, because the node's stdout is its event log, which other programs parse.
     shell.args(["-c", command]).stdin(Stdio::piped()).stdout(io::stderr()).kill_on_drop(true);
     notify::hide_from(shell.as_std_mut());
+    if diagnostics::is_json() {
+        shell.stdout(Stdio::piped()).stderr(Stdio::piped());
+    }
     #[cfg(unix)]
     shell.process_group(0);
     let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;
     let group = child.id();
+    // The tasks may outlive the shell, because a process that it started in the background inherits the pipes.
+    drop(child.stdout.take().map(|pipe| tokio::spawn(forward_lines(pipe))));
+    drop(child.stderr.take().map(|pipe| tokio::spawn(forward_lines(pipe))));
     let guard = start_guard(group);
     let event = format!("{}\n", escape_controls(&event.to_string()));
     let exit = async {
@@ -66,6 +75,16 @@ fn start_guard(group: Option<u32>) -> Option<Child> {
     {
         let _ = group;
         None
+    }
+}
+
+/// Passes each line of a command's output to the diagnostics, until the pipe closes.
+async fn forward_lines(pipe: impl AsyncRead + Unpin) {
+    let mut pipe = BufReader::new(pipe);
+    let mut line = Vec::new();
+    while (&mut pipe).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.is_ok_and(|count| count > 0) {
+        diagnostics::print_hook_line(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']));
+        line.clear();
     }
 }
 
