@@ -33,6 +33,8 @@ pub mod majority;
 pub mod member;
 pub mod message;
 #[cfg(feature = "net")]
+pub mod metric;
+#[cfg(feature = "net")]
 pub mod net;
 pub mod network;
 pub mod probe;

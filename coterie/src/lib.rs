@@ -24,6 +24,7 @@ pub use changes::{Changes, ViewChange, ViewEvent};
 /// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
 pub use coterie_common::RunId as Life;
 pub use coterie_common::message::ClusterId;
+pub use coterie_common::metric::{Metrics, Sample};
 pub use coterie_common::network::NetworkKind;
 pub use coterie_common::shards::{Assignment, InvalidShardCount, Shards};
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};

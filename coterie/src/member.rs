@@ -7,6 +7,7 @@ use bytes::Bytes;
 use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::{CONTENT_BYTES_MAX, TAG_BYTES_MAX};
 use coterie_common::message::SessionMessage;
+use coterie_common::metric::Metrics;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
@@ -172,6 +173,29 @@ impl LocalMember {
     /// [`confirm`](Self::confirm) for a linearizable check.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
+    }
+
+    /// Returns this member's metrics, under the names that the `peer` program serves at `/metrics`.
+    ///
+    /// The call waits only for the member's thread, never for the network.
+    ///
+    /// ```no_run
+    /// # async fn example(member: coterie::LocalMember) -> Result<(), coterie::Error> {
+    /// let metrics = member.metrics().await?;
+    /// let deaths = metrics.get("coterie_members_died_total");
+    /// let prometheus_text = metrics.to_string();
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Ended`] if this member has stopped.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe.
+    pub async fn metrics(&self) -> Result<Metrics, Error> {
+        self.handle.status().await.map(|status| status.to_metrics()).ok_or(Error::Ended)
     }
 
     /// Returns a stream of the view's changes from now on.

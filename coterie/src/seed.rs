@@ -255,6 +255,21 @@ impl LocalSeed {
         self.address
     }
 
+    /// Returns this seed's metrics, under the names that the `seed` program serves at `/metrics`.
+    ///
+    /// The call waits only for the seed's thread, never for the network.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Ended`] if this seed has stopped.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe.
+    pub async fn metrics(&self) -> Result<crate::Metrics, Error> {
+        self.handle.metrics().await.ok_or(Error::Ended)
+    }
+
     /// Stops the seed gracefully, and returns when it has stopped.
     ///
     /// The call waits at most 0.5 s for a leadership transfer, and then for pending disk writes. It needs no quorum.

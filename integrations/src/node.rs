@@ -10,8 +10,8 @@ use bytes::Bytes;
 use coterie_common::Leaders;
 use tokio::sync::watch;
 
+use crate::Metric;
 use crate::known::KnownMembers;
-use crate::metric::Metric;
 
 /// A boxed future with a node's answer.
 pub type NodeFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

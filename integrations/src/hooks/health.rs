@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-use crate::metric::Metric;
+use crate::Metric;
 use crate::node::NodeApi;
 
 /// The hooks that are failing, for the log, the metrics and the node's health warnings.

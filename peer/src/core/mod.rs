@@ -257,6 +257,16 @@ impl Peer {
         self.has_seed_quorum() && !self.lacks_lease()
     }
 
+    /// Returns whether this peer is a member and is ready, which is what it answers to a health check.
+    pub fn passes_health_check(&self) -> bool {
+        self.membership.is_member() && self.is_ready()
+    }
+
+    /// Returns the number of health warnings that were logged and have not cleared.
+    pub fn health_warnings(&self) -> usize {
+        self.cx.warnings.active(self.cx.now).count()
+    }
+
     /// Returns the names of the current seeds.
     pub fn seeds(&self) -> Vec<String> {
         self.seeds.names_in_use()

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::metric::{Metric, Metrics};
 use coterie_common::{Build, Histogram, Version};
-use coterie_integrations::Metric;
 
 use super::node::PeerStatus;
 use crate::core::Counter;
@@ -11,7 +11,10 @@ use crate::core::Counter;
 /// A gauge's name, its help text, and the function that reads its value.
 type Gauge = (&'static str, &'static str, fn(&PeerStatus) -> usize);
 
-const GAUGES: [Gauge; 4] = [
+const GAUGES: [Gauge; 5] = [
+    ("health_warnings", "Number of active health warnings; the peer logs them", |status| {
+        status.health_warnings
+    }),
     ("links", "Number of neighbours that this peer is linked to", |status| status.neighbours.len()),
     ("suspicions", "Number of members that this peer suspects", |status| status.suspicions),
     ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
@@ -29,14 +32,23 @@ fn leading_gauge(campaigns: &BTreeMap<String, bool>) -> Metric {
     Metric::gauge_family("election_leading", help, series)
 }
 
-/// Converts a peer's status to metrics.
+impl PeerStatus {
+    /// Returns the metrics that a peer without hooks serves at `/metrics`.
+    pub fn to_metrics(&self) -> Metrics {
+        let node = Metric::node_gauges(self.view.epoch, self.view.len() as u64, self.is_ready);
+        metrics(self).into_iter().chain(node).collect()
+    }
+}
+
+/// Converts a peer's status to metrics. Every series exists from the start, so that Prometheus sees its first increase.
 pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
-    let counters = status.counters.iter();
-    let counters = counters.map(|(name, count)| {
-        Metric::counter(name, Counter::from_name(name).map_or(name, |counter| counter.description()), *count)
+    let counters = Counter::ALL.iter().map(|counter| {
+        let count = status.counters.get(counter.name()).copied().unwrap_or(0);
+        Metric::counter(counter.name(), counter.description(), count)
     });
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status) as u64));
-    let histograms = status.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
+    let histograms = HISTOGRAMS
+        .map(|name| Metric::histogram(name, status.histograms.get(name).cloned().unwrap_or_default()));
     let build = Metric::build_info(Build::own(Version::LATEST));
     counters.chain(gauges).chain(histograms).chain([build, leading_gauge(&status.campaigns)]).collect()
 }

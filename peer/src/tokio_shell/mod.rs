@@ -9,7 +9,6 @@ mod api;
 #[cfg(feature = "cli")]
 mod candidate;
 mod console;
-#[cfg(feature = "cli")]
 mod metrics;
 mod node;
 #[cfg(feature = "cli")]
@@ -19,7 +18,6 @@ mod relocation;
 #[cfg(coterie_simulated)]
 pub mod tap;
 
-#[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
 pub use node::{CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, start, start_since};
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};

@@ -17,6 +17,7 @@ use coterie_common::clock::{Clock, entropy, wall};
 use coterie_common::limits::INBOX_FRAMES_MAX;
 use coterie_common::message::{ClusterId, Credentials};
 use coterie_common::net::Failure;
+use coterie_common::net::connection::ConnectionWarnings;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::limiter::ConnectionLimiter;
 use coterie_common::net::notify::Heartbeat;
@@ -187,6 +188,7 @@ struct Node {
     app: AppChannels,
     /// Counts connections per host, and chooses which to evict at the limit.
     limiter: ConnectionLimiter,
+    connection_warnings: ConnectionWarnings,
     sessions: BTreeMap<SeedSlot, SeedConnection>,
     last_number: u64,
     /// The accept task. Dropping the set aborts it.
@@ -250,6 +252,7 @@ impl Node {
                 activity,
             },
             limiter: ConnectionLimiter::default(),
+            connection_warnings: ConnectionWarnings::default(),
             sessions: BTreeMap::new(),
             last_number: 0,
             _accepting: accepting,

@@ -1,20 +1,23 @@
 //! The metrics that a seed exports.
 
 use coterie_common::message::SeedStatus;
-use coterie_common::{Histogram, Leaders, Version};
-use coterie_integrations::Metric;
+use coterie_common::metric::{Metric, Metrics};
+use coterie_common::{Build, Histogram, Leaders, Version};
 
-use crate::core::Counter;
+use crate::core::{Counter, Seed};
 
 /// A gauge's name, its help text, and the function that reads its value.
 type Gauge = (&'static str, &'static str, fn(&SeedStatus) -> u64);
 
-const GAUGES: [Gauge; 9] = [
+const GAUGES: [Gauge; 10] = [
     ("term", "Current Raft term", |status| status.term),
     ("applied", "Index of the last applied log entry", |status| status.applied),
     ("seeds", "Number of seeds in the cluster", |status| status.seeds.len() as u64),
     ("seeds_available", "Number of voting seeds that this seed sees as available", |status| status.available),
     ("led", "1 if this seed knows a leader, otherwise 0", |status| u64::from(status.leader.is_some())),
+    ("is_leader", "1 if this seed is the leader and has a quorum, otherwise 0", |status| {
+        u64::from(status.leader.as_ref() == Some(&status.seed))
+    }),
     ("sessions", "Number of open sessions with members and observers", |status| status.sessions),
     ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
         u64::from(status.metrics.health_score)
@@ -43,17 +46,35 @@ pub(super) fn election_leader_gauge(leaders: &Leaders) -> Metric {
     Metric::gauge_family("election_leader", help, series)
 }
 
-/// Converts a seed's status and its cluster version to metrics.
+/// Converts a seed's status and its cluster version to metrics. Counters and histograms exist from the start, so that
+/// Prometheus sees their first increase.
 pub(super) fn metrics(status: &SeedStatus, cluster_version: Version) -> Vec<Metric> {
-    let counters = status.metrics.counters.iter();
-    let counters = counters.map(|(name, count)| {
-        Metric::counter(name, Counter::from_name(name).map_or(name, |counter| counter.description()), *count)
+    let counters = Counter::ALL.iter().map(|counter| {
+        Metric::counter(
+            counter.name(),
+            counter.description(),
+            recorded(&status.metrics.counters, counter.name()),
+        )
     });
     let gauges = GAUGES.map(|(name, help, read)| Metric::gauge(name, help, read(status)));
     let histograms =
-        status.metrics.histograms.iter().map(|(name, times)| Metric::histogram(name, times.clone()));
+        HISTOGRAMS.map(|name| Metric::histogram(name, recorded(&status.metrics.histograms, name)));
     let version = status.cluster.map(|_| cluster_version_gauge(cluster_version));
     counters.chain(gauges).chain(histograms).chain(version).collect()
+}
+
+/// Reads all metrics from the core of a seed that accepts versions up to `max_version`.
+pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
+    let status = core.status();
+    let node = Metric::node_gauges(status.epoch, status.members, core.passes_health_check());
+    let others =
+        [Metric::build_info(Build::own(max_version)), election_leader_gauge(&core.registry().leaders())];
+    metrics(&status, core.registry().version()).into_iter().chain(others).chain(node).collect()
+}
+
+/// Returns the value of `name`, or the empty value if the seed has recorded none.
+fn recorded<T: Clone + Default>(values: &[(String, T)], name: &str) -> T {
+    values.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone()).unwrap_or_default()
 }
 
 /// Returns the metrics that a seed can export beside the common ones, with zero values.

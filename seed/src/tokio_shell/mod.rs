@@ -15,7 +15,6 @@ mod api;
 mod config;
 mod dial;
 mod mesh;
-#[cfg(feature = "cli")]
 mod metrics;
 mod node;
 #[cfg(feature = "cli")]
@@ -26,7 +25,6 @@ mod successor;
 pub mod tap;
 
 pub use config::{ChangesFrom, Options, ProbeMode};
-#[cfg(feature = "cli")]
 pub use metrics::metric_catalog;
 pub use node::{Handle, run, start, start_listening, start_on};
 #[cfg(feature = "cli")]

@@ -38,7 +38,7 @@ fn cores_use_no_clock_rng_or_io() {
 fn libraries_stay_in_their_modules() {
     let allowed: [(&str, &[&str]); 7] = [
         ("axum::", &["integrations/src"]),
-        ("prometheus_client::", &["integrations/src/http/metrics.rs", "integrations/src/metric.rs"]),
+        ("prometheus_client::", &["common/src/metric.rs"]),
         ("minijinja::", &["integrations/src/files/template.rs"]),
         ("bincode::", &["common/src/binary.rs"]),
         ("openraft", &["seed/src/raft"]),

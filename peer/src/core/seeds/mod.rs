@@ -40,7 +40,7 @@ use crate::core::context::Context;
 use crate::core::effect::{Effect, SeedSlot};
 
 /// The error of a session on which the seed has sent nothing.
-const NO_ANSWER: &str = "accepted the connection but does not answer";
+const NO_ANSWER: &str = "accepts connections but does not answer";
 
 /// This peer's sessions with the seeds.
 #[derive(Clone, Debug)]
@@ -505,7 +505,7 @@ impl SeedSessions {
         for (seed, overdue) in overdue {
             match overdue {
                 Overdue::Timeout if self.slots.get(seed).has_answered() => self.close(cx, seed, "timed out"),
-                Overdue::Timeout => self.close(cx, seed, NO_ANSWER),
+                Overdue::Timeout => self.close(cx, seed, &format!("timed out: it {NO_ANSWER}")),
                 Overdue::Ping => {
                     if std::mem::replace(&mut self.slots.get_mut(seed).sent_health_score, health_score)
                         != health_score

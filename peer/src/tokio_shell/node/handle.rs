@@ -59,6 +59,10 @@ pub struct PeerStatus {
     pub neighbours: Vec<MemberId>,
     /// The number of suspected members.
     pub suspicions: usize,
+    /// Whether the peer passes its health check.
+    pub is_ready: bool,
+    /// The number of active health warnings.
+    pub health_warnings: usize,
     /// The health score, from 1 (healthy) to 8.
     pub health_score: u32,
     /// The number of running probes that count against the budget.

@@ -43,6 +43,8 @@ impl Node {
                     neighbours: self.core.neighbours().collect(),
                     campaigns: self.core.campaigns(),
                     counters: self.core.counters().clone(),
+                    is_ready: self.core.passes_health_check(),
+                    health_warnings: self.core.health_warnings(),
                     health_score: self.core.health_score(),
                     full_probes: self.core.full_probes(),
                     suspicions: self.core.suspicions().len(),
@@ -185,7 +187,7 @@ impl Node {
                 self.remove_connection(id);
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
-                    tracing::info!("the connection with {remote} was closed: {error}");
+                    self.connection_warnings.report(self.clock.now(), &remote, &error);
                 }
                 self.step(Input::ConnectionEnded { connection: id });
             }

@@ -20,6 +20,11 @@ pub(in crate::core) enum Startup {
 }
 
 impl Seed {
+    /// Returns whether the seed is ready and has finished its startup, which is what it answers to a health check.
+    pub fn passes_health_check(&mut self) -> bool {
+        self.is_ready() && self.poll_startup()
+    }
+
     /// Advances the startup, and returns whether it has finished.
     pub(super) fn poll_startup(&mut self) -> bool {
         let until = match self.startup {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::metric::Metrics;
 use coterie_common::net::Stream;
 use coterie_common::{Finding, HostEvidence, ProbeOrder};
 use tokio::sync::{mpsc, oneshot};
@@ -28,6 +29,7 @@ pub(super) enum TaskEvent {
     RaftStarted(Box<std::io::Result<Consensus>>),
     Register(Candidate, oneshot::Sender<Answer>),
     Inspect(oneshot::Sender<Inspection>),
+    Metrics(oneshot::Sender<Metrics>),
     TakeSnapshot,
     WriteFailed(std::io::Error),
     Warning(String, Option<String>),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::metric::Metrics;
 use tokio::sync::{mpsc, oneshot};
 
 use super::events::TaskEvent;
@@ -30,6 +31,13 @@ impl Handle {
     pub async fn inspect(&self) -> Option<(Registry, Option<SeedId>, BTreeMap<&'static str, u64>)> {
         let (reply, answer) = oneshot::channel();
         self.task_events.send(TaskEvent::Inspect(reply)).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// Returns the metrics that a seed without hooks serves at `/metrics`, or `None` if the seed has stopped.
+    pub async fn metrics(&self) -> Option<Metrics> {
+        let (reply, answer) = oneshot::channel();
+        self.task_events.send(TaskEvent::Metrics(reply)).await.ok()?;
         answer.await.ok()
     }
 

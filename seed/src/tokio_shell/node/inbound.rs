@@ -14,6 +14,7 @@ use super::shutdown::Reason;
 use crate::core::Counter;
 use crate::core::{Input, SessionId};
 use crate::raft::{Notice, StateRequest};
+use crate::tokio_shell::metrics::all_metrics;
 
 impl Node {
     pub(super) fn handle_state_request(&mut self, request: StateRequest) -> Result<(), Failure> {
@@ -99,6 +100,9 @@ impl Node {
                     self.core.leader(),
                     self.core.counters().clone(),
                 ));
+            }
+            TaskEvent::Metrics(reply) => {
+                let _ = reply.send(all_metrics(&mut self.core, self.options.max_version));
             }
             TaskEvent::TakeSnapshot => {
                 if let Some(consensus) = self.log.consensus() {

@@ -1,17 +1,19 @@
-//! A metric sample and its Prometheus encoding.
+//! A node's metrics, as values and in the Prometheus text formats.
 
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::{Build, Histogram};
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet, prometheus_text, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::Unit;
+use prometheus_client::registry::{Registry, Unit};
+
+use crate::{Build, Epoch, Histogram};
 
 /// The prefix of every exported name.
-pub(crate) const PREFIX: &str = "coterie";
+const PREFIX: &str = "coterie";
 
 /// The name and description of every histogram.
 const HISTOGRAMS: [(&str, &str); 7] = [
@@ -114,6 +116,15 @@ impl Metric {
         Metric { name: "build_info".to_owned(), help: help.to_owned(), value: MetricValue::Info(labels) }
     }
 
+    /// Creates the gauges of a node's view and readiness, which seeds and peers share.
+    pub fn node_gauges(epoch: Epoch, members: u64, is_ready: bool) -> [Self; 3] {
+        [
+            Metric::gauge("epoch", "Epoch of this node's view", epoch.0),
+            Metric::gauge("members", "Number of members in this node's view", members),
+            Metric::gauge("ready", "1 if the node is ready, otherwise 0", u64::from(is_ready)),
+        ]
+    }
+
     /// Creates a histogram of durations. `name` is the name under which a core records them.
     pub fn histogram(name: &str, times: Histogram) -> Self {
         let help = HISTOGRAMS.iter().find(|(known, _)| *known == name).map_or(name, |(_, help)| help);
@@ -134,13 +145,45 @@ impl Metric {
     }
 
     /// Removes the label `address`, for a client that may not see the members.
-    pub(crate) fn remove_addresses(&mut self) {
+    pub fn remove_addresses(&mut self) {
         if let MetricValue::Family(series) = &mut self.value {
             series.iter_mut().for_each(|(labels, _)| labels.retain(|(name, _)| *name != "address"));
         }
     }
 
-    pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    /// Returns the metric's series under its standard name, as the text formats have them.
+    fn samples(&self) -> Vec<Sample> {
+        let name = self.describe().name;
+        let sample = |suffix: &str, labels: Labels, value: f64| Sample {
+            name: format!("{name}{suffix}"),
+            labels,
+            value,
+        };
+        match &self.value {
+            MetricValue::Counter(value) | MetricValue::Gauge(value) => {
+                vec![sample("", Vec::new(), *value as f64)]
+            }
+            MetricValue::Info(labels) => vec![sample("", labels.clone(), 1.0)],
+            MetricValue::Family(series) => {
+                series.iter().map(|(labels, value)| sample("", labels.clone(), *value as f64)).collect()
+            }
+            MetricValue::Histogram(times) => {
+                let mut count = 0;
+                let mut samples = Vec::new();
+                for (bound, in_bucket) in times.buckets() {
+                    count += in_bucket;
+                    let bound =
+                        bound.map_or_else(|| "+Inf".to_owned(), |bound| bound.as_secs_f64().to_string());
+                    samples.push(sample("_bucket", vec![("le", bound)], count as f64));
+                }
+                samples.push(sample("_sum", Vec::new(), times.sum().as_secs_f64()));
+                samples.push(sample("_count", Vec::new(), count as f64));
+                samples
+            }
+        }
+    }
+
+    fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let standard = standard_metric_name(&self.name);
         self.encode_as(standard, &self.help, encoder)?;
         if standard != self.name {
@@ -184,5 +227,82 @@ impl Metric {
                     .encode_histogram::<NoLabelSet>(times.sum().as_secs_f64(), count, &buckets, None)
             }
         }
+    }
+}
+
+/// One series of a metric, with its current value.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Sample {
+    /// The exported name, such as `coterie_members_died_total`.
+    pub name: String,
+    /// The name and value of each label. Most series have none.
+    pub labels: Vec<(&'static str, String)>,
+    /// The value. Durations are in seconds.
+    pub value: f64,
+}
+
+/// A snapshot of all metrics of one node.
+///
+/// `Display` writes the Prometheus text format. Serve that text with [`CONTENT_TYPE`](Self::CONTENT_TYPE), or append
+/// it to the application's own metrics in that format.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Metrics(Vec<Metric>);
+
+impl Metrics {
+    /// The HTTP content type of the text that `Display` writes.
+    pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
+
+    /// The HTTP content type of [`to_open_metrics`](Self::to_open_metrics).
+    pub const OPEN_METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+    /// Returns the value of the series `name` that has no labels, such as `coterie_members`.
+    pub fn get(&self, name: &str) -> Option<f64> {
+        self.samples()
+            .find(|sample| sample.name == name && sample.labels.is_empty())
+            .map(|sample| sample.value)
+    }
+
+    /// Returns every series, for another metrics library. It omits the deprecated names, which the text formats have.
+    ///
+    /// The name of a counter ends with `_total`. A histogram has `_bucket`, `_sum` and `_count` series.
+    pub fn samples(&self) -> impl Iterator<Item = Sample> + '_ {
+        self.0.iter().flat_map(Metric::samples)
+    }
+
+    /// Formats the metrics as a complete OpenMetrics document.
+    pub fn to_open_metrics(&self) -> String {
+        let mut document = String::new();
+        // Writing to a string cannot fail.
+        let _ = text::encode(&mut document, &self.registry());
+        document
+    }
+
+    fn registry(&self) -> Registry {
+        let mut registry = Registry::with_prefix(PREFIX);
+        registry.register_collector(Box::new(Scrape(self.0.clone())));
+        registry
+    }
+}
+
+impl FromIterator<Metric> for Metrics {
+    fn from_iter<I: IntoIterator<Item = Metric>>(metrics: I) -> Self {
+        Metrics(metrics.into_iter().collect())
+    }
+}
+
+impl fmt::Display for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        prometheus_text::encode(f, &self.registry())
+    }
+}
+
+/// Passes metrics to the encoder. It is private, so that the encoder's trait is not part of this crate's interface.
+#[derive(Debug)]
+struct Scrape(Vec<Metric>);
+
+impl Collector for Scrape {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|metric| metric.encode(&mut encoder))
     }
 }
