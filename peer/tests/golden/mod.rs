@@ -14,6 +14,7 @@
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
+//! moved 6009                         the peer now listens at that address
 //! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch; the peer needs max-version=3
 //! s0 campaigns-updated 2 | s0 campaigns-rejected 2 limit ...     the answer to the update with that sequence number
 //! ```
@@ -389,6 +390,7 @@ impl script::Player for Player {
             ("start", ..) => Input::Start,
             ("wake", ..) => Input::Wake,
             ("stop", ..) => Input::Stop,
+            ("moved", ..) => Input::Moved(address(words.at(1))),
             ("console", ..) => Input::Console(words.from(1).text()),
             ("broadcast", ..) => Input::Broadcast(content(words.from(1))),
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
