@@ -10,6 +10,7 @@ mod member;
 mod outages;
 mod secure;
 mod shards;
+mod startup;
 #[rustfmt::skip]
 #[path = "../../released/ca2e877/api.rs"]
 mod released_api;

@@ -7,4 +7,5 @@ mod nodes;
 mod operator;
 mod output;
 mod seed_list;
+mod startup;
 pub(crate) mod up;
