@@ -16,8 +16,8 @@ impl Peer {
     /// Handles a frame on a session. Any frame except a close or a statement of versions shows that the seed serves
     /// this peer.
     pub(super) fn handle_session_frame(&mut self, seed: SeedSlot, message: Message) {
-        // Only peers have run IDs.
-        if let Message::Pong { run_id: Some(_), .. } = message {
+        // Only members have incarnations. A run ID proves nothing, because TLS gives every pong one.
+        if let Message::Pong { incarnation: Some(_), .. } = message {
             return self.seeds.close(&mut self.cx, seed, "is a peer, not a seed");
         }
         if !matches!(message, Message::Close(_) | Message::Versions(_)) {
