@@ -217,6 +217,11 @@ class PageTest(unittest.TestCase):
         wait("it has joined", lambda: "<img src=x" in self.browser.text("#panel"))
         self.assertEqual(self.browser.all("#panel img"), [])
 
+    def test_direction_mark_in_a_tag_is_escaped(self):
+        self.start_peer("--tag", "name=a\u202eb")
+        wait("the escaped tag", lambda: "name=a\\u202eb" in self.browser.text("#panel"))
+        self.assertNotIn("\u202e", self.browser.execute_script("return document.body.textContent"))
+
 
 if __name__ == "__main__":
     unittest.main()

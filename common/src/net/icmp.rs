@@ -84,6 +84,13 @@ fn is_echo_reply(packet: &IcmpPacket) -> bool {
 }
 
 fn warning(error: &io::Error) -> String {
+    // The library words a missing permission as several lines of advice.
+    let error = match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "permission denied; add this user's group to net.ipv4.ping_group_range".to_owned()
+        }
+        _ => error.to_string(),
+    };
     format!("ICMP is unavailable ({error}); failure detection continues with TCP probes only")
 }
 

@@ -307,6 +307,12 @@ export class Cluster extends EventTarget {
   }
 }
 
+/** Escapes the characters with which a member's text could break a line or reverse the text around it. */
+export const escapeControls = (text) => text.replace(
+  /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
+  (character) => `\\u${character.codePointAt(0).toString(16).padStart(4, '0')}`,
+);
+
 /** Replaces the middle of a text that is longer than `length` characters with an ellipsis. */
 export const abbreviate = (text, length = NAME_LENGTH_MAX) => {
   if (text.length <= length) return text;
@@ -317,4 +323,4 @@ export const abbreviate = (text, length = NAME_LENGTH_MAX) => {
 };
 
 /** What a life is called: by its tag, else by where it is. */
-export const nameOf = (life) => abbreviate(life.tags?.name || life.address);
+export const nameOf = (life) => abbreviate(escapeControls(life.tags?.name || life.address));

@@ -1,7 +1,7 @@
 // The page: one line that answers, a map, lists, and all epochs.
 
 import { refusal } from './api.js';
-import { abbreviate, Cluster, isReady, nameOf } from './cluster.js';
+import { abbreviate, Cluster, escapeControls, isReady, nameOf } from './cluster.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { pick, takeOrders } from './orders.js';
@@ -187,7 +187,7 @@ const show = () => {
   const scene = { epoch, past: past !== null, peers, seeds, dead, links, lit: marked, left, isSearched: words !== '' };
   drawing.show(scene);
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
-  const labelOf = ({ name, address }) => abbreviate(name || address);
+  const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
   cluster.elections.show({ isHidden: past !== null, labelOf, select: choose });
 
   const [state, text] = agreement();

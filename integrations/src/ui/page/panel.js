@@ -1,6 +1,6 @@
 // The lists beside the map. They say all that it says.
 
-import { isReady, nameOf } from './cluster.js';
+import { escapeControls, isReady, nameOf } from './cluster.js';
 import { showDeath } from './death.js';
 import { make, the } from './dom.js';
 
@@ -148,7 +148,7 @@ export class Panel {
     if (peers.length === 0) {
       return note(isSearched ? 'No member matches the search.' : 'The cluster has no members.');
     }
-    const tags = (life) => Object.entries(life.tags ?? {}).map(([key, value]) => `${key}=${value}`).join(' ');
+    const tags = (life) => Object.entries(life.tags ?? {}).map(([key, value]) => escapeControls(`${key}=${value}`)).join(' ');
     const row = (peer) => {
       const { name, life } = peer;
       const member = make('button', { onclick: () => this.#choose(name) }, name);
