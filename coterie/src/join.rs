@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
+use coterie_common::net::token_file::read_token;
 use coterie_common::network::NetworkKind;
 use coterie_common::{Role, Timeouts, timeouts};
 use coterie_peer::core::Config;
@@ -91,6 +92,16 @@ impl Join {
     /// A secure cluster also requires the `tls` feature and a seed list with the seeds' public keys.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
+        self.core.token_file = None;
+        self
+    }
+
+    /// Takes the join token from `file`, instead of from [`token`](Self::token).
+    ///
+    /// The member reads the file again whenever it needs the token, so a renewed token needs no restart. If the file is
+    /// missing or invalid then, the member keeps its token. If it is at first, the join fails with [`Error::Usage`].
+    pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.core.token_file = Some(file.into());
         self
     }
 
@@ -146,8 +157,14 @@ impl Join {
     /// Validates the options, binds the listener, and returns it with the options for the peer.
     async fn prepare(mut self, startup: &Startup) -> Result<(Bound, Options), Error> {
         check_tags(&self.core.tags)?;
-        if let Some(token) = self.token {
-            let token = token.trim().parse();
+        if let Some(file) = &mut self.core.token_file {
+            self.core.token = Some(read_token(file).map_err(|failure| Error::Usage(failure.to_string()))?);
+            // The application may change its working directory.
+            if let Ok(absolute) = std::path::absolute(&file) {
+                *file = absolute;
+            }
+        } else if let Some(token) = self.token {
+            let token = token.trim_start_matches('\u{feff}').trim().parse();
             let problem = "the join token is malformed; pass the text that `coterie token` prints";
             self.core.token = Some(token.map_err(|()| Error::Usage(problem.to_owned()))?);
         }

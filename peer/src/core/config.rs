@@ -2,6 +2,7 @@
 //!
 //! The shell validates these values once. The core does not check them again.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use coterie_common::network::NetworkKind;
@@ -45,6 +46,8 @@ pub struct Config {
     pub join_timeout: Option<Duration>,
     /// The join token for a secure cluster.
     pub token: Option<Token>,
+    /// The file that `token` came from. The peer has its shell read the file again for a renewed token.
+    pub token_file: Option<PathBuf>,
     /// Whether the peer signs its broadcasts and drops unsigned ones. True in a secure cluster.
     pub signs: bool,
     /// The highest version that this peer supports.
@@ -76,6 +79,7 @@ impl Default for Config {
             patience: Timeouts::default(),
             join_timeout: None,
             token: None,
+            token_file: None,
             signs: false,
             max_version: Version::LATEST,
             started: Timestamp::default(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::{
     Address, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders, MemberId,
-    Message, ProbeOrder, Rejection, Tags, Wire,
+    Message, ProbeOrder, Rejection, Tags, Token, Wire,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,6 +181,8 @@ pub enum Input {
     Campaign(CampaignId, String),
     /// The application ends a campaign. It must already have stopped acting as the leader.
     Resign(CampaignId),
+    /// The result of [`Effect::ReadToken`], or `None` if the file is missing or invalid.
+    TokenRead(Option<Box<Token>>),
     /// Leave the cluster gracefully, then exit. Idempotent.
     Stop,
     /// This peer now listens at another address, and must join again from there. A leaving peer ignores this.
@@ -278,6 +280,8 @@ pub enum Effect {
     },
     /// The next [`Effect::Changed`] comes from a whole view. It omits members that joined and ended in between.
     ChangesSkipped,
+    /// Read the token file, and return [`Input::TokenRead`].
+    ReadToken,
     /// The seeds have another history than the view: they were restored from an older copy, or formed a new cluster.
     /// The view is empty now, and later epochs may repeat earlier ones.
     EpochsReset,

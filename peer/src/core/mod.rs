@@ -34,6 +34,7 @@ mod membership;
 mod overlay;
 mod routes;
 mod seeds;
+mod token;
 
 use std::collections::BTreeMap;
 
@@ -66,6 +67,7 @@ pub struct Peer {
     gossip: Gossip,
     elections: Elections,
     demo: Demo,
+    token: token::JoinToken,
     /// The next deadline, as computed at the end of the last step.
     deadline: Instant,
 }
@@ -86,6 +88,7 @@ impl Peer {
             gossip: Gossip::default(),
             elections: Elections::default(),
             demo: Demo::new(cx.config.messages),
+            token: token::JoinToken::new(cx.config.token.clone()),
             deadline: Instant::NEVER,
             cx,
         }

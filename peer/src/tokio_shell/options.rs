@@ -77,6 +77,8 @@ pub struct MemberArgs {
     tag: Vec<(String, String)>,
 
     /// File with the join token for a secure cluster; create one with `coterie token`
+    ///
+    /// The peer reads the file again whenever it needs the token, so a renewed token needs no restart.
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE")]
     #[arg(help_heading = "Security")]
     token_file: Option<PathBuf>,
@@ -215,6 +217,7 @@ impl MemberArgs {
                 patience: node.timeouts(),
                 join_timeout: self.join_timeout,
                 token,
+                token_file: self.token_file.clone(),
                 ..Config::default()
             },
         };

@@ -13,6 +13,7 @@
 //! c1 hello 6002#3 | c1 json gossip 6005 hello | c1 ended | ...   input on a connection
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
+//! token-read 2 | token-read none     the number of the token in the file; the peer needs token-file=1
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
 //! moved 6009                         the peer now listens at that address
 //! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch; the peer needs max-version=3
@@ -48,6 +49,11 @@ fn golden_scripts_match_expected_output() {
     let played =
         script::play_all(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), "coterie-peer", Player::new);
     assert!(played >= 24, "only {played} scripts were found");
+}
+
+/// Returns the token with this number.
+fn token(text: &str) -> coterie_common::Token {
+    coterie_common::Token::signed(&coterie_common::SecretKey::from_bytes([1; 32]), number(text), STARTED, 1)
 }
 
 /// A peer core and its mock seeds and neighbours.
@@ -108,7 +114,8 @@ impl Player {
             message_interval: words.key("interval").map_or(Duration::from_secs(5), duration),
             ping_interval: Duration::from_secs(1),
             ping_misses: 3,
-            token: None,
+            token: words.key("token-file").map(token),
+            token_file: words.key("token-file").map(|_| "join.token".into()),
             signs: false,
             max_version: version(words.key("max-version").unwrap_or("1")),
             patience: Timeouts::default(),
@@ -396,6 +403,9 @@ impl script::Player for Player {
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
             ("set-tags", ..) => Input::SetTags(tags(words.at(1))),
             ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),
+            ("token-read", ..) => {
+                Input::TokenRead((words.at(1) != "none").then(|| token(words.at(1)).into()))
+            }
             ("resign", ..) => Input::Resign(CampaignId(number(words.at(1)))),
             ("dialled", ..) => Input::Dialled {
                 address: address(words.at(1)),

@@ -81,6 +81,7 @@ impl Player {
             Effect::ChangesSkipped => "changes skipped".to_owned(),
             Effect::Campaign(id, state) => format!("campaign {} {}", id.0, show_campaign_state(state)),
             Effect::Leaders(leaders) => show_leaders(leaders),
+            Effect::ReadToken => "read token".to_owned(),
             Effect::EpochsReset => "epochs reset".to_owned(),
             Effect::Active(activity) => {
                 activity.map_or("inactive".to_owned(), |it| format!("active until {}", show_time(it.until)))
@@ -152,8 +153,10 @@ impl Player {
         match message {
             SessionMessage::Register(candidate) => {
                 let tags: Vec<String> = candidate.tags.iter().map(|(k, v)| format!(" {k}={v}")).collect();
+                let token =
+                    candidate.token.as_ref().map(|it| format!(" token={}", it.number)).unwrap_or_default();
                 format!(
-                    "register {} run_id={} {}{}",
+                    "register {} run_id={} {}{}{token}",
                     candidate.address,
                     self.show_run_id(candidate.run_id),
                     show_wire(candidate.wire),

@@ -69,6 +69,13 @@ fn revocation_waits_for_the_lease() {
     assert_lease_holds(plan, "rejoins", InjectedBug::RevocationsIgnoreLeases, "a revocation");
 }
 
+#[test]
+fn revocation_that_keeps_the_token_waits_for_the_lease() {
+    let mut plan = plan([Fault::RenewToken { is_reusable: true }, Fault::RevokeKeepingToken(1)]);
+    plan.swarm.is_secure = true;
+    assert_lease_holds(plan, "revoked_peers_rejected", InjectedBug::RevocationsIgnoreLeases, "a revocation");
+}
+
 /// Kills a peer, and returns the time until the first node logs its death.
 fn time_to_remove(lease: Duration) -> Duration {
     let mut plan = plan([Fault::Kill(Host::Peer(0))]);

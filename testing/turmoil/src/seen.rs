@@ -431,6 +431,7 @@ impl Seen {
             | peer::Effect::Changed { .. }
             | peer::Effect::ChangesSkipped
             | peer::Effect::EpochsReset
+            | peer::Effect::ReadToken
             | peer::Effect::Campaign(..)
             | peer::Effect::Leaders(_)
             | peer::Effect::TagsRejected { .. }

@@ -19,7 +19,7 @@ use coterie_common::knob::Knob;
 use coterie_common::message::{Candidate, ClusterId, Roster, TagUpdate};
 use coterie_common::{
     Address, Change, Ended, Epoch, Event, EventLine, Incarnation, Instant, MemberId, Message, RunId,
-    SecretKey, Tags, Tally, View, Wire,
+    SecretKey, Tags, Tally, Token, View, Wire,
 };
 use rand::RngExt;
 
@@ -217,8 +217,8 @@ impl Membership {
     }
 
     /// Builds this peer's registration.
-    pub(crate) fn candidate(&self, cx: &Context) -> Candidate {
-        let token = cx.config.token.clone().map(Box::new);
+    pub(crate) fn candidate(&self, token: Option<Token>) -> Candidate {
+        let token = token.map(Box::new);
         Candidate { tags: self.tags.get().clone(), token, ..Candidate::new(self.me, self.identity.run_id()) }
     }
 

@@ -3,7 +3,7 @@
 use coterie_common::message::{
     CloseReason, Credentials, OwnAction, OwnRequest, Registration, SessionMessage,
 };
-use coterie_common::{Message, RejectReason, Rejection};
+use coterie_common::{Message, RejectReason, Rejection, Token};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -29,6 +29,7 @@ impl Peer {
                 let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
                 self.check_admission(seed, incarnation, &roster);
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
+                self.token.handle_admission();
                 let took_view = roster.epoch >= self.membership.view().epoch;
                 self.seeds.handle_admission(self.cx.now, seed, took_view);
                 self.seeds.record_quorum(&self.cx, cluster, seed);
@@ -45,9 +46,11 @@ impl Peer {
     fn handle_rejection(&mut self, seed: SeedSlot, rejection: &Rejection) {
         let is_final = !rejection.reason.may_retry();
         if is_final && (!self.membership.was_member() || self.seeds.record_final_rejection(seed)) {
-            self.membership.stop();
-            let reason = format!("registration of {} rejected: {rejection}", self.cx.me);
-            return self.cx.emit(Effect::Exit(Err(reason)));
+            if rejection.reason == RejectReason::NotAllowed && self.token.postpone_exit(&self.cx, rejection) {
+                // The next attempt reads the token file.
+                return self.seeds.back_off_registration(&mut self.cx);
+            }
+            return self.give_up(rejection);
         }
         if rejection.reason == RejectReason::Ended {
             // The seeds would reject an ended run ID forever.
@@ -59,6 +62,29 @@ impl Peer {
         }
         self.cx.warn(format!("not registered yet: {rejection}; retrying"));
         self.seeds.back_off_registration(&mut self.cx);
+    }
+
+    fn give_up(&mut self, rejection: &Rejection) {
+        self.membership.stop();
+        let reason = format!("registration of {} rejected: {rejection}", self.cx.me);
+        self.cx.emit(Effect::Exit(Err(reason)));
+    }
+
+    /// Handles a read of the token file. Sends the registration that waited for it, or exits if the file still has a
+    /// rejected token.
+    pub(super) fn handle_token_read(&mut self, token: Option<Token>) {
+        let outcome = self.token.handle_read(&self.cx, token);
+        if outcome.is_renewed {
+            self.seeds.forget_final_rejections();
+        }
+        if !self.membership.is_joining() {
+            return;
+        }
+        if let Some(rejection) = outcome.rejection {
+            self.give_up(&rejection);
+        } else if let Some(seed) = outcome.seed.filter(|seed| self.seeds.is_registering_at(*seed)) {
+            self.send_registration(seed);
+        }
     }
 
     /// Does the due work for the sessions and for this peer's own membership.
@@ -123,17 +149,23 @@ impl Peer {
                 format!("waiting for the seeds: {open} of {wanted} sessions are open, not registered yet");
             self.cx.warn(self.with_reasons(text));
         }
-        if let Some(seed) = self.seeds.poll_registration(&self.cx, self.membership.cluster()) {
-            let view = self.membership.view();
-            if !view.is_empty() {
-                // A rejoining peer first learns how the members of its old view ended.
-                let missed = SessionMessage::ChangesSince(view.epoch);
-                self.send_pass(seed);
-                self.seeds.send(&mut self.cx, seed, Message::Session(missed));
-            }
-            let register = SessionMessage::Register(self.membership.candidate(&self.cx));
-            self.seeds.send(&mut self.cx, seed, Message::Session(register));
+        if let Some(seed) = self.seeds.poll_registration(&self.cx, self.membership.cluster())
+            && !self.token.await_read(&mut self.cx, seed)
+        {
+            self.send_registration(seed);
         }
+    }
+
+    fn send_registration(&mut self, seed: SeedSlot) {
+        let view = self.membership.view();
+        if !view.is_empty() {
+            // A rejoining peer first learns how the members of its old view ended.
+            let missed = SessionMessage::ChangesSince(view.epoch);
+            self.send_pass(seed);
+            self.seeds.send(&mut self.cx, seed, Message::Session(missed));
+        }
+        let register = SessionMessage::Register(self.membership.candidate(self.token.for_registration()));
+        self.seeds.send(&mut self.cx, seed, Message::Session(register));
     }
 
     /// Appends to `text` the known reasons that the seeds are unavailable.
@@ -162,7 +194,7 @@ impl Peer {
     /// this peer's join yet.
     fn send_pass(&mut self, seed: SeedSlot) {
         if self.cx.config.signs {
-            let pass = Credentials { member: Some(self.cx.me), token: self.cx.config.token.clone() };
+            let pass = Credentials { member: Some(self.cx.me), token: self.token.current() };
             self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Authorize(Box::new(pass))));
         }
     }

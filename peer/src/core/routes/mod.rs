@@ -55,7 +55,14 @@ impl Peer {
                     self.gossip.send_recent(&mut self.cx, connection);
                 }
             }
-            Input::SessionUp { seed } => self.seeds.handle_opened(&mut self.cx, seed),
+            Input::SessionUp { seed } => {
+                self.seeds.handle_opened(&mut self.cx, seed);
+                // A member presents its token on each new session. A joiner reads the file when it registers.
+                if self.membership.is_member() {
+                    self.token.refresh(&mut self.cx);
+                }
+            }
+            Input::TokenRead(token) => self.handle_token_read(token.map(|token| *token)),
             Input::SessionDown { seed, reason } => self.seeds.handle_lost(&mut self.cx, seed, reason),
             Input::Session { seed, message } => self.handle_session_frame(seed, message),
             Input::Probed { target, finding, host } => {

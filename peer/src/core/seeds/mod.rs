@@ -375,6 +375,16 @@ impl SeedSessions {
         self.registration.record_final_rejection(seed) >= quorum
     }
 
+    /// Forgets the final rejections, because the peer has another token now.
+    pub(crate) fn forget_final_rejections(&mut self) {
+        self.registration.forget_final_rejections();
+    }
+
+    /// Returns whether the registration in flight is for `seed`.
+    pub(crate) fn is_registering_at(&self, seed: SeedSlot) -> bool {
+        self.registration.in_flight_at() == Some(seed)
+    }
+
     /// Delays the next registration after a rejection.
     pub(crate) fn back_off_registration(&mut self, cx: &mut Context) {
         self.registration.handle_rejected(cx.now, cx.rng.random());

@@ -56,6 +56,11 @@ impl RegistrationAttempt {
         self.final_rejections.len()
     }
 
+    /// Forgets which seeds have sent a final rejection.
+    pub(super) fn forget_final_rejections(&mut self) {
+        self.final_rejections.clear();
+    }
+
     /// Returns the seed of the attempt in flight.
     pub(super) fn in_flight_at(&self) -> Option<SeedSlot> {
         self.in_flight.map(|(seed, _)| seed)

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::limits::{BROADCAST_BACKLOG_MAX, GOSSIP_BACKLOG_MAX};
-use coterie_common::message::LinkMessage;
+use coterie_common::message::{Credentials, LinkMessage};
 use coterie_common::net::task::report;
+use coterie_common::net::token_file::read_token_again;
 use coterie_common::net::{Identity, diagnostics, probe};
 use coterie_common::{Address, Finding, HostEvidence, MemberId, Message, ProbeOrder, Wire, codec};
 use tokio::time::timeout;
@@ -61,6 +62,7 @@ impl Node {
             }
             Effect::Campaign(id, state) => self.campaigns.set_state(id, state),
             Effect::Leaders(leaders) => self.campaigns.set_leaders(leaders),
+            Effect::ReadToken => self.read_token(),
             Effect::EpochsReset => self.app.epoch_resets += 1,
             Effect::Active(activity) => self.app.activity.set(&self.clock, activity),
             Effect::TagsRejected { tags, reason } => {
@@ -128,6 +130,20 @@ impl Node {
     }
 
     // ---- background tasks ----
+
+    fn read_token(&self) {
+        let file = self.options.core.token_file.clone();
+        let (auth, member) = (self.options.auth.clone(), Some(self.options.address));
+        let work = async move {
+            let token = tokio::task::spawn_blocking(move || read_token_again(&file?)).await.ok().flatten();
+            if token.is_some() {
+                // This peer's HTTP server opens sessions of its own.
+                auth.set_credentials(Credentials { member, token: token.clone() });
+            }
+            NodeEvent::Input(Input::TokenRead(token.map(Box::new)))
+        };
+        report(self.node_events.0.clone(), work, |_| NodeEvent::Input(Input::TokenRead(None)));
+    }
 
     pub(super) fn dial(&self, address: Address, wire: Wire) {
         let auth = self.options.auth.clone();

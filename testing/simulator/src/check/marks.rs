@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 93] = [
+pub const MARKS: [&str; 95] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -68,6 +68,8 @@ pub const MARKS: [&str; 93] = [
     "connections_ended_at_proxy",
     "impostors_admitted",
     "revocations_requested",
+    "revoked_peers_rejected",
+    "token_files_read",
     "votes_withheld",
     "seeds_restored",
     "history_checks",

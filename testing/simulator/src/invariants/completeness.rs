@@ -1,8 +1,8 @@
 //! While a majority of the seeds runs, every dead peer is removed. This includes a peer without neighbours, many peers
 //! that die at once, and a peer that died while all seeds were down. A member that an operator keeps revoking is
-//! removed too.
+//! removed too, and an address that a revocation has barred gets no new member.
 
-use coterie_common::{Instant, MemberId, RunId};
+use coterie_common::{Instant, MemberId, RunId, Timestamp};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -32,6 +32,11 @@ impl Invariant for Completeness {
         };
         if let Some((member, _)) = self.revoked.iter().find(is_member) {
             return Some(format!("{member} is revoked but is still a member"));
+        }
+        // A bar outlasts any run, so the time of the check does not matter.
+        let is_barred = |id: &MemberId| truth.registry().check_bar(id.address, Timestamp::default()).is_err();
+        if let Some(member) = truth.registry().members().map(|member| member.id).find(is_barred) {
+            return Some(format!("{member} has joined at a barred address"));
         }
         let dead = processes.peers.iter().filter(|(_, core)| core.is_none());
         let member = dead.filter_map(|(address, _)| truth.registry().at(*address)).next()?;

@@ -1,4 +1,4 @@
-//! Generates middleboxes, revocations and restores of all seeds.
+//! Generates middleboxes, revocations, token renewals and restores of all seeds.
 //!
 //! Each has its own RNG, so that it does not change the other faults of a plan.
 
@@ -19,6 +19,9 @@ const HAS_MIDDLEBOXES: (f64, f64) = (0.6, 0.15);
 /// The share of secure clusters in which members are revoked.
 const HAS_REVOCATIONS: f64 = 0.6;
 
+/// The share of secure clusters whose peers have a token file.
+const HAS_TOKENS: f64 = 0.6;
+
 /// The share of plans in which all seeds are restored.
 const HAS_RESTORE: f64 = 0.2;
 
@@ -37,6 +40,7 @@ pub(super) fn generate(rng_seed: u64, swarm: &Swarm) -> Faults {
     add(3, if swarm.lease.is_zero() { HAS_MIDDLEBOXES.1 } else { HAS_MIDDLEBOXES.0 }, middleboxes);
     add(4, if swarm.is_secure { HAS_REVOCATIONS } else { 0.0 }, revocations);
     add(5, HAS_RESTORE, restore);
+    add(8, if swarm.is_secure { HAS_TOKENS } else { 0.0 }, tokens);
     faults.retain(|(at, _)| *at < chaos_ms(swarm));
     faults
 }
@@ -102,6 +106,27 @@ fn seed_failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64) -> Faults {
     } else {
         vec![(at, Fault::Kill(seed)), (at + rng.random_range(1..500), Fault::Start(seed))]
     }
+}
+
+/// Generates a first token and its renewals, and revocations that keep the token.
+fn tokens(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {
+    let mut faults = vec![(0, Fault::RenewToken { is_reusable: rng.random_bool(0.8) })];
+    for _ in 0..rng.random_range(0..=6) {
+        let renewal = Fault::RenewToken { is_reusable: rng.random_bool(0.8) };
+        faults.push((rng.random_range(1_000..chaos_ms(swarm)), renewal));
+    }
+    for _ in 0..rng.random_range(0..=2) {
+        let at = rng.random_range(1_000..chaos_ms(swarm));
+        let peer = rng.random_range(0..swarm.peers);
+        faults.push((at, Fault::RevokeKeepingToken(peer)));
+        match rng.random_range(0..4) {
+            0 => faults.extend(seed_failure(rng, swarm, at)),
+            // Two operators disagree about the token.
+            1 => faults.push((at, Fault::Revoke(peer))),
+            _ => {}
+        }
+    }
+    faults
 }
 
 fn revocations(rng: &mut ChaCha8Rng, swarm: &Swarm) -> Faults {

@@ -81,6 +81,13 @@ pub enum Fault {
     ForceNewCluster,
     /// An operator revokes the member at a peer's address. Does nothing in an insecure cluster.
     Revoke(usize),
+    /// An operator revokes the member at a peer's address with `--keep-token`. Does nothing below cluster version 4.
+    RevokeKeepingToken(usize),
+    /// An operator writes a new token into the file that all peers share. Without this fault, they have no such file.
+    RenewToken {
+        /// Whether the token is reusable.
+        is_reusable: bool,
+    },
     /// An operator adds a seed on a spare host and starts it.
     AddSeed(usize),
     /// An operator removes a seed.
@@ -126,7 +133,10 @@ impl Fault {
             | Fault::PacketLossAt(host, _) => vec![*host],
             Fault::Leave(peer) | Fault::Say(peer) | Fault::Carry(peer) => vec![Host::Peer(*peer)],
             // A firewall's sources need not exist, so the fault survives shrinking to fewer peers.
-            Fault::Firewall(peer, ..) | Fault::Impostor(peer) | Fault::Revoke(peer) => {
+            Fault::Firewall(peer, ..)
+            | Fault::Impostor(peer)
+            | Fault::Revoke(peer)
+            | Fault::RevokeKeepingToken(peer) => {
                 vec![Host::Peer(*peer)]
             }
             Fault::Campaign(peer, _) | Fault::Resign(peer, _) => vec![Host::Peer(*peer)],
@@ -149,6 +159,7 @@ impl Fault {
             }
             Fault::PacketLoss(_)
             | Fault::Heal
+            | Fault::RenewToken { .. }
             | Fault::KillAllSeeds
             | Fault::DeposeLeader
             | Fault::Trigger(_) => Vec::new(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coterie_common::message::Revoked;
 use coterie_common::message::SeedId;
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
@@ -62,7 +63,9 @@ impl Simulation {
             Fault::ForceNewCluster => self.force_new_cluster(),
             Fault::Campaign(peer, election) => self.add_candidate(*peer, *election),
             Fault::Resign(peer, election) => self.resign(*peer, *election),
-            Fault::Revoke(peer) => self.revoke(*peer),
+            Fault::Revoke(peer) => self.revoke(*peer, Revoked::Member),
+            Fault::RevokeKeepingToken(peer) => self.revoke(*peer, Revoked::MemberOnly),
+            Fault::RenewToken { is_reusable } => self.renew_token(*is_reusable),
             Fault::KillAllSeeds => {
                 (0..self.seeds.len()).for_each(|index| self.end_process(Host::Seed(index)));
             }

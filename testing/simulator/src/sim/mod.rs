@@ -26,6 +26,7 @@ mod seed_host;
 mod seeds;
 mod tally;
 mod tampering;
+mod tokens;
 mod traffic;
 mod triggers;
 mod versions;
@@ -199,7 +200,8 @@ impl Simulation {
             SimEvent::DrainCheck { deadline } => self.poll_drained(deadline),
             SimEvent::RecoveryDue => self.check_recovered(),
             SimEvent::ImpostorRegisters { peer, run_id } => self.register_impostor(peer, run_id),
-            SimEvent::RevocationDue { member, run_id } => self.request_revocation(member, run_id),
+            SimEvent::RevocationDue { revoked, run_id } => self.request_revocation(revoked, run_id),
+            SimEvent::TokenRead { peer, start } => self.finish_token_read(peer, start),
             SimEvent::SeedOutdated { seed, needed } => self.upgrade_outdated_seed(seed, needed),
             SimEvent::CampaignsDue(peer) => self.retry_campaigns(peer),
             SimEvent::LogTick => self.log_tick(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::message::{Revocation, Revoked, SeedChange, SeedId, SessionMessage};
-use coterie_common::{Instant, MemberId, Message, RunId, Wire, majority};
+use coterie_common::{Instant, MemberId, Message, RunId, Version, Wire, majority};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Input, SessionId};
 use rand::seq::IteratorRandom;
@@ -279,43 +279,62 @@ impl Simulation {
 
     // ---- revocations ----
 
-    /// Starts to revoke the member at a peer's address.
-    pub(super) fn revoke(&mut self, peer: usize) {
+    /// Starts to revoke the member at a peer's address, with the revocation that `kind` makes.
+    pub(super) fn revoke(&mut self, peer: usize, kind: fn(MemberId) -> Revoked) {
         let registry = self.checker.truth().registry();
         let Some(member) = registry.at(Host::Peer(peer).address()).filter(|_| registry.is_secure()) else {
             return;
         };
         let run_id = member.life;
         let member = member.id;
-        self.observe(&Observed::Revoking { member, run_id });
-        self.request_revocation(member, run_id);
+        let revoked = kind(member);
+        // A restore can undo an upgrade, and the seeds would then reject the request for good.
+        if revoked.version() <= self.lowest_restorable_version() {
+            self.observe(&Observed::Revoking { member, run_id });
+        }
+        self.request_revocation(revoked, run_id);
+    }
+
+    /// Returns the lowest cluster version that this run can still have.
+    fn lowest_restorable_version(&self) -> Version {
+        let restores =
+            |(_, fault): &(u64, Fault)| matches!(fault, Fault::RestoreSeeds(_) | Fault::ForceNewCluster);
+        if self.plan.faults.iter().any(restores) {
+            Version::FIRST
+        } else {
+            self.checker.truth().registry().version()
+        }
     }
 
     /// Sends the revocation to a random seed if its target is a member. Repeats for the rest of the run, because a
     /// restore can bring the member back.
-    pub(super) fn request_revocation(&mut self, member: MemberId, run_id: RunId) {
-        self.after(REQUEST_EVERY, SimEvent::RevocationDue { member, run_id });
+    pub(super) fn request_revocation(&mut self, revoked: Revoked, run_id: RunId) {
+        let Some(member) = revoked.member() else { return };
+        self.after(REQUEST_EVERY, SimEvent::RevocationDue { revoked, run_id });
         if self.checker.truth().registry().member(member).is_none_or(|known| known.life != run_id) {
             return;
         }
-        let is_ready = |index: &usize| self.seeds[*index].is_ready();
-        let Some(index) = (0..self.seeds.len()).filter(is_ready).choose(&mut self.rng) else { return };
+        let is_ready = |index: &usize| {
+            self.seeds[*index].is_ready() && self.max_version(Host::Seed(*index)) >= revoked.version()
+        };
+        let ready: Vec<usize> = (0..self.seeds.len()).filter(is_ready).collect();
+        let Some(index) = ready.into_iter().choose(&mut self.rng) else { return };
         self.tally.marks.hit("revocations_requested");
         if self.plan.injected_bug == Some(InjectedBug::RevocationsIgnoreLeases) {
-            return self.propose_revocation(index, member);
+            return self.propose_revocation(index, revoked);
         }
-        let message = Message::Session(SessionMessage::Revoke(Revoked::Member(member)));
+        let message = Message::Session(SessionMessage::Revoke(revoked));
         let start = self.seeds[index].process.start;
         self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
     }
 
     /// Has the leader propose a seed's revocation at once, even if that seed has granted the member a lease.
-    fn propose_revocation(&mut self, index: usize, member: MemberId) {
+    fn propose_revocation(&mut self, index: usize, revoked: Revoked) {
         let cluster = self.checker.truth().registry().cluster();
         let (Some(cluster), Some(key), Some(leader)) = (cluster, self.key_of(index), self.leader()) else {
             return;
         };
-        let revocation = Revocation::new(cluster, &key, self.seeds[index].id, Revoked::Member(member));
+        let revocation = Revocation::new(cluster, &key, self.seeds[index].id, revoked);
         self.propose(leader, Entry::new(Body::Revoke(revocation)));
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct Operator {
     impersonated: BTreeSet<usize>,
     /// The time at which the latest `--force-new-cluster` ends.
     recovered_at: Option<Instant>,
+    /// The token in the peers' file.
+    pub(super) token: Option<coterie_common::Token>,
 }
 
 impl Operator {

@@ -36,6 +36,8 @@ impl Simulation {
             ping_misses: self.plan.swarm.network.ping_misses(),
             signs: self.plan.swarm.is_secure
                 && self.plan.injected_bug != Some(InjectedBug::BroadcastsNotVerified),
+            token: self.operator.token.clone(),
+            token_file: self.has_token_file().then(|| "join.token".into()),
             max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             ..Config::default()
@@ -220,9 +222,17 @@ impl Simulation {
                 let in_use = RejectReason::AddressInUse.as_str();
                 let is_displaced = self.operator.has_impersonated(index)
                     && result.as_ref().is_err_and(|reason| reason.contains(in_use));
-                assert!(result.is_ok() || is_misled || is_displaced, "{host} gave up: {result:?}");
+                let is_revoked = result.as_ref().is_err_and(|reason| reason.contains("was revoked"));
+                if is_revoked {
+                    self.tally.marks.hit("revoked_peers_rejected");
+                }
+                assert!(
+                    result.is_ok() || is_misled || is_displaced || is_revoked,
+                    "{host} gave up: {result:?}"
+                );
                 self.end_process(host);
             }
+            Effect::ReadToken => self.read_token(index),
             Effect::Log(line) => self.record_line(host, &line),
             Effect::Warn(text) => self.record_warning(host, &text),
             Effect::Active(activity) => self.note_activity(index, activity),

@@ -100,8 +100,12 @@ pub(super) enum SimEvent {
         run_id: RunId,
     },
     RevocationDue {
-        member: MemberId,
+        revoked: coterie_common::message::Revoked,
         run_id: RunId,
+    },
+    TokenRead {
+        peer: usize,
+        start: u64,
     },
     /// The operator notices that a seed is too old for a cluster at version `needed`.
     SeedOutdated {
