@@ -40,9 +40,9 @@ impl FromStr for DeathSelector {
 
 impl DeathSelector {
     /// Resolves a node name to its address. Returns other variants unchanged.
-    fn resolve_name(self, seed: &AnySeed) -> Result<Self, Failure> {
+    async fn resolve_name(self, seed: &AnySeed) -> Result<Self, Failure> {
         let DeathSelector::Named(name) = &self else { return Ok(self) };
-        Ok(DeathSelector::At(seed.resolve_node(name, ", an incarnation such as 7, `last`,")?))
+        Ok(DeathSelector::At(seed.resolve_node(name, ", an incarnation such as 7, `last`,").await?))
     }
 
     fn matches(&self, tombstone: &Ended) -> bool {
@@ -71,7 +71,7 @@ pub enum DeathFormat {
 
 /// Fetches the evidence for a death and prints it in `format`.
 pub async fn explain(seed: AnySeed, selector: DeathSelector, format: DeathFormat) -> Result<(), Failure> {
-    let selector = selector.resolve_name(&seed)?;
+    let selector = selector.resolve_name(&seed).await?;
     let evidence = seed.query(async |mut session| {
         session.send(SessionMessage::Observe { linearizable: false });
         let SessionMessage::Whole { roster, ended } = session.answer().await? else {

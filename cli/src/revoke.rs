@@ -143,7 +143,7 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
 }
 
 async fn resolve_member(seed: &AnySeed, member: &str) -> Result<MemberId, Failure> {
-    let address = seed.resolve_node(member, "")?;
+    let address = seed.resolve_node(member, "").await?;
     let (roster, _) = seed.members().await?;
     Ok(find_member(&roster, address)?.id)
 }

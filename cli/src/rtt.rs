@@ -9,8 +9,8 @@ use crate::seed_client::{AnySeed, find_member, print};
 
 /// Asks each of the two members to ping the other, because the network may be slow in one direction only.
 pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure> {
-    let from = seed.resolve_node(&from, "")?;
-    let to = seed.resolve_node(&to, "")?;
+    let from = seed.resolve_node(&from, "").await?;
+    let to = seed.resolve_node(&to, "").await?;
     let (roster, _) = seed.members().await?;
     let auth = seed.auth()?;
     for (member, to) in [(find_member(&roster, from)?, to), (find_member(&roster, to)?, from)] {

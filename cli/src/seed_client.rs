@@ -14,10 +14,11 @@ use coterie_common::message::{Credentials, Roster, SeedChange, SeedStatus, Sessi
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
+use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::seed_list::SeedList;
+use coterie_common::seed_list::{SeedList, parse_host, parse_port, split_host_port};
 use coterie_common::{Address, Member, RejectReason, Rejection};
 use tokio::time::timeout;
 
@@ -166,12 +167,19 @@ impl AnySeed {
         self.query(request).await
     }
 
-    /// Resolves an address, or a node name such as `p3` if `coterie up` created the seed list.
+    /// Resolves an address, a host name with a port, or a node name such as `p3` if `coterie up` created the seed list.
     ///
     /// `other` names the further forms of `word` that the command accepts, for the error message.
-    pub(crate) fn resolve_node(&self, word: &str, other: &str) -> Result<Address, Failure> {
+    pub(crate) async fn resolve_node(&self, word: &str, other: &str) -> Result<Address, Failure> {
         if let Ok(address) = word.parse() {
             return Ok(address);
+        }
+        if let Ok((host, port)) = split_host_port(word)
+            && let (Ok(host), Ok(port)) = (parse_host(host), parse_port(port))
+        {
+            return self
+                .find_named_member(word, resolve_all(&host, port).await.map_err(Failure::running)?)
+                .await;
         }
         let source = self.source().ok().filter(|_| self.has_list());
         let directory = source.as_ref().and_then(SeedSource::file).and_then(Path::parent);
@@ -183,6 +191,22 @@ impl AnySeed {
                  name such as p3, check it in the table of `coterie up` and pass that cluster's seed list with --config"
             ))
         })
+    }
+
+    /// Returns the one of a name's `addresses` that is meant. Of several addresses, exactly one must be a member's.
+    async fn find_named_member(&self, name: &str, mut addresses: Vec<Address>) -> Result<Address, Failure> {
+        let all: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        if addresses.len() > 1 {
+            let (roster, _) = self.members().await?;
+            addresses.retain(|&address| find_member(&roster, address).is_ok());
+        }
+        match addresses[..] {
+            [address] => Ok(address),
+            _ => Err(Failure::usage(format!(
+                "{name} resolves to {}; give one of these addresses",
+                all.join(", ")
+            ))),
+        }
     }
 
     /// Whether the seeds come from a seed list and not from `--seed`.

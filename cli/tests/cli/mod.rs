@@ -9,3 +9,4 @@ mod output;
 mod seed_list;
 mod startup;
 pub(crate) mod up;
+mod variables;

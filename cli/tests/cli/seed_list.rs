@@ -149,3 +149,14 @@ fn oversized_seed_list_is_rejected() {
     let expected = "seed: LIST: is larger than 1 MiB; check the path\n".to_owned();
     assert_eq!(run_seed_with_list(&list((1 << 20) + 1)), (Some(2), expected));
 }
+
+#[test]
+fn commands_accept_host_names_with_a_final_dot() {
+    let mut cluster = TestCluster::prepare_at([127, 0, 0, 1].into(), 1, 2, &[], &[]);
+    cluster.start_all();
+    let name = |node: usize| format!("LocalHost.:{}", cluster.address(node).port());
+    let seed = name(cluster.seeds()[0]);
+    wait_for_success(&["seed", "--check", &seed]);
+    wait_for_success(&["status", "--seeds", &seed]);
+    wait_for_success(&["rtt", &name(cluster.peers()[0]), &name(cluster.peers()[1]), "--seed", &seed]);
+}
