@@ -16,7 +16,7 @@ use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::seed_source::SeedSource;
-use coterie_common::net::token_file::read_token;
+use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::{SeedList, parse_host, parse_port, split_host_port};
 use coterie_common::{Address, Member, RejectReason, Rejection};
@@ -49,6 +49,8 @@ pub struct AnySeed {
     /// File with a join token, which allows reads in a secure cluster
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
     token_file: Option<PathBuf>,
+    #[arg(skip)]
+    last_token: LastToken,
     /// Private key file of the contacted seed, which allows reads and changes in a secure cluster
     ///
     /// The default is seed_{ip}_{port}.key in the current directory or beside the seed list. The key of a different
@@ -89,7 +91,7 @@ impl AnySeed {
             Ok(_) | Err(_) => Authenticator::for_seeds(&self.read_seed_list()?.seeds)?,
         };
         if let Some(file) = &self.token_file {
-            auth.set_credentials(Credentials { member: None, token: Some(read_token(file)?) });
+            auth.set_credentials(Credentials { member: None, token: Some(self.last_token.read(file)?) });
         }
         Ok(auth)
     }
