@@ -25,4 +25,5 @@ pub mod top;
 mod traces;
 pub mod up;
 pub mod versions;
+mod wait_notice;
 pub mod watch;

@@ -23,6 +23,7 @@ use coterie_common::{Address, Member, RejectReason, Rejection};
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
+use crate::wait_notice::with_notice;
 
 /// How long a change to the seed set may take before the command prints what it is waiting for.
 const WAIT_NOTICE_AFTER: Duration = Duration::from_secs(2);
@@ -122,7 +123,7 @@ impl AnySeed {
         let mut attempts = Attempts::default();
         for name in self.addresses()? {
             let Some(session) = attempts.connect(self, &name).await? else { continue };
-            match request(session).await {
+            match with_notice(&name, request(session)).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => attempts.record(failure),
             }
@@ -231,7 +232,7 @@ impl Attempts {
     pub(crate) async fn connect(&mut self, seed: &AnySeed, name: &str) -> Result<Option<Observer>, Failure> {
         name.clone_into(&mut self.current);
         self.errors.retain(|(seed, ..)| seed != name);
-        let session = Observer::open(&seed.auth_for(name)?, name).await;
+        let session = with_notice(name, Observer::open(&seed.auth_for(name)?, name)).await;
         Ok(session.map_err(|failure| self.errors.push((name.to_owned(), false, failure))).ok())
     }
 

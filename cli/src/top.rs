@@ -50,6 +50,8 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
 }
 
 async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overview) -> Result<(), Failure> {
+    // A line on stderr would damage the screen.
+    crate::wait_notice::suppress();
     let mut latest = first.dashboard(None);
     let mut before = first;
     loop {

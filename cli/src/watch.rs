@@ -40,6 +40,7 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
             let Some(mut session) = attempts.connect(seed, name).await? else { continue };
             let Err(failure) = follow(&mut session, &mut shown, &clock, end).await else { return Ok(()) };
             if shown.has_view && !std::mem::replace(&mut shown.is_interrupted, true) {
+                crate::wait_notice::suppress();
                 diagnostics::print_line(&format!("coterie: {failure}; trying again"));
             }
             attempts.record(failure);
