@@ -4,7 +4,9 @@ pub(crate) mod client;
 mod dashboard;
 mod elections;
 mod hooks;
+mod listeners;
 mod metrics;
+mod proxies;
 mod reads;
 
 use std::io::{BufRead, BufReader, Read, Write};

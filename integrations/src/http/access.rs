@@ -79,15 +79,14 @@ fn is_local(request: &Parts) -> bool {
 
 /// Returns the token in the file of `--http-token`.
 pub(crate) fn parse_token([file]: &[OptionFile; 1]) -> Result<String, String> {
-    match str::from_utf8(&file.content).map(|text| text.trim_start_matches('\u{feff}').trim()) {
-        Ok("") => Err(file.error("the file is empty; write a secret token to it")),
-        Ok(token) if token.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte)) => {
-            Ok(token.to_owned())
-        }
-        Ok(_) | Err(_) => {
-            Err(file.error("an HTTP header cannot carry this token; write one line of ASCII text"))
-        }
+    let token = file.content.trim();
+    if token.is_empty() {
+        return Err(file.error("the file is empty; write a secret token to it"));
     }
+    if !token.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte)) {
+        return Err(file.error("an HTTP header cannot carry this token; write one line of ASCII text"));
+    }
+    Ok(token.to_owned())
 }
 
 /// Whether the request carries `token`, as a bearer token or in `Coterie-Token`. The comparison takes constant time.

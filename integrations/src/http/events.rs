@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Sse;
 use axum::response::sse::{Event as Sent, KeepAlive};
+use coterie_common::log_event::escape_controls;
 use coterie_common::{Change, Event, MemberId};
 use futures_util::stream::{Stream, unfold};
 use serde_json::{Value, json};
@@ -50,7 +51,8 @@ pub(crate) async fn events(
         }
         let (cursor, update) = known.borrow().next_update(cursor)?;
         let (name, data) = as_json(&update);
-        let sent = Sent::default().event(name).id(cursor.to_string()).data(data.to_string());
+        let sent =
+            Sent::default().event(name).id(cursor.to_string()).data(escape_controls(&data.to_string()));
         Some((Ok(sent), (known, Some(cursor), permit)))
     });
     Ok(Sse::new(stream).keep_alive(KeepAlive::default()))

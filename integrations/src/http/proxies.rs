@@ -22,6 +22,12 @@ pub(crate) fn normalize(request: &mut Request) {
     }
 }
 
+/// Returns the path under which a proxy serves this node, if the proxy states it in `X-Forwarded-Prefix`.
+pub(crate) fn prefix(headers: &HeaderMap) -> Option<String> {
+    let prefix = headers.get("x-forwarded-prefix")?.to_str().ok()?;
+    Some(format!("/{}", prefix.trim_matches('/')))
+}
+
 /// Adds the headers that keep a proxy from caching, buffering or compressing a response.
 pub(crate) fn add_headers(headers: &mut HeaderMap) {
     if headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream") {

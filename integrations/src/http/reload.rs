@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coterie_common::net::platform::read_text;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -18,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct OptionFile {
     option: &'static str,
     path: PathBuf,
-    pub(crate) content: Vec<u8>,
+    pub(crate) content: String,
 }
 
 impl OptionFile {
@@ -28,7 +29,7 @@ impl OptionFile {
     }
 
     fn read(&mut self) -> Result<(), String> {
-        self.content = std::fs::read(&self.path).map_err(|error| self.error(error))?;
+        self.content = read_text(&self.path).map_err(|error| self.error(error))?;
         Ok(())
     }
 }
@@ -48,7 +49,8 @@ pub(crate) struct Reloading<T, const N: usize> {
 impl<T, const N: usize> Reloading<T, N> {
     /// Reads the files, each given with its option, for the first time.
     pub(crate) fn load(files: [(&'static str, &Path); N], parse: Parse<T, N>) -> Result<Self, String> {
-        let files = files.map(|(option, path)| OptionFile { option, path: path.into(), content: Vec::new() });
+        let files =
+            files.map(|(option, path)| OptionFile { option, path: path.into(), content: String::new() });
         let files = read_all(files)?;
         Ok(Reloading { value: watch::Sender::new(parse(&files)?), files, parse })
     }

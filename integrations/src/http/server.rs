@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::{CONNECTION, HeaderName};
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
@@ -20,7 +20,7 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, seeds, versions,
+    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, proxies, seeds, versions,
 };
 use crate::ui;
 
@@ -63,13 +63,11 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(leave))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
-    // The paths are relative to the document, because a proxy may serve the API under a prefix.
-    document.servers = Some(vec![Server::new(".")]);
     let document = Arc::new(document);
-    let served = Json(Arc::clone(&document));
+    let served = Arc::clone(&document);
     router
         .route_layer(from_fn_with_state(shared.clone(), authorize))
-        .route("/openapi.json", get(async || served))
+        .route("/openapi.json", get(async move |headers: HeaderMap| serve_document(&served, &headers)))
         .merge(ui::routes())
         .fallback(unknown_path)
         .method_not_allowed_fallback(move |method: Method, uri: Uri| {
@@ -77,6 +75,13 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         })
         .layer(DefaultBodyLimit::max(CONTENT_BYTES_MAX))
         .with_state(shared)
+}
+
+/// Returns the OpenAPI document. If a proxy serves the API under a prefix, the document names that as its server.
+fn serve_document(document: &OpenApi, headers: &HeaderMap) -> Json<OpenApi> {
+    let mut document = document.clone();
+    document.servers = proxies::prefix(headers).map(|prefix| vec![Server::new(prefix)]);
+    Json(document)
 }
 
 async fn unknown_path(uri: Uri) -> Problem {

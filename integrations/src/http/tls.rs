@@ -21,11 +21,11 @@ const USE_HTTPS: &str = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\nconten
 
 /// Builds the configuration for TLS 1.2 and 1.3 from a PEM certificate chain and a PEM private key.
 pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<Arc<ServerConfig>, String> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&chain_file.content).collect();
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_file.content.as_bytes()).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| {
         chain_file.error("no complete PEM certificate found; give the server's certificate, then its issuers")
     })?;
-    let key = PrivateKeyDer::from_pem_slice(&key_file.content).map_err(|_| {
+    let key = PrivateKeyDer::from_pem_slice(key_file.content.as_bytes()).map_err(|_| {
         key_file.error("no unencrypted PEM private key found; convert the key with `openssl pkey`")
     })?;
     #[expect(
