@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use coterie_common::clock::{Clock, wall};
 use coterie_common::net::Failure;
+use coterie_common::net::ports;
 use coterie_common::net::process::stop_signal;
 use coterie_common::{Instant, Role};
 use rand::seq::IndexedRandom;
@@ -55,6 +56,9 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
         ..Layout::for_current_exe(usize::from(seeds), usize::from(peers))?
     };
     let mut cluster = Cluster::prepare(directory, layout)?;
+    // With `--base-port`, a seed's HTTP server could otherwise be given the port of a node that starts later.
+    let _reserved: Vec<_> =
+        cluster.nodes.iter().filter_map(|node| ports::reserve(node.record.address)).collect();
     let names = cluster.nodes.iter().map(|node| format!("{} {}\n", node.name, node.record.address));
     let remote_commands = RemoteCommands::listen(&cluster.directory.orders_path(), names.collect()).await?;
     cluster.start_all()?;

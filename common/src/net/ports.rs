@@ -35,6 +35,16 @@ pub fn ephemeral_range() -> Option<RangeInclusive<u16>> {
     Some(ends.next()?.ok()?..=ends.next()?.ok()?)
 }
 
+/// Keeps the kernel from giving the port of `address` to another socket, until the result is dropped. A node can still
+/// listen there. Returns `None` if the port is outside the ephemeral range or is in use.
+pub fn reserve(address: Address) -> Option<tokio::net::TcpSocket> {
+    use tokio::net::TcpSocket;
+
+    ephemeral_range().filter(|range| range.contains(&address.port()))?;
+    let socket = if address.ip().is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.ok()?;
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(address.socket())).ok().map(|()| socket)
+}
+
 /// Returns whether `address`, which is in use, is held by an outgoing connection and not by a listener.
 pub(super) fn is_held_by_connection(address: SocketAddr) -> bool {
     ephemeral_range().is_some_and(|range| range.contains(&address.port())) && !has_listener(address)
@@ -69,8 +79,8 @@ pub fn bind_advice(address: SocketAddr, error: &io::Error) -> String {
     const UNPRIVILEGED: u16 = 1_024;
     let port = address.port();
     match (error.kind(), ephemeral_range()) {
-        (io::ErrorKind::AddrInUse, Some(range)) if is_held_by_connection(address) => format!(
-            "; port {port} is in the ephemeral range ({} to {}), so an outgoing connection can hold it; choose a port \
+        (io::ErrorKind::AddrInUse, Some(range)) if range.contains(&port) => format!(
+            "; port {port} is in the ephemeral range ({} to {}), so the kernel can give it to any socket; choose a port \
              outside that range, or add it to net.ipv4.ip_local_reserved_ports",
             range.start(),
             range.end()
@@ -88,6 +98,18 @@ pub fn bind_advice(address: SocketAddr, error: &io::Error) -> String {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn node_can_listen_on_a_reserved_port() {
+        let first = tokio::net::TcpSocket::new_v4().unwrap();
+        first.set_reuseaddr(true).unwrap();
+        first.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = first.local_addr().unwrap();
+        let _reserved = reserve(address.into()).unwrap();
+        drop(first);
+        assert!(tokio::net::TcpSocket::new_v4().unwrap().bind(address).is_err());
+        tcp::bind(address).unwrap();
+    }
 
     #[tokio::test]
     async fn node_can_listen_on_the_port_of_its_outgoing_connection() {
