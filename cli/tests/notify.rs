@@ -117,6 +117,28 @@ fn nodes_start_without_a_quorum_and_report_their_state() {
 }
 
 #[test]
+fn waiting_node_reports_the_cause_and_extends_the_start_timeout() {
+    let mut cluster = TestCluster::prepare(1, 1, &[], &[]);
+    let manager = Manager::new();
+    let mut peer = manager.manage(command());
+    // `auto` needs a seed to find the peer's address.
+    peer.args([
+        "peer",
+        "auto",
+        &cluster.address(1).port().to_string(),
+        "--listen",
+        &cluster.address(1).to_string(),
+    ]);
+    let _peer = spawn(peer.arg("--config").arg(seed_list_path(cluster.path())));
+    let lines = manager.wait_for("EXTEND_TIMEOUT_USEC=60000000", 3);
+    let seed = cluster.address(0).to_string();
+    assert!(lines.iter().any(|line| line.starts_with("STATUS=") && line.contains(&seed)), "{lines:?}");
+    assert!(!has(&lines, "READY=1") && !has(&lines, "WATCHDOG=1"), "{lines:?}");
+    cluster.start(0);
+    manager.wait_for("READY=1", 1);
+}
+
+#[test]
 fn watchdog_is_fed_only_while_the_node_runs() {
     let cluster = TestCluster::prepare(1, 1, &[], &[]);
     let managers = [Manager::new(), Manager::new()];
