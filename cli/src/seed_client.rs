@@ -266,7 +266,7 @@ pub(crate) fn no_seed() -> Failure {
 
 /// Writes a line to stdout. Returns `false` if the pipe is closed, which is not an error.
 pub(crate) fn print(line: &str) -> Result<bool, Failure> {
-    match writeln!(io::stdout(), "{line}") {
+    match writeln!(io::stdout(), "{}", coterie_common::log_event::escape_controls_in_lines(line)) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error.into()),
