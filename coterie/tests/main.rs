@@ -7,6 +7,7 @@ mod elections;
 mod examples;
 mod leases;
 mod member;
+mod metrics;
 mod outages;
 mod secure;
 mod shards;

@@ -13,7 +13,7 @@ fn released_metrics_are_exported() {
     let mut cluster = cluster(1, 4);
     let seed = http_address(&cluster, 0);
     let peer = http_address(&cluster, 1);
-    // A counter or histogram is exported only after its first sample.
+    // Record samples, so that the output is not only that of empty counters and histograms.
     kill_with_jury(&mut cluster, 4, seed);
     TcpStream::connect(cluster.socket(0)).unwrap().write_all(b"not a frame").unwrap();
     wait_until("a message from another peer", || {
