@@ -4,6 +4,7 @@
 
 mod backup;
 mod backup_streams;
+mod causes;
 mod cli;
 mod cluster;
 mod common;
