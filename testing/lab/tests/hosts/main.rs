@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
+mod addresses;
 mod changes;
 #[path = "../../../../cli/tests/common/mod.rs"]
 mod common;
@@ -85,6 +86,34 @@ fn silent_name_server_does_not_delay_exit() {
 fn all_addresses_of_name_are_tried() {
     if namespaces().is_some() {
         names::all_addresses_of_name_are_tried();
+    }
+}
+
+#[test]
+fn nodes_wait_for_late_and_stale_names() {
+    if namespaces().is_some() {
+        addresses::nodes_wait_for_late_and_stale_names();
+    }
+}
+
+#[test]
+fn both_address_families_work() {
+    if namespaces().is_some() {
+        addresses::both_address_families_work();
+    }
+}
+
+#[test]
+fn peers_follow_the_address_of_their_host() {
+    if namespaces().is_some() {
+        addresses::peers_follow_the_address_of_their_host();
+    }
+}
+
+#[test]
+fn loopback_name_is_reported() {
+    if namespaces().is_some() {
+        addresses::loopback_name_is_reported();
     }
 }
 

@@ -1,0 +1,151 @@
+//! Tests of a node's own name and address. Each runs on one isolated host, whose names and addresses it changes.
+
+use std::fs::File;
+use std::process::{Command, Stdio};
+
+use coterie_local_cluster::process::NodeProcess;
+use tempfile::TempDir;
+
+use super::common::{DEADLINE, became_true, program, wait_until};
+
+/// A network namespace with only a loopback interface, and with its own `/etc/hosts` as the only source of names.
+struct Host {
+    keeper: NodeProcess,
+    files: TempDir,
+    nodes: Vec<NodeProcess>,
+}
+
+impl Host {
+    fn new(addresses: &[&str], seed_list: &str) -> Self {
+        let files = tempfile::tempdir().unwrap();
+        for (name, text) in [("hosts", ""), ("nsswitch.conf", "hosts: files\n"), ("host.conf", "multi on\n")]
+        {
+            std::fs::write(files.path().join(name), text).unwrap();
+        }
+        std::fs::write(files.path().join("config.csv"), seed_list).unwrap();
+        let script = "for f in hosts nsswitch.conf host.conf; do mount --bind $f /etc/$f; done; ip link set lo up; \
+                      touch ready; exec cat";
+        let mut keeper = Command::new("unshare");
+        keeper.args(["-mn", "sh", "-ec", script]).current_dir(files.path()).stdin(Stdio::piped());
+        let host = Host { keeper: NodeProcess::spawn(&mut keeper).unwrap(), files, nodes: Vec::new() };
+        wait_until("the namespace", || host.files.path().join("ready").exists());
+        addresses.iter().for_each(|address| host.ip(&format!("address add {address} dev lo")));
+        host
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["-m", "-n", "-w", "-t", &self.keeper.id().to_string()]).stdin(Stdio::null());
+        command
+    }
+
+    fn ip(&self, args: &str) {
+        assert!(self.command().arg("ip").args(args.split(' ')).status().unwrap().success(), "ip {args}");
+    }
+
+    fn set_names(&self, hosts: &str) {
+        std::fs::write(self.files.path().join("hosts"), hosts).unwrap();
+    }
+
+    /// Starts a node that writes its stdout and stderr to the file `log`.
+    fn start(&mut self, log: &str, args: &str) {
+        let log = File::options().create(true).append(true).open(self.files.path().join(log)).unwrap();
+        let mut command = self.command();
+        command.arg(program()).args(args.split(' ')).stdout(log.try_clone().unwrap()).stderr(log);
+        self.nodes.push(NodeProcess::spawn(&mut command).unwrap());
+    }
+
+    fn wait_for(&self, log: &str, text: &str) {
+        let read = || std::fs::read_to_string(self.files.path().join(log)).unwrap();
+        assert!(became_true(|| read().contains(text)), "{log} lacks {text:?}:\n{}", read());
+    }
+
+    fn wait_until_ready(&self, role: &str, address: &str) {
+        let check = || self.command().arg(program()).args([role, "--check", address]).output().unwrap();
+        assert!(became_true(|| check().status.success()), "{:?}", check());
+    }
+
+    fn wait_for_http_ready(&self, ip: &str, port: u16) {
+        let host = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
+        let script = format!(
+            "exec 3<>/dev/tcp/{ip}/{port} && printf 'GET /ready HTTP/1.0\\r\\nHost: {host}:{port}\\r\\n\\r\\n' >&3 && cat <&3"
+        );
+        let get = || self.command().args(["bash", "-c", &script]).output().unwrap();
+        assert!(became_true(|| String::from_utf8_lossy(&get().stdout).contains(" 200 OK")), "{:?}", get());
+    }
+}
+
+pub(crate) fn nodes_wait_for_late_and_stale_names() {
+    let mut host = Host::new(&["10.9.0.1", "10.9.0.2", "10.9.0.3"], "a:5011\nb:5012\nc:5013\n");
+    host.start("a", "seed a 5011");
+    host.start("b", "seed b 5012 --listen 0.0.0.0:5012");
+    host.start("c", "seed 10.9.0.3 5013");
+    host.start("p", "peer p 6001");
+    host.start("hurried", "peer p 6002 --join-timeout 1s");
+    for name in ["a", "b", "p"] {
+        host.wait_for(name, &format!("waiting to start: cannot resolve this node's name {name}"));
+    }
+    host.wait_for("c", "cannot find 10.9.0.3:5013 in the seed list yet");
+    host.wait_for("hurried", "failed to join within 1s: cannot resolve this node's name p");
+    assert_eq!(host.nodes[4].wait_or_kill(DEADLINE), Some(1));
+
+    host.set_names("10.9.9.9 a b p\n");
+    host.wait_for("a", "resolves to 10.9.9.9, which this host does not have; behind NAT");
+    host.wait_for("b", "because the host may be behind NAT");
+
+    host.set_names("10.9.0.1 a p\n10.9.0.2 b\n10.9.0.3 c\n");
+    for seed in ["a:5011", "b:5012", "c:5013"] {
+        host.wait_until_ready("seed", seed);
+    }
+    host.wait_until_ready("peer", "10.9.0.1:6001");
+}
+
+pub(crate) fn both_address_families_work() {
+    let mut host = Host::new(&["10.9.0.1", "fd09::1", "fd09::2"], "a:5011\n");
+    let only_v6 = host.command().args(["sh", "-c", "echo 1 >/proc/sys/net/ipv6/bindv6only"]).status();
+    assert!(only_v6.unwrap().success());
+    host.set_names("10.9.0.1 a\nfd09::1 a\n10.9.9.9 p\nfd09::2 p\n");
+    host.start("a", "seed a 5011 --http [::]:8080");
+    host.start("p", "peer p 6001 --http [::1]:8081");
+    host.start("q", "peer fd09::2 6002 --listen 0.0.0.0:6002");
+    host.wait_until_ready("seed", "10.9.0.1:5011");
+    host.wait_until_ready("seed", "[fd09::1]:5011");
+    host.wait_until_ready("peer", "[fd09::2]:6001");
+    host.wait_for_http_ready("10.9.0.1", 8080);
+    host.wait_for_http_ready("fd09::1", 8080);
+    host.wait_for_http_ready("::1", 8081);
+    host.wait_for("q", "accepts only IPv4; set --listen to [::]:6002");
+}
+
+pub(crate) fn peers_follow_the_address_of_their_host() {
+    let mut host = Host::new(&["10.9.0.1", "10.9.0.2"], "10.9.0.1:5011\n");
+    let reach_seed_from = |ip: &str| format!("route replace local 10.9.0.1 dev lo src {ip} table local");
+    host.ip(&reach_seed_from("10.9.0.2"));
+    host.set_names("10.9.0.2 p\n");
+    host.start("seed", "seed 10.9.0.1 5011");
+    host.start("auto", "peer auto 6001 --http 8080 --campaign jobs");
+    host.start("name", "peer p 6002");
+    host.start("wildcard", "peer p 6003 --listen 0.0.0.0:6003");
+    (6001..=6003).for_each(|port| host.wait_until_ready("peer", &format!("10.9.0.2:{port}")));
+
+    host.ip("address add 10.9.0.3 dev lo");
+    host.ip(&reach_seed_from("10.9.0.3"));
+    host.ip("address del 10.9.0.2/32 dev lo");
+    host.wait_for("auto", "rejoining as 10.9.0.3:6001");
+    host.wait_for("name", "this host no longer has the peer's address");
+    host.set_names("10.9.0.3 p\n");
+    for (log, port) in [("auto", 6001), ("name", 6002), ("wildcard", 6003)] {
+        host.wait_for(log, &format!("10.9.0.3:{port} JOINED"));
+        host.wait_until_ready("peer", &format!("10.9.0.3:{port}"));
+    }
+    host.wait_for_http_ready("127.0.0.1", 8080);
+}
+
+pub(crate) fn loopback_name_is_reported() {
+    let mut host = Host::new(&[], "a:5011\nb:5011\n");
+    host.set_names("127.0.1.1 a p\n10.9.9.9 b\n");
+    host.start("a", "seed a 5011");
+    host.start("p", "peer p 6001");
+    host.wait_for("a", "resolves to the loopback address 127.0.1.1:5011");
+    host.wait_for("p", "127.0.1.1:6001 (from p) is a loopback address, which seed b:5011");
+}
