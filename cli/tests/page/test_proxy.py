@@ -1,0 +1,248 @@
+"""The API and the page behind nginx and HAProxy, configured as in the manual. Needs `cargo build`."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import ssl
+import subprocess
+import tempfile
+import unittest
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+from browser import reserve_port, wait
+from page_checks import PageCase
+from selenium.webdriver.common.keys import Keys
+from test_page import PROGRAM
+
+MANUAL = (Path(__file__).parents[3] / "docs/operate/proxies.md").read_text()
+
+AGREED = "^3 of 3 nodes at epoch"
+
+NGINX_FRAME = """
+daemon off; master_process off; pid nginx.pid; error_log stderr;
+events {}
+http {
+    access_log off;
+    client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi;
+    uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+    SERVER
+}
+"""
+
+
+def documented(language, index=0):
+    """Returns a code block of the manual."""
+    return re.findall(rf"```{language}\n(.*?)```", MANUAL, re.DOTALL)[index]
+
+
+class ProxyTest(PageCase):
+    def setUp(self):
+        super().setUp()
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.pem = self.directory / "ops.pem"
+        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=ops"]
+        command += ["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", self.pem, "-out", self.pem]
+        subprocess.run(command, check=True, capture_output=True)
+        self.browser.execute_cdp_cmd("Security.setIgnoreCertificateErrors", {"ignore": True})
+        self.front = f"127.0.0.1:{reserve_port(self)}"
+
+    def spawn(self, *command, stdout=subprocess.DEVNULL):
+        process = subprocess.Popen(command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=stdout, text=True)
+        self.enterContext(process)
+        self.addCleanup(process.terminate)
+        return process
+
+    def start_cluster(self, *options):
+        """Starts a seed and two peers. Sets `node` to the seed's HTTP address, and `token` in a secure cluster."""
+        command = [PROGRAM, "up", "--seeds", "1", "--peers", "2", "--dir", self.directory / "up", *options]
+        self.up = self.spawn(*command, stdout=subprocess.PIPE)
+        link = next(line for line in self.up.stdout if line.startswith("web page: "))
+        self.node = re.search(r"http://([^/]+)/", link)[1]
+        if "--secure" in options:
+            self.token = (self.directory / "up/http.token").read_text().strip()
+
+    def fill_in(self, config):
+        config = config.replace("127.0.0.1:8080", self.node).replace("/etc/ssl/ops.pem", str(self.pem))
+        return re.sub(r"(listen |bind :)443", lambda found: found[1].rstrip(":") + self.front, config)
+
+    def start_nginx(self, server):
+        config = self.directory / "nginx.conf"
+        config.write_text(NGINX_FRAME.replace("SERVER", self.fill_in(server)))
+        self.spawn("/usr/sbin/nginx", "-e", "stderr", "-p", self.directory, "-c", config)
+
+    def start_haproxy(self, text):
+        config = self.directory / "haproxy.cfg"
+        config.write_text(text)
+        return self.spawn("/usr/sbin/haproxy", "-db", "-f", config)
+
+    def status(self, url, headers=None):
+        """Returns the status of a GET request, or None if the server does not answer."""
+        context = ssl.create_default_context(cafile=self.pem)
+        try:
+            response = urllib.request.urlopen(
+                urllib.request.Request(url, None, headers or {}), None, 10, context=context
+            )
+        except urllib.error.HTTPError as error:
+            response = error
+        except OSError:
+            return None
+        with response:
+            return response.status
+
+    def visit(self, url):
+        wait("the server answers", lambda: self.status(url) in (200, 401))
+        self.browser.get(url)
+
+    def enter_token(self, token):
+        wait("the prompt for the token", lambda: self.browser.all("#login[open]"))
+        self.browser.all("#login input")[0].send_keys(token, Keys.ENTER)
+
+    def send_message(self):
+        wait("the form for commands", lambda: self.browser.all("#orders:not([hidden])"))
+        self.browser.all("#orders input")[0].send_keys("hello", Keys.ENTER)
+        wait("the result of the command", lambda: self.browser.text("#outcome"))
+        self.assertTrue(self.browser.all("#outcome[data-done=true]"), self.browser.text("#outcome"))
+
+    def check_secure_page(self):
+        """Uses the page at /coterie/ of a secure cluster, starting from the URL without a slash."""
+        base = f"https://{self.front}/coterie"
+        self.visit(base)
+        self.enter_token("wrong")
+        self.expect("#login[open]", "rejected the token")
+        self.browser.picture("proxy-token")
+        self.enter_token(self.token)
+        self.expect("#agreement", AGREED)
+        self.send_message()
+        self.browser.refresh()
+        self.expect("#agreement", AGREED)
+        self.assertEqual([url for url in self.browser.asked() if self.front in url and "/coterie" not in url], [])
+
+        # The death arrives through the event stream.
+        kill = urllib.request.Request(f"http://{self.node}/v1/orders", b"kill p2", {"Coterie-Token": self.token})
+        urllib.request.urlopen(kill).close()
+        self.expect("#counters", "^1 member .* 1 died")
+        self.browser.picture("proxy-page")
+
+    def check_secure_api(self):
+        base = f"https://{self.front}/coterie"
+        bearer = {"Authorization": f"Bearer {self.token}"}
+        for path in ("/v1/members", "//v1/members"):
+            self.assertEqual([self.status(base + path), self.status(base + path, bearer)], [403, 200], path)
+        with urllib.request.urlopen(
+            f"{base}/openapi.json", context=ssl.create_default_context(cafile=self.pem)
+        ) as response:
+            self.assertEqual(json.load(response)["servers"], [{"url": "/coterie"}])
+        # 400 would mean that the node could not parse the address.
+        self.assertEqual(self.status(f"{base}/v1/members/%5B%3A%3A1%5D%3A6001", bearer), 404)
+
+    def test_nginx_with_only_proxy_pass_streams_events_and_reports_a_stopped_node(self):
+        self.start_cluster()
+        self.start_nginx("server { listen 443; location / { proxy_pass http://127.0.0.1:8080; } }")
+        self.visit(f"http://{self.front}/")
+        self.expect("#agreement", AGREED)
+        self.expect("#counters", "^2 members")
+        self.up.terminate()
+        self.expect("#agreement", "^no answer since")
+
+    def test_long_poll_ends_before_the_default_timeout_of_nginx(self):
+        self.start_cluster()
+        self.start_nginx("server { listen 443; location / { proxy_pass http://127.0.0.1:8080; } }")
+        wait("the node is ready", lambda: self.status(f"http://{self.front}/v1/elections") == 200)
+        with self.assertRaises(urllib.error.HTTPError) as raised:
+            urllib.request.urlopen(f"http://{self.front}/v1/elections/vacant?token=0&wait=10m", timeout=90)
+        raised.exception.close()
+        self.assertEqual(raised.exception.code, 304)
+
+    def test_error_page_of_the_proxy_is_reported_by_its_status(self):
+        self.start_cluster()
+        locations = "location / { proxy_pass http://127.0.0.1:8080; } location /v1/seeds { return 503; }"
+        self.start_nginx(f"server {{ listen 443; {locations} }}")
+        self.visit(f"http://{self.front}/")
+        self.expect("#agreement", "^unknown: a proxy answered with status 503$")
+
+    def test_documented_nginx_serves_a_secure_cluster(self):
+        self.start_cluster("--secure")
+        self.start_nginx(documented("nginx"))
+        self.check_secure_page()
+        self.check_secure_api()
+
+    def test_documented_haproxy_serves_a_secure_cluster(self):
+        self.start_cluster("--secure")
+        self.start_haproxy(self.fill_in(documented("haproxy")))
+        self.check_secure_page()
+        self.check_secure_api()
+
+    def test_page_sends_the_token_beside_basic_authentication(self):
+        self.start_cluster("--secure")
+        (self.directory / "users").write_text("ann:{PLAIN}pass\n")
+        self.start_nginx(
+            documented("nginx").replace("proxy_pass", "auth_basic ops; auth_basic_user_file users; proxy_pass")
+        )
+        base = f"https://{self.front}/coterie/"
+        wait("nginx asks for a login", lambda: self.status(base) == 401)
+        login = {"Authorization": "Basic " + base64.b64encode(b"ann:pass").decode()}
+        self.assertEqual(self.status(f"{base}v1/members", login), 403)
+        # The browser remembers the login of this request.
+        self.browser.get(f"https://ann:pass@{self.front}/coterie/health")
+        self.browser.get(base)
+        self.enter_token(self.token)
+        self.expect("#agreement", AGREED)
+        self.send_message()
+
+    def test_link_with_the_token_needs_no_prompt(self):
+        self.start_cluster("--secure")
+        self.start_nginx(documented("nginx"))
+        self.visit(f"https://{self.front}/coterie/#token={self.token}")
+        self.expect("#agreement", AGREED)
+        self.send_message()
+        self.assertEqual(self.browser.all("#login[open]"), [])
+
+    def start_seed(self, *options):
+        """Starts a seed that is listed at `front`."""
+        (self.directory / "config.csv").write_text(self.front.replace(":", ","))
+        self.spawn(PROGRAM, "seed", self.front, "--log-file", "none", *options)
+
+    def test_page_over_https_asks_for_the_token(self):
+        (self.directory / "config.csv").write_text(self.front.replace(":", ","))
+        subprocess.run([PROGRAM, "keygen"], cwd=self.directory, check=True, capture_output=True)
+        (self.directory / "http.token").write_text("secret\n")
+        https = f"127.0.0.1:{reserve_port(self)}"
+        options = ["--http", https, "--http-cert", self.pem, "--http-key", self.pem, "--http-token", "http.token"]
+        self.spawn(PROGRAM, "seed", self.front, "--log-file", "none", *options)
+        self.visit(f"https://{https}/")
+        wait("the prompt for the token", lambda: self.browser.all("#login[open]"))
+        self.browser.all("#login input")[0].send_keys(Keys.ESCAPE)
+        self.expect("#agreement", "^this node requires a token")
+        self.browser.refresh()
+        self.enter_token("secret")
+        self.expect("#agreement", "^waiting for the first member")
+
+    def test_documented_tcp_proxy_carries_the_cluster_port(self):
+        seed_inner, http, peer, peer_inner = (f"127.0.0.1:{reserve_port(self)}" for _ in range(4))
+        template = documented("haproxy", 1)
+        self.start_haproxy(
+            "".join(
+                template.replace("cluster", name).replace("10.0.0.1:5011", outer).replace("127.0.0.1:15011", inner)
+                for name, outer, inner in (("seed", self.front, seed_inner), ("peer", peer, peer_inner))
+            )
+        )
+        self.start_seed("--listen", seed_inner, "--http", http)
+        member = self.spawn(PROGRAM, "peer", peer, "--listen", peer_inner, "--log-file", "none", "--messages", "0")
+        wait("the peer joins", lambda: self.status(f"http://{http}/v1/members/{peer}") == 200)
+        member.kill()
+
+        def deaths():
+            with urllib.request.urlopen(f"http://{http}/v1/deaths") as response:
+                return json.load(response)
+
+        self.assertEqual(
+            [(death["address"], death["certainty"]) for death in wait("the death", deaths)], [(peer, "silent")]
+        )
+
+
+if __name__ == "__main__":
+    unittest.main()
