@@ -109,6 +109,17 @@ fn foreign_protocols_at_a_secure_port_are_named_once() {
 }
 
 #[test]
+fn secure_client_explains_a_failed_handshake() {
+    let (secure, insecure) = (TestCluster::form_secure(1, 0), TestCluster::form(1, 0, &[]));
+    let list = secure.path().join("config.csv").display().to_string();
+    let web = serve(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+    for (node, cause) in [(insecure.socket(0), "may run without keys"), (web, "not a node of a secure")] {
+        let error = error_of(&run(&["status", "--config", &list, "--seed", &node.to_string()]));
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn peer_names_both_clusters_of_its_seed_list() {
     let clusters = [TestCluster::form(1, 0, &[]), TestCluster::form(1, 0, &[])];
     let seeds = [clusters[0].socket(0), clusters[1].socket(0)];
@@ -126,7 +137,8 @@ fn peer_names_a_listed_peer_and_a_seed_without_a_cluster() {
     waiting.start(0);
     waiting.wait_for_all("LISTENING", &[0]);
     let error = join_error(&[running.socket(1), waiting.socket(0)]);
-    assert!(error.contains(&format!("{} is a peer, not a seed", running.socket(1))), "{error}");
+    let cause = "closed the session: protocol: this is a peer, not a seed";
+    assert!(error.contains(&format!("{} {cause}", running.socket(1))), "{error}");
     assert!(error.contains(&format!("{} is not in a cluster yet", waiting.socket(0))), "{error}");
 }
 

@@ -16,10 +16,6 @@ impl Peer {
     /// Handles a frame on a session. Any frame except a close or a statement of versions shows that the seed serves
     /// this peer.
     pub(super) fn handle_session_frame(&mut self, seed: SeedSlot, message: Message) {
-        // Only members have incarnations. A run ID proves nothing, because TLS gives every pong one.
-        if let Message::Pong { incarnation: Some(_), .. } = message {
-            return self.seeds.close(&mut self.cx, seed, "is a peer, not a seed");
-        }
         if !matches!(message, Message::Close(_) | Message::Versions(_)) {
             // A close must not reset the backoff, or a seed that only closes would be redialled rapidly.
             self.seeds.handle_frame(&self.cx, seed);
