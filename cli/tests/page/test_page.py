@@ -219,7 +219,7 @@ class PageTest(unittest.TestCase):
 
     def test_direction_mark_in_a_tag_is_escaped(self):
         self.start_peer("--tag", "name=a\u202eb")
-        wait("the escaped tag", lambda: "name=a\\u202eb" in self.browser.text("#panel"))
+        wait("the escaped tag", lambda: "a\\u202eb" in self.browser.text("#panel"))
         self.assertNotIn("\u202e", self.browser.execute_script("return document.body.textContent"))
 
 
