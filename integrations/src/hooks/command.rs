@@ -67,6 +67,7 @@ fn start_guard(group: Option<u32>) -> Option<Child> {
     #[cfg(unix)]
     {
         let mut guard = Command::new("sh");
+        notify::hide_from(guard.as_std_mut());
         guard.args(["-c", "read -r line; kill -s KILL 0"]).process_group(group?.cast_signed());
         // This fails if the group has already ended.
         guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
