@@ -184,9 +184,9 @@ fn address_of_another_host_points_to_listen() {
     let port = Port::reserve();
     let seed = port.at(unique_ip());
     for (args, advice) in [
-        ("peer 192.0.2.1 6001", "set --listen to 0.0.0.0:6001"),
+        ("peer 203.0.113.1 6001", "set --listen to 0.0.0.0:6001"),
         (
-            "peer 192.0.2.1 6001 --listen 192.0.2.2:6002",
+            "peer 203.0.113.1 6001 --listen 203.0.113.2:6002",
             "give --listen an address of this host, or 0.0.0.0:6002",
         ),
     ] {
