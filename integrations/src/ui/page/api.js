@@ -70,7 +70,7 @@ export const request = async (path, options = {}) => {
   refusal = detail?.startsWith('this node is starting') ? detail : null;
   if (!detail) throw new Error(`a proxy answered with status ${status}`);
   if (status === 403) {
-    if (!options.method) refusal = 'this node requires a token; reload the page to enter it';
+    if (!options.method) refusal = `this node requires a token${isPromptDismissed ? '; reload the page to enter it' : ''}`;
     // The user may have entered another token since this request was sent.
     if (sent === token && (options.method || !isPromptDismissed)) promptForToken(detail);
   }
