@@ -7,3 +7,4 @@ mod quorum;
 mod secure;
 mod seeds;
 mod starved;
+mod tokens;

@@ -74,7 +74,7 @@ impl JoinToken {
     }
 
     /// Starts a read for a registration with `seed`. Returns whether the registration must wait for it.
-    pub(crate) fn await_read(&mut self, cx: &mut Context, seed: SeedSlot) -> bool {
+    pub(crate) fn read_before_registration(&mut self, cx: &mut Context, seed: SeedSlot) -> bool {
         self.refresh(cx);
         self.read = match self.read {
             FileRead::Idle => FileRead::Idle,

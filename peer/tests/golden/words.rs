@@ -290,6 +290,7 @@ pub(crate) fn parse_rejection(words: Words<'_>) -> Rejection {
         RejectReason::Alive,
         RejectReason::CannotProbe,
         RejectReason::Superseded,
+        RejectReason::NotAllowed,
         RejectReason::LeaseGranted,
     ];
     let reason = all.into_iter().find(|reason| reason.as_str() == words.at(0));

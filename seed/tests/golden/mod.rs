@@ -27,6 +27,7 @@
 //! probed 6001/7 alive | stop            the result of a probe; a shutdown
 //! 1 versions 1-2 | s1 versions 1-2      the versions that a client or a seed states
 //! 1 upgrade 2 | s1 request 4 upgrade 2  a request to raise the cluster version
+//! s1 request 4 revoke-keeping-token 6001#3                       the revocation of a member without its token
 //! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
 //!                                       a member's campaigns; also after `request` and `commit`
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
@@ -50,12 +51,12 @@ use std::time::Duration;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Links,
-    LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, SeedChange, SeedId,
-    SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
+    LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Revocation, Revoked,
+    SeedChange, SeedId, SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
 };
 use coterie_common::{
     CampaignUpdate, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, ProbeTarget, RunId,
-    Timeouts, Timestamp, Version, Wire,
+    SecretKey, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -378,6 +379,10 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
         "register" => ForwardedRequest::Register(candidate(words.from(1))),
         "leave" | "update" | "campaigns" => ForwardedRequest::Own(input::own_request(words)),
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
+        "revoke-keeping-token" => {
+            let (key, revoked) = (SecretKey::from_bytes([1; 32]), Revoked::MemberOnly(id(words.at(1))));
+            ForwardedRequest::Revoke(Revocation::new(ClusterId([0xab; 16]), &key, SeedId(1), revoked))
+        }
         "upgrade" => ForwardedRequest::Upgrade(version(words.at(1))),
         "seeds" => ForwardedRequest::Seeds {
             change: seed_change(words.from(1)),

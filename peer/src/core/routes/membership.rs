@@ -150,7 +150,7 @@ impl Peer {
             self.cx.warn(self.with_reasons(text));
         }
         if let Some(seed) = self.seeds.poll_registration(&self.cx, self.membership.cluster())
-            && !self.token.await_read(&mut self.cx, seed)
+            && !self.token.read_before_registration(&mut self.cx, seed)
         {
             self.send_registration(seed);
         }

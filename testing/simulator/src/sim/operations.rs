@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::message::{Revocation, Revoked, SeedChange, SeedId, SessionMessage};
-use coterie_common::{Instant, MemberId, Message, RunId, Version, Wire, majority};
+use coterie_common::{Build, Instant, MemberId, Message, RunId, Version, Wire, majority};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Input, SessionId};
 use rand::seq::IteratorRandom;
@@ -325,6 +325,10 @@ impl Simulation {
         }
         let message = Message::Session(SessionMessage::Revoke(revoked));
         let start = self.seeds[index].process.start;
+        if revoked.version() > Version::FIRST {
+            let message = Message::Versions(Build::own(Version::LATEST));
+            self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
+        }
         self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
     }
 
