@@ -161,8 +161,11 @@ class Pods(ExitStack):
         options += [f"--user={security['runAsUser']}:{security['runAsGroup']}"]
         options += [f"--cap-drop={capability}" for capability in security["capabilities"]["drop"]]
         options += [f"--env={variable}={value}" for variable, value in variables.items()]
-        # Kubernetes gives a pod neither Docker's permission to send ICMP nor Docker's name server.
-        options += ["--sysctl=net.ipv4.ping_group_range=1 0", f"--volume={directory}/resolv.conf:/etc/resolv.conf:ro"]
+        # Docker lets every group send ICMP, but not every runtime of Kubernetes does.
+        sysctls = {"net.ipv4.ping_group_range": "1 0"}
+        sysctls |= {sysctl["name"]: sysctl["value"] for sysctl in security.get("sysctls", [])}
+        options += [f"--sysctl={sysctl}={value}" for sysctl, value in sysctls.items()]
+        options += [f"--volume={directory}/resolv.conf:/etc/resolv.conf:ro"]
         search = f"{namespace}.svc.{CLUSTER_DOMAIN} svc.{CLUSTER_DOMAIN} {CLUSTER_DOMAIN}"
         (directory / "resolv.conf").write_text(f"nameserver {self.gateway}\nsearch {search}\noptions ndots:5\n")
         volumes = {volume["name"]: volume for volume in spec.get("volumes", [])}

@@ -112,7 +112,7 @@ def assert_restart_removes_nobody(pods, peers):
 def test_insecure_cluster_survives_new_addresses(image):
     with ApiServer() as api, Pods(api, image) as pods:
         release = ["coterie", CHART, "-n", "coterie", f"--set=image.repository={REPOSITORY}"]
-        api.helm("install", *release, "--create-namespace", "--set=metrics.annotations=true")
+        api.helm("install", *release, "--create-namespace", "--set=metrics.annotations=true,env.COTERIE_LEASE=10s")
         api.kubectl("apply", "-n", "default", "-f", EXAMPLES / "sidecar.yaml")
         peers = ["web-0", "web-1", "web-2"]
         for name in peers:
@@ -121,6 +121,7 @@ def test_insecure_cluster_survives_new_addresses(image):
         seed = pods["coterie-0"]
         status, metrics = seed.get("monitor", seed.manifest["metadata"]["annotations"]["prometheus.io/path"])
         assert status == 200 and "coterie_build_info" in metrics
+        assert "ICMP is unavailable" not in seed.log()
 
         api.kubectl("rollout", "restart", "-n", "coterie", "statefulset/coterie")
         assert_restart_removes_nobody(pods, peers)
@@ -141,6 +142,7 @@ def test_insecure_cluster_survives_new_addresses(image):
         wait_for_members(pods, ["web-0", "web-1"])
         log = pods["web-0"].log()
         assert f" LEFT peer={deleted.address}:6001 " in log and f" DEAD_CONFIRMED dead={killed.address}:6001 " in log
+        assert len(REMOVAL.findall(log)) == 2
 
 
 def test_secure_cluster_follows_the_manual(image, tmp_path):
@@ -171,6 +173,7 @@ def test_secure_cluster_follows_the_manual(image, tmp_path):
 
         add_seed = manual.take("Add a seed")
         change_the_seeds(manual, pods, peers, add_seed)
+        rotate_a_key(manual, pods)
         revoke_a_member(manual, pods, peers)
         restore_the_backup(manual, pods, peers, add_seed)
         assert not any(manual.unused.values()), manual.unused
@@ -189,7 +192,7 @@ def assert_container_holds_only_its_own_key(pod, keys):
     (key,) = [key for key in keys.glob("*.key") if key.read_bytes() in files]
     assert key.name.startswith(f"seed_{pod.manifest['metadata']['name']}.")
     mounted = files[key.read_bytes()]
-    assert (mounted.uid, mounted.gid, mounted.mode) == (0, 65532, 0o440)
+    assert (mounted.uid, mounted.gid, mounted.mode & 0o777) == (0, 65532, 0o440)
 
 
 def change_the_seeds(manual, pods, peers, add_seed):
@@ -216,6 +219,14 @@ def change_the_seeds(manual, pods, peers, add_seed):
     wait_for_voters(pods, 3)
     assert wait_for_members(pods, peers) == before
     assert REMOVAL.findall(pods.logs()) == []
+
+
+def rotate_a_key(manual, pods):
+    pods.api.kubectl("create", "-f-", input=json.dumps(pods["coterie-1"].manifest))
+    manual.follow("Rotate a key")
+    pods.stop("coterie-1")
+    pods.roll_out("coterie", "coterie")
+    wait_until("the new key", lambda: " SEED_KEY " in pods["coterie-0"].log())
 
 
 def revoke_a_member(manual, pods, peers):

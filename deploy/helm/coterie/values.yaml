@@ -78,6 +78,10 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
+  # Lets the group send ICMP, with which a seed records whether a suspect's host is up. A seed also works without it.
+  sysctls:
+    - name: net.ipv4.ping_group_range
+      value: 65532 65532
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
