@@ -107,7 +107,17 @@ impl SeedList {
     }
 
     fn from_parsed(file: &Path, seeds: Result<Vec<LocatedSeed>, Problem>) -> Result<SeedList, SeedListError> {
-        let list = without_duplicates(file, seeds.map_err(|problem| SeedListError::new(file, problem))?);
+        let mut list = without_duplicates(file, seeds.map_err(|problem| SeedListError::new(file, problem))?);
+        // A spreadsheet's row of sums is also a valid seed.
+        if let [others @ .., last] = &list.seeds[..]
+            && ["total", "sum"].contains(&last.host.as_str())
+            && others.iter().map(|seed| u64::from(seed.port)).sum::<u64>() == u64::from(last.port)
+        {
+            list.warnings.push(format!(
+                "{}: seed {last} looks like a row of sums; if it is one, remove it",
+                file.display()
+            ));
+        }
         let problem = match list.seeds.len() {
             0 => "lists no seeds; add one `ip,port` line per seed".to_owned(),
             1..=SEEDS_MAX => return Ok(list),

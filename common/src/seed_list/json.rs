@@ -13,11 +13,19 @@ const FORMATS: &str = r#"missing key Seed_addresses; expected {"Seed_addresses":
 
 /// Whether `text` is meant as JSON. A line of addresses can also begin with a bracket, as `[::1]:5011` does.
 pub(super) fn is_json(text: &str) -> bool {
-    let mut visible = text.chars().filter(|&c| !is_blank(c));
+    let mut visible = text
+        .split(['\r', '\n'])
+        .filter(|line| !is_comment(line))
+        .flat_map(str::chars)
+        .filter(|&c| !is_blank(c));
     matches!(
         (visible.next(), visible.next()),
         (Some('{'), _) | (Some('['), None | Some('"' | '{' | '[' | ']'))
     )
+}
+
+fn is_comment(line: &str) -> bool {
+    ["#", "//"].iter().any(|start| line.trim_start_matches(is_blank).starts_with(start))
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<LocatedSeed>, Problem> {
@@ -63,7 +71,12 @@ fn parse_object(text: &str) -> Result<Seeds, Problem> {
 
 fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Problem> {
     serde_json::from_str(text).map_err(|error| {
-        let message = error.to_string();
+        let is_at_comment = text.lines().nth(error.line().saturating_sub(1)).is_some_and(is_comment);
+        let message = if is_at_comment {
+            "JSON allows no comments; remove this line".to_owned()
+        } else {
+            error.to_string()
+        };
         let position = format!(" at line {} column {}", error.line(), error.column());
         (Some(error.line()), message.strip_suffix(&position).unwrap_or(&message).to_owned())
     })

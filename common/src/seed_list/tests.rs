@@ -192,3 +192,46 @@ fn every_saved_csv_list_takes_keys() {
     }
     assert!(changed > 0);
 }
+
+#[test]
+fn row_of_sums_causes_a_warning() {
+    let list = SeedList::parse("list", "a,1\nb,2\nTotal,3").unwrap();
+    assert_eq!(list.warnings, ["list: seed total:3 looks like a row of sums; if it is one, remove it"]);
+    assert!(SeedList::parse("list", "a,1\ntotal,5011").unwrap().warnings.is_empty());
+}
+
+#[test]
+fn comment_in_json_is_named() {
+    assert_eq!(error("// ours\n[\"a:1\"]"), "config.csv:1: JSON allows no comments; remove this line");
+    assert_eq!(
+        error("[\"a:1\",\n# spare\n\"b:2\"]"),
+        "config.csv:2: JSON allows no comments; remove this line"
+    );
+}
+
+proptest::proptest! {
+    /// Generates the line formats of the first release, with hosts and comments that resemble headers and titles.
+    #[test]
+    fn released_line_formats_give_the_same_seeds(
+        is_csv: bool,
+        rows in proptest::collection::vec(
+            (
+                "host|port|key|ip|name|seeds|sep|[a-z][a-z0-9_-]{0,5}|10\\.0\\.0\\.[1-9]|fd00::[1-9]",
+                "\\+?0?",
+                "[ \t\u{a0}]{0,2}",
+                ",?",
+                "(#(host,port|sep=;|[ -~]{0,8}))?\r?\n(#[ -~]{0,8}\n|\n)?",
+            ),
+            1..6,
+        ),
+    ) {
+        let (mut text, mut expected) = (String::new(), Vec::new());
+        for (port, (host, sign, pad, comma, ending)) in (1..).zip(rows) {
+            let seed = SeedEntry { host, port, key: None };
+            let row = if is_csv { format!("{}{pad},{pad}{sign}{port}{comma}", seed.host) } else { seed.to_string() };
+            text += &format!("{pad}{row}{pad}{ending}");
+            expected.push(seed);
+        }
+        proptest::prop_assert_eq!(SeedList::parse("list", &text).map(|list| list.seeds), Ok(expected));
+    }
+}
