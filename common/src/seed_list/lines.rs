@@ -62,7 +62,7 @@ impl<'a> Table<'a> {
                 }
             }
             Some(header) if line.cells(header.separator) == header.names => {
-                self.header_lines.push(line.number)
+                self.header_lines.push(line.number);
             }
             Some(header) => self.rows.push(named_row(line, header)?),
             None => match (plain_rows(line, announced), self.rows.first()) {
