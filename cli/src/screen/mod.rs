@@ -69,7 +69,7 @@ impl Screen {
 
     /// Adds an event, with node addresses replaced by names.
     pub(crate) fn add_event(&mut self, line: String) {
-        self.scene.add_event(replace_addresses(escape_controls(&line).into_owned(), &self.names));
+        self.scene.add_event(escape_controls(&replace_addresses(line, &self.names)).into_owned());
     }
 
     /// Handles pending key presses and returns the lines that they completed.
