@@ -73,6 +73,14 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie top", "top_summarises_seeds_and_members"),
     // explain, members, send, status, watch
     ("coterie", "operator_commands_work_on_running_cluster"),
+    (
+        "curl http://10.0.0.1:8081/metrics",
+        "monitor_port_of_secure_cluster_serves_three_paths_without_addresses",
+    ),
+    // The browser tests run the manual's nginx and HAProxy configurations.
+    ("curl https://ops.example/", "python -m unittest discover -s cli/tests/page"),
+    ("curl -N -H", "python -m unittest discover -s cli/tests/page"),
+    ("curl -H", "https_follows_renewed_files_and_keeps_the_last_valid_ones"),
     ("curl localhost:8080", "compose_file_starts_and_scales"),
     ("docker network", "compose_file_starts_and_scales"),
     ("docker", "compose_file_starts_and_scales"),
@@ -152,7 +160,7 @@ fn documented_options_exist() {
         // Brackets enclose optional arguments, and words in capitals are placeholders.
         let arguments = arguments.split([' ', '[', ']', '\'']).filter(|word| !word.is_empty());
         let arguments =
-            arguments.take_while(|word| !["then", "it", "--"].contains(word)).map(|word| match word {
+            arguments.take_while(|word| !["then", "it", "--", "|"].contains(word)).map(|word| match word {
                 "N" | "N/10" => "10",
                 "KEY" => "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
                 "IP:PORT" => "10.0.0.1:5011",
