@@ -28,7 +28,12 @@ impl OptionFile {
         format!("{} {}: {reason}", self.option, self.path.display())
     }
 
+    /// Reads the file. A pipe or a terminal is read only once, because a second read would be empty or wait forever.
     fn read(&mut self) -> Result<(), String> {
+        let is_stream = self.path.metadata().is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir());
+        if is_stream && !self.content.is_empty() {
+            return Ok(());
+        }
         self.content = read_text(&self.path).map_err(|error| self.error(error))?;
         Ok(())
     }
@@ -87,4 +92,27 @@ impl<T, const N: usize> Reloading<T, N> {
 fn read_all<const N: usize>(mut files: [OptionFile; N]) -> Result<[OptionFile; N], String> {
     files.iter_mut().try_for_each(OptionFile::read)?;
     Ok(files)
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+
+    use super::*;
+
+    #[test]
+    fn pipe_keeps_its_content_while_the_other_file_changes() {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        writer.write_all(b"key").unwrap();
+        drop(writer);
+        let pipe = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
+        let regular = tempfile::NamedTempFile::new().unwrap();
+        let join: Parse<String, 2> = |[first, second]| Ok(format!("{} {}", first.content, second.content));
+        let mut value =
+            Reloading::load([("--http-cert", regular.path()), ("--http-key", &pipe)], join).unwrap();
+        std::fs::write(regular.path(), "renewed").unwrap();
+        value.update(read_all(value.files.clone()).unwrap()).unwrap();
+        assert_eq!(*value.subscribe().borrow(), "renewed key");
+    }
 }
