@@ -148,6 +148,15 @@ class ProxyTest(PageCase):
         self.up.terminate()
         self.expect("#agreement", "^no answer since")
 
+    def test_rejected_origin_is_explained_without_a_prompt_for_a_token(self):
+        self.start_cluster()
+        self.start_nginx("server { listen 443; location / { proxy_pass http://127.0.0.1:8080; } }")
+        self.visit(f"http://{self.front}/")
+        wait("the form for commands", lambda: self.browser.all("#orders:not([hidden])"))
+        self.browser.all("#orders input")[0].send_keys("hello", Keys.ENTER)
+        self.expect("#outcome", "^cross-origin writes are not allowed")
+        self.assertEqual(self.browser.all("#login[open]"), [])
+
     def test_long_poll_ends_before_the_default_timeout_of_nginx(self):
         self.start_cluster()
         self.start_nginx("server { listen 443; location / { proxy_pass http://127.0.0.1:8080; } }")

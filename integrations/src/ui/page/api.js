@@ -72,7 +72,9 @@ export const request = async (path, options = {}) => {
   if (status === 403) {
     if (!options.method) refusal = `this node requires a token${isPromptDismissed ? '; reload the page to enter it' : ''}`;
     // The user may have entered another token since this request was sent.
-    if (sent === token && (options.method || !isPromptDismissed)) promptForToken(detail);
+    const needsToken = sent === token && (options.method || !isPromptDismissed);
+    // Only a node without a token takes this page's writes for cross-origin ones, so no token would help.
+    if (needsToken && !detail.startsWith('cross-origin')) promptForToken(detail);
   }
   throw Object.assign(new Error(detail), { status });
 };
