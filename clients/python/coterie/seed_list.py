@@ -2,6 +2,7 @@
 
 The nodes' parser is in common/src/seed_list, and both are tested with common/tests/seed_lists.json. This one also lets
 a caller mix the `host:port` and `host,port` formats, and accepts `key@host:port` wherever it accepts `host:port`.
+In a list without a header, it ignores the columns after the key.
 """
 
 from __future__ import annotations
@@ -206,14 +207,16 @@ def _find_header(lines: list[_Line], separators: str) -> _Header | None:
 
 def _plain_rows(line: _Line, announced: str | None) -> list[_Seed]:
     """Parses a line of a list without a header: `host,port[,key]`, or any number of `host:port`."""
-    line.check_quotes()
+    # The columns after the key are ignored, so they may hold any text.
+    if not re.match(r'([^",]*,){3}', line.text.lstrip(", ")):
+        line.check_quotes()
     separator = announced if announced and announced in line.content else line.separator()
     if separator is None or _split_address(line.words[0].rpartition("@")[2]):
         return [_address(word) for word in line.words]
     cells = line.cells(separator)
     while cells and not cells[0]:
         del cells[0]
-    if len(cells) < 2 or any(cells[3:]):
+    if len(cells) < 2:
         raise ValueError(f"{line.text!r} is not `ip,port` or `ip,port,key`")
     return [_seed(*cells[:3])]
 

@@ -42,3 +42,8 @@ class SeedListTest(unittest.TestCase):
 
     def test_entries_may_mix_formats(self):
         self.assertEqual(list(wire.seeds(["a:1", "b,2\n", "", "# c,3"])), ["a:1", "b:2"])
+
+    def test_columns_after_the_key_are_ignored(self):
+        key = "ab" * 32
+        self.assertEqual(wire.seeds([f"a,1,{key},north,top"]), {"a:1": key})
+        self.assertEqual(wire.seeds(["a,1,,north", 'b,2,,19" rack']), {"a:1": None, "b:2": None})
