@@ -16,7 +16,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 Some(line) => member.broadcast(format!("{name}: {line}")).await?,
                 None => break,
             },
-            Some(delivery) = messages.next() => println!("{}", String::from_utf8_lossy(&delivery.content)),
+            Some(delivery) = messages.next() => {
+                // Any member can send any bytes, and a terminal acts on control characters.
+                println!("{}", String::from_utf8_lossy(&delivery.content).replace(char::is_control, "?"));
+            }
             Some(change) = changes.next() => println!("{change}"),
         }
     }

@@ -171,6 +171,8 @@ async fn chat_example_delivers_messages_and_changes() {
     ada.wait_for_output(" joined");
     bob.write_stdin("hello");
     ada.wait_for_output("bob: hello");
+    bob.write_stdin("a\u{1b}[2J\rb");
+    assert_eq!(ada.wait_for_output("bob: a"), "?[2J?b");
     ada.write_stdin("hi");
     bob.wait_for_output("ada: hi");
     drop(bob.child.stdin.take());
