@@ -238,6 +238,7 @@ impl FormBench {
             seeds: self.seeds.clone(),
             config: "bench".to_owned(),
             http: None,
+            http_monitor: None,
             journal: EventLogOptions {
                 files: Vec::new(),
                 format: Format::Text,

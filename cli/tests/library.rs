@@ -24,6 +24,7 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
         seeds: seeds.collect(),
         config: "test".to_owned(),
         http: None,
+        http_monitor: None,
         journal: EventLogOptions {
             files: vec![log.to_str().unwrap().to_owned()],
             format: Format::Text,

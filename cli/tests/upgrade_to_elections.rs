@@ -28,6 +28,7 @@ fn take_snapshot(address: Address, data: &Path) -> Option<Registry> {
         list: vec![own],
         config: "test".to_owned(),
         http: None,
+        http_monitor: None,
         data: data.to_owned(),
         journal: EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false },
         patience: NetworkKind::Wan.patience(),

@@ -175,6 +175,7 @@ impl Join {
             seeds,
             config,
             http: None,
+            http_monitor: None,
             journal: event_log,
             console: false,
             core: self.core,

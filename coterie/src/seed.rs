@@ -184,6 +184,7 @@ impl StartSeed {
                 list,
                 config,
                 http: None,
+                http_monitor: None,
                 journal: event_log,
                 patience: self.network.patience(),
                 lease: self.lease,

@@ -51,6 +51,8 @@ pub(crate) struct BoundHttp {
 struct RunningHttp {
     /// The address of `--http`.
     api: Option<SocketAddr>,
+    /// The address of `--http-monitor`.
+    monitor: Option<SocketAddr>,
     runtime: Handle,
     phase: watch::Sender<Phase>,
     token: Option<watch::Receiver<String>>,
@@ -68,6 +70,7 @@ impl BoundHttp {
         let phase = watch::Sender::default();
         let dispatcher = Dispatcher::new(phase.subscribe());
         let api = self.api.as_ref().map(Bound::local_addr).transpose()?;
+        let monitor = self.monitor.as_ref().map(Bound::local_addr).transpose()?;
         if let Some(listener) = self.api {
             let tls = self.tls.as_ref().map(Reloading::subscribe);
             let port = if tls.is_some() { Port::Https } else { Port::Http };
@@ -84,7 +87,7 @@ impl BoundHttp {
         if let Some(tls) = self.tls {
             runtime.spawn(tls.follow());
         }
-        Ok(Some(RunningHttp { api, runtime: runtime.clone(), phase, token, orders: self.orders }))
+        Ok(Some(RunningHttp { api, monitor, runtime: runtime.clone(), phase, token, orders: self.orders }))
     }
 }
 
@@ -100,6 +103,11 @@ impl Integrations {
     /// Returns the address of `--http`, if that option is set.
     pub fn http(&self) -> Option<SocketAddr> {
         self.http.as_ref()?.api
+    }
+
+    /// Returns the address of `--http-monitor`, if that option is set.
+    pub fn http_monitor(&self) -> Option<SocketAddr> {
+        self.http.as_ref()?.monitor
     }
 
     /// Runs `work`, during which the node waits for something that `cause` describes.

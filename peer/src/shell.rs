@@ -119,7 +119,17 @@ pub fn start(
         ));
     }
     let auth = Authenticator::default();
-    let options = tokio_shell::Options { address, seeds, config, http: None, journal, console, core, auth };
+    let options = tokio_shell::Options {
+        address,
+        seeds,
+        config,
+        http: None,
+        http_monitor: None,
+        journal,
+        console,
+        core,
+        auth,
+    };
     let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
     let (peer, running) = tokio_shell::start_observed(listener, options, Some(publisher(events.clone())))?;
     Ok((Handle { peer, events }, running))

@@ -58,6 +58,7 @@ impl Options {
             list: self.list,
             config: self.config,
             http: None,
+            http_monitor: None,
             data: self.data,
             journal: self.journal,
             patience: self.patience,

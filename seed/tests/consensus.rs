@@ -90,6 +90,7 @@ impl Seeds {
             list: self.addresses.iter().map(|address| Self::entry(*address)).collect(),
             config: "test".to_owned(),
             http: None,
+            http_monitor: None,
             data: self.data(index),
             journal: EventLogOptions {
                 files: vec![],

@@ -80,6 +80,7 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
             list: addresses.iter().map(entry).collect(),
             config: "test".to_owned(),
             http: None,
+            http_monitor: None,
             data: directory.path().join(address.port().to_string()),
             journal: event_log,
             patience: Timeouts::default(),

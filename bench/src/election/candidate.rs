@@ -103,6 +103,7 @@ async fn join(args: &CandidateArgs) -> Result<Handle, Failure> {
         seeds: args.seed.iter().copied().map(seed_entry).collect(),
         config: "bench".to_owned(),
         http: None,
+        http_monitor: None,
         journal: EventLogOptions {
             files: vec![format!("candidate_{}.log", args.number)],
             format: Format::Text,

@@ -140,6 +140,7 @@ async fn time_before_the_start_counts_against_the_join_timeout() {
         seeds: vec![SeedEntry { host: cluster.ip.to_string(), port: cluster.address(0).port(), key: None }],
         config: String::new(),
         http: None,
+        http_monitor: None,
         journal: EventLogOptions {
             files: Vec::new(),
             format: Format::Text,

@@ -59,6 +59,18 @@ fn monitor_port_of_secure_cluster_serves_three_paths_without_addresses() {
 }
 
 #[test]
+fn free_monitor_port_is_logged() {
+    let options = ["--http-monitor", "0"];
+    let mut cluster = TestCluster::prepare(1, 1, &options, &options);
+    cluster.start_all();
+    for node in [0, 1] {
+        let log = cluster.whole_log(node);
+        let listening = log.iter().find(|event| event.event == "LISTENING").unwrap();
+        assert_eq!(get(listening.get("http_monitor").parse().unwrap(), "/health").2, "ok\n");
+    }
+}
+
+#[test]
 fn unready_peer_hides_its_address_on_the_monitor_port() {
     let (_reserved, monitor) = reserve_port();
     let mut cluster = TestCluster::form_secure(1, 0);

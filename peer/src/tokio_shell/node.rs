@@ -69,6 +69,8 @@ pub struct Options {
     pub config: String,
     /// The HTTP address, for the `LISTENING` line.
     pub http: Option<SocketAddr>,
+    /// The address of the monitoring port, for the `LISTENING` line.
+    pub http_monitor: Option<SocketAddr>,
     /// The options of the event log.
     pub journal: EventLogOptions,
     /// Whether to read console input from stdin.
@@ -295,13 +297,15 @@ impl Node {
     }
 
     fn log_listening(&self) {
-        self.event_log.log(
-            &EventLine::new("LISTENING")
-                .with("address", self.options.address)
-                .with("config", self.options.config.as_str())
-                .with("quorum", majority(self.options.seeds.len()))
-                .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string())),
-        );
+        let mut line = EventLine::new("LISTENING")
+            .with("address", self.options.address)
+            .with("config", self.options.config.as_str())
+            .with("quorum", majority(self.options.seeds.len()))
+            .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string()));
+        if let Some(at) = self.options.http_monitor {
+            line = line.show("http_monitor", at);
+        }
+        self.event_log.log(&line);
     }
 
     /// Continues at `address` with a new run ID. The event log is reopened, because its lines and its file names

@@ -128,6 +128,7 @@ impl PeerArgs {
         };
         let options = &mut prepared.options;
         options.http = integrations.http();
+        options.http_monitor = integrations.http_monitor();
         options.console = true;
         options.core.messages = self.messages;
         options.core.message_interval = self.message_interval;
@@ -204,6 +205,7 @@ impl MemberArgs {
             address,
             config: node.config_name(),
             http: None,
+            http_monitor: None,
             auth,
             seeds: list.seeds,
             journal: node.event_log(),

@@ -49,6 +49,8 @@ pub struct Options {
     pub config: String,
     /// The address of the HTTP server, for the `LISTENING` event.
     pub http: Option<SocketAddr>,
+    /// The address of the monitoring port, for the `LISTENING` event.
+    pub http_monitor: Option<SocketAddr>,
     /// The data directory.
     pub data: PathBuf,
     /// The settings of the event log.

@@ -216,14 +216,16 @@ impl Node {
     }
 
     async fn run(mut self) -> Result<(), Failure> {
-        self.event_log.log(
-            &EventLine::new("LISTENING")
-                .with("address", self.options.address)
-                .with("config", self.options.config.as_str())
-                .with("quorum", majority(self.handshakes.listed.len()))
-                .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string()))
-                .show("data", self.options.data.display()),
-        );
+        let mut line = EventLine::new("LISTENING")
+            .with("address", self.options.address)
+            .with("config", self.options.config.as_str())
+            .with("quorum", majority(self.handshakes.listed.len()))
+            .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string()))
+            .show("data", self.options.data.display());
+        if let Some(at) = self.options.http_monitor {
+            line = line.show("http_monitor", at);
+        }
+        self.event_log.log(&line);
         if let Some(line) = successor::cluster_changed_event(&self.log.store, &self.options) {
             self.event_log.log(&line);
         }

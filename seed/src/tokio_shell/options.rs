@@ -225,6 +225,7 @@ impl SeedArgs {
         let preparing = async {
             let (listeners, mut options) = self.prepare(&place, list, &auth, &startup).await?;
             options.http = integrations.http();
+            options.http_monitor = integrations.http_monitor();
             startup.set_cause(match options.force_new_cluster {
                 Some(_) => "--force-new-cluster is checking whether the other seeds have a quorum".to_owned(),
                 None => "opening the data directory".to_owned(),
@@ -291,6 +292,7 @@ impl SeedArgs {
             address,
             config: self.node.config_name(),
             http: None,
+            http_monitor: None,
             list: list.seeds,
             data: PathBuf::from(data),
             journal: self.node.event_log(),

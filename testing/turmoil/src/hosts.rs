@@ -177,6 +177,7 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         list: all,
         config: "simulated".to_owned(),
         http: None,
+        http_monitor: None,
         data: "simulated".into(),
         journal: event_log_options(),
         patience: Timeouts::default(),
@@ -203,6 +204,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         seeds: list(schedule),
         config: "simulated".to_owned(),
         http: None,
+        http_monitor: None,
         journal: event_log_options(),
         console: false,
         core: coterie_peer::core::Config {
