@@ -133,7 +133,7 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
     print(&match revoked {
         Revoked::Member(_) => "revoked: the member is removed and needs a new token to rejoin".to_owned(),
         Revoked::MemberOnly(member) => format!(
-            "revoked: the member is removed, and {} is barred for {} minutes; its token still admits other addresses",
+            "revoked: the member is removed, and {} is barred for {} minutes; its token is not revoked",
             member.address,
             ADDRESS_BAR_TIME.as_secs() / 60
         ),
