@@ -239,6 +239,7 @@ impl FormBench {
             config: "bench".to_owned(),
             http: None,
             http_monitor: None,
+            dns: None,
             journal: EventLogOptions {
                 files: Vec::new(),
                 format: Format::Text,

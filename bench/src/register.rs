@@ -161,6 +161,7 @@ fn start_seeds(directory: &Path, probe_mode: ProbeMode) -> Result<Vec<Handle>, F
             config: "bench".to_owned(),
             http: None,
             http_monitor: None,
+            dns: None,
             data: directory.join(format!("data-{}", address.port())),
             journal: EventLogOptions {
                 files: vec![directory.join("{role}_{port}.txt").display().to_string()],

@@ -25,6 +25,7 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
         config: "test".to_owned(),
         http: None,
         http_monitor: None,
+        dns: None,
         journal: EventLogOptions {
             files: vec![log.to_str().unwrap().to_owned()],
             format: Format::Text,

@@ -29,6 +29,7 @@ fn take_snapshot(address: Address, data: &Path) -> Option<Registry> {
         config: "test".to_owned(),
         http: None,
         http_monitor: None,
+        dns: None,
         data: data.to_owned(),
         journal: EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false },
         patience: NetworkKind::Wan.patience(),

@@ -176,6 +176,7 @@ impl Join {
             config,
             http: None,
             http_monitor: None,
+            dns: None,
             journal: event_log,
             console: false,
             core: self.core,

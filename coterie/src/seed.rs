@@ -185,6 +185,7 @@ impl StartSeed {
                 config,
                 http: None,
                 http_monitor: None,
+                dns: None,
                 journal: event_log,
                 patience: self.network.patience(),
                 lease: self.lease,

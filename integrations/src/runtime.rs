@@ -110,6 +110,11 @@ impl Integrations {
         self.http.as_ref()?.monitor
     }
 
+    /// Returns the address of `--dns`, if that option is set.
+    pub fn dns(&self) -> Option<SocketAddr> {
+        None
+    }
+
     /// Runs `work`, during which the node waits for something that `cause` describes.
     ///
     /// Meanwhile the HTTP listeners answer `/health` and `/metrics` with status 200, and other paths with status 503

@@ -125,6 +125,7 @@ pub fn start(
         config,
         http: None,
         http_monitor: None,
+        dns: None,
         journal,
         console,
         core,

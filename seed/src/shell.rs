@@ -59,6 +59,7 @@ impl Options {
             config: self.config,
             http: None,
             http_monitor: None,
+            dns: None,
             data: self.data,
             journal: self.journal,
             patience: self.patience,

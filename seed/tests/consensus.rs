@@ -91,6 +91,7 @@ impl Seeds {
             config: "test".to_owned(),
             http: None,
             http_monitor: None,
+            dns: None,
             data: self.data(index),
             journal: EventLogOptions {
                 files: vec![],

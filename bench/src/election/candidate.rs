@@ -104,6 +104,7 @@ async fn join(args: &CandidateArgs) -> Result<Handle, Failure> {
         config: "bench".to_owned(),
         http: None,
         http_monitor: None,
+        dns: None,
         journal: EventLogOptions {
             files: vec![format!("candidate_{}.log", args.number)],
             format: Format::Text,

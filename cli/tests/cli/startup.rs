@@ -141,6 +141,7 @@ async fn time_before_the_start_counts_against_the_join_timeout() {
         config: String::new(),
         http: None,
         http_monitor: None,
+        dns: None,
         journal: EventLogOptions {
             files: Vec::new(),
             format: Format::Text,

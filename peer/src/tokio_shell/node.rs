@@ -71,6 +71,8 @@ pub struct Options {
     pub http: Option<SocketAddr>,
     /// The address of the monitoring port, for the `LISTENING` line.
     pub http_monitor: Option<SocketAddr>,
+    /// The address of the DNS server, for the `LISTENING` line.
+    pub dns: Option<SocketAddr>,
     /// The options of the event log.
     pub journal: EventLogOptions,
     /// Whether to read console input from stdin.
@@ -304,6 +306,9 @@ impl Node {
             .with("http", self.options.http.map_or_else(|| "off".to_owned(), |at| at.to_string()));
         if let Some(at) = self.options.http_monitor {
             line = line.show("http_monitor", at);
+        }
+        if let Some(at) = self.options.dns {
+            line = line.show("dns", at);
         }
         self.event_log.log(&line);
     }

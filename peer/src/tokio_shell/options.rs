@@ -129,6 +129,7 @@ impl PeerArgs {
         let options = &mut prepared.options;
         options.http = integrations.http();
         options.http_monitor = integrations.http_monitor();
+        options.dns = integrations.dns();
         options.console = true;
         options.core.messages = self.messages;
         options.core.message_interval = self.message_interval;
@@ -206,6 +207,7 @@ impl MemberArgs {
             config: node.config_name(),
             http: None,
             http_monitor: None,
+            dns: None,
             auth,
             seeds: list.seeds,
             journal: node.event_log(),

@@ -51,6 +51,8 @@ pub struct Options {
     pub http: Option<SocketAddr>,
     /// The address of the monitoring port, for the `LISTENING` event.
     pub http_monitor: Option<SocketAddr>,
+    /// The address of the DNS server, for the `LISTENING` line.
+    pub dns: Option<SocketAddr>,
     /// The data directory.
     pub data: PathBuf,
     /// The settings of the event log.

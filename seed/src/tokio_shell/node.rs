@@ -225,6 +225,9 @@ impl Node {
         if let Some(at) = self.options.http_monitor {
             line = line.show("http_monitor", at);
         }
+        if let Some(at) = self.options.dns {
+            line = line.show("dns", at);
+        }
         self.event_log.log(&line);
         if let Some(line) = successor::cluster_changed_event(&self.log.store, &self.options) {
             self.event_log.log(&line);

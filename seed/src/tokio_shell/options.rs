@@ -226,6 +226,7 @@ impl SeedArgs {
             let (listeners, mut options) = self.prepare(&place, list, &auth, &startup).await?;
             options.http = integrations.http();
             options.http_monitor = integrations.http_monitor();
+            options.dns = integrations.dns();
             startup.set_cause(match options.force_new_cluster {
                 Some(_) => "--force-new-cluster is checking whether the other seeds have a quorum".to_owned(),
                 None => "opening the data directory".to_owned(),
@@ -293,6 +294,7 @@ impl SeedArgs {
             config: self.node.config_name(),
             http: None,
             http_monitor: None,
+            dns: None,
             list: list.seeds,
             data: PathBuf::from(data),
             journal: self.node.event_log(),

@@ -178,6 +178,7 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         config: "simulated".to_owned(),
         http: None,
         http_monitor: None,
+        dns: None,
         data: "simulated".into(),
         journal: event_log_options(),
         patience: Timeouts::default(),
@@ -205,6 +206,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         config: "simulated".to_owned(),
         http: None,
         http_monitor: None,
+        dns: None,
         journal: event_log_options(),
         console: false,
         core: coterie_peer::core::Config {
