@@ -22,7 +22,7 @@ use crate::doctor::doctor;
 use crate::elections::{ElectionsArgs, elections};
 use crate::explain::{DeathFormat, DeathSelector, explain};
 use crate::keygen::keygen;
-use crate::lead::{LaunchArgs, LeadArgs, SuperviseArgs, launch, lead, supervise};
+use crate::lead::{LeadArgs, lead};
 use crate::manual;
 use crate::members::{MembersArgs, members};
 use crate::reach::reach;
@@ -95,12 +95,6 @@ pub enum Command {
     /// with the command's status.
     #[command(after_help = "Example:\n  coterie lead scheduler -- ./scheduler --verbose")]
     Lead(LeadArgs),
-    /// Kill the command of `coterie lead` when that process dies or its lease ends
-    #[command(hide = true)]
-    LeadSupervisor(SuperviseArgs),
-    /// Become the command of `coterie lead`
-    #[command(hide = true)]
-    LeadLauncher(LaunchArgs),
     /// List the members
     ///
     /// Prints one seed's view: the epoch, and each member's address, incarnation, degree (number of links) and tags.
@@ -429,8 +423,6 @@ impl Command {
             Command::Seed(args) => args.execute(),
             Command::Peer(args) => args.execute(),
             Command::Lead(args) => return lead(args),
-            Command::LeadSupervisor(args) => return supervise(args),
-            Command::LeadLauncher(args) => return launch(args),
             Command::Up(args) => block_on(up::run(args)),
             Command::Members(args) => block_on(members(args)),
             Command::Elections(args) => block_on(elections(args)),

@@ -27,3 +27,5 @@ pub mod up;
 pub mod versions;
 mod wait_notice;
 pub mod watch;
+
+pub use coterie_integrations::child::run_helper;

@@ -3,12 +3,16 @@
 use std::process::ExitCode;
 
 use coterie_cli::command::{Cli, Command};
+use coterie_cli::run_helper;
 use coterie_common::net::options::parse;
 use coterie_common::net::process::exit;
 use coterie_common::net::{Failure, notify};
 use coterie_local_cluster::process::die_with_parent;
 
 fn main() -> ExitCode {
+    if let Some(code) = run_helper() {
+        return code;
+    }
     // The kernel kills a child of `up` when the thread that spawned it exits. That is this thread, so the child runs as
     // long as `up` does.
     if let Err(problem) = die_with_parent() {

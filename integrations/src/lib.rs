@@ -8,6 +8,7 @@
 //!
 //! A seed or peer implements `NodeApi`. `http::access` defines which HTTP clients may read and write.
 
+pub mod child;
 mod confirmed;
 mod cursor;
 mod files;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use coterie_common::Role;
 use coterie_common::clock::Clock;
 use coterie_common::net::notify;
+pub use coterie_common::net::process::DIES_WITH;
 
 use super::directory::{NodeRecord, seed_list_path, stderr_path, with_path};
 use super::signal::{self, NodeSignal};
@@ -18,9 +19,6 @@ pub const STOP_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The interval between checks of whether a process has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
-pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
 
 /// If `DIES_WITH` is set, asks the kernel to kill this process when its parent exits for any reason.
 pub fn die_with_parent() -> Result<(), String> {

@@ -1,29 +1,16 @@
 //! `coterie lead`: runs a command only while this member leads an election.
 //!
-//! Three processes take part. The *wrapper* is the member. The *command* is its child, and leads a session and a process
-//! group of its own. The *supervisor* is another child, which kills that group if the wrapper dies or lets the lease run
-//! out. The command starts as a *launcher*, which pauses until the supervisor knows the group. The command therefore
-//! never runs unsupervised.
+//! [`coterie_integrations::child`] describes the processes that take part. The supervisor's deadline is the end of the
+//! lease.
 
-#[cfg(unix)]
-mod group;
-#[cfg(unix)]
-mod launcher;
-#[cfg(unix)]
-mod signals;
-#[cfg(unix)]
-mod supervisor;
 #[cfg(unix)]
 mod wrapper;
 
 use std::ffi::OsString;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args};
-use coterie_common::net::Failure;
 use coterie_common::net::options::{NodeArgs, parse_duration};
-use coterie_common::net::process::exit;
 use coterie_peer::tokio_shell::{MemberArgs, parse_election};
 
 /// Command-line options of `coterie lead`.
@@ -72,51 +59,13 @@ fn log_file_option(log_file: Arg) -> Arg {
     log_file.default_value("none").help(help)
 }
 
-/// The arguments that the wrapper passes to the launcher.
-#[derive(Args, Debug)]
-#[cfg_attr(not(unix), allow(dead_code, reason = "the command runs only on Unix"))]
-pub struct LaunchArgs {
-    /// The soft limit on open files that the wrapper inherited
-    #[arg(long)]
-    open_files: Option<u64>,
-    /// The program to run
-    program: OsString,
-    /// Its arguments
-    arguments: Vec<OsString>,
-}
-
 #[cfg(unix)]
-pub(crate) use {launcher::launch, supervisor::supervise, wrapper::lead};
+pub(crate) use wrapper::lead;
 
 #[cfg(not(unix))]
-pub(crate) use {unsupported as launch, unsupported as lead, unsupported as supervise};
+pub(crate) fn lead(_: LeadArgs) -> std::process::ExitCode {
+    use coterie_common::net::{Failure, process};
 
-#[cfg(not(unix))]
-pub(crate) fn unsupported<T>(_: T) -> ExitCode {
     let problem = "`coterie lead` needs Unix process groups, which this system lacks";
-    exit_with(Err(Failure::usage(problem)))
-}
-
-/// The arguments of the supervisor, which takes its orders from stdin.
-#[derive(Args, Clone, Copy, Debug)]
-pub struct SuperviseArgs {}
-
-/// Flushes the diagnostics, and returns the status or the failure's exit code.
-fn exit_with(result: Result<u8, Failure>) -> ExitCode {
-    let status = result.as_ref().ok().copied();
-    let code = exit("coterie", result.map(drop));
-    status.map_or(code, ExitCode::from)
-}
-
-/// Returns a command that runs a hidden subcommand of this program.
-#[cfg(unix)]
-fn own_subcommand(name: &str) -> std::io::Result<std::process::Command> {
-    use std::os::unix::process::CommandExt;
-
-    // Linux's link still works after an upgrade has replaced the program's file.
-    let link = std::path::PathBuf::from("/proc/self/exe");
-    let mut command = std::process::Command::new(if link.exists() { link } else { std::env::current_exe()? });
-    command.arg0("coterie").arg(name);
-    coterie_common::net::notify::hide_from(&mut command);
-    Ok(command)
+    process::exit("coterie", Err(Failure::usage(problem)))
 }

@@ -10,16 +10,14 @@ use coterie_common::net::options::{HostPort, parse_host_port};
 use coterie_common::net::process::block_on;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{MemberId, Role};
+use coterie_integrations::child::{
+    Group, Launcher, Progress, Reaping, Request, Signal, Signals, Supervisor, exit_with, suspend,
+};
 use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::{CampaignHandle, Handle};
-use rustix::process::{Resource, Signal, getrlimit};
 use tokio::time::{sleep, timeout};
 
-use super::group::{Group, Progress};
-use super::launcher::check_program;
-use super::signals::{Request, Signals, suspend};
-use super::supervisor::Supervisor;
-use super::{LeadArgs, exit_with, own_subcommand};
+use super::LeadArgs;
 
 /// The command's environment variables. No option of `coterie` may read them.
 const TOKEN_VARIABLE: &str = "COTERIE_LEAD_TOKEN";
@@ -34,19 +32,17 @@ const KILL_MARGIN_MIN: Duration = Duration::from_millis(20);
 
 /// Runs `coterie lead`.
 pub(crate) fn lead(args: LeadArgs) -> ExitCode {
-    // `block_on` raises this limit, and programs that use `select` break under a high one.
-    let open_files = getrlimit(Resource::Nofile).current;
+    let launcher = Launcher::new(args.command.clone());
     let mut status = 0;
     let result = block_on(async {
-        status = run(args, open_files).await?;
+        status = run(args, launcher.map_err(Failure::usage)?).await?;
         Ok(())
     });
-    exit_with(result.map(|()| status))
+    exit_with("coterie", result.map(|()| status))
 }
 
 /// Joins, campaigns and leaves. Returns the exit status.
-async fn run(args: LeadArgs, open_files: Option<u64>) -> Result<u8, Failure> {
-    args.command.iter().take(1).try_for_each(|program| check_program(program)).map_err(Failure::usage)?;
+async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     let port = args.node.listen.map_or(0, |listen| listen.port());
     let (place, list) = if args.node.place.is_empty() {
         let listen_ip = args.node.listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified());
@@ -67,7 +63,7 @@ async fn run(args: LeadArgs, open_files: Option<u64>) -> Result<u8, Failure> {
     let Some(mut prepared) = signals.unless_stopped(preparing).await.transpose()? else { return Ok(0) };
     prepared.options.journal.stdout = false;
     let (peer, running) = prepared.start()?;
-    let mut wrapper = Wrapper { args, open_files, peer, signals, has_warned_of_overlap: false };
+    let mut wrapper = Wrapper { args, launcher, peer, signals, has_warned_of_overlap: false };
     let result = wrapper.campaign_until_done().await;
     wrapper.peer.stop().await;
     // If the peer has failed, its error is the cause of any other.
@@ -102,7 +98,7 @@ struct Term<'a> {
 
 struct Wrapper {
     args: LeadArgs,
-    open_files: Option<u64>,
+    launcher: Launcher,
     peer: Handle,
     signals: Signals,
     has_warned_of_overlap: bool,
@@ -155,7 +151,7 @@ impl Wrapper {
             Some(CampaignState::Lost(_) | CampaignState::Waiting) => return Ok(None),
         };
         inform(&format!("leading {election} with token {token}"));
-        let group = self.launcher(member, token).and_then(Group::spawn);
+        let group = self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, Reaping::All));
         let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
         let mut term = Term { campaign, member, group, supervisor, is_stopping: false };
         let ending = self.run_command(&mut term).await;
@@ -182,11 +178,8 @@ impl Wrapper {
     }
 
     fn launcher(&self, member: MemberId, token: u64) -> std::io::Result<Command> {
-        let mut launcher = own_subcommand("lead-launcher")?;
+        let mut launcher = self.launcher.command()?;
         launcher
-            .args(self.open_files.map(|limit| format!("--open-files={limit}")))
-            .arg("--")
-            .args(&self.args.command)
             .env(TOKEN_VARIABLE, token.to_string())
             .env(ELECTION_VARIABLE, &self.args.election)
             .env(MEMBER_VARIABLE, member.to_string());
@@ -259,7 +252,9 @@ impl Wrapper {
 }
 
 async fn start_supervisor() -> Result<Supervisor, Failure> {
-    Supervisor::start().await.map_err(|e| Failure::running(format!("cannot start the supervisor: {e}")))
+    Supervisor::start("lead-supervisor")
+        .await
+        .map_err(|e| Failure::running(format!("cannot start the supervisor: {e}")))
 }
 
 /// Waits until the campaign leads or ends. Replaces a supervisor that dies meanwhile.

@@ -9,6 +9,15 @@ pub use super::platform::{raise_descriptor_limit, stop_signal, survive_file_size
 use super::{diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
 
+/// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
+pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
+
+/// Makes the event logs reopen their files, for a program that handles SIGHUP itself.
+#[cfg(unix)]
+pub fn reopen_log_files() {
+    super::sink::reopen_files();
+}
+
 /// Flushes the diagnostics and returns the exit code. An error is printed to stderr as `name: cause: cause`.
 pub fn exit(name: &str, result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else {

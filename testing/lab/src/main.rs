@@ -37,6 +37,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if let Some(code) = coterie_cli::run_helper() {
+        return code;
+    }
     if let Err(problem) = die_with_parent() {
         return exit("lab", Err(Failure::running(problem)));
     }

@@ -5,9 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use coterie_common::net::diagnostics::print_line;
-use coterie_local_cluster::process::DIES_WITH;
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, wait, waitpid,
+};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +23,7 @@ const KILLED: u8 = 137;
 
 /// The state of the group's first process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub enum Progress {
     /// The launcher has not paused yet.
     Starting,
     /// The launcher has created the group and paused. It runs the command after SIGCONT.
@@ -31,37 +32,48 @@ pub(super) enum Progress {
     Exited(u8),
 }
 
+/// The children that the wrapper reaps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reaping {
+    /// All, including the command's orphans, which the wrapper adopts. It then does not depend on the init process.
+    All,
+    /// Only the command, because other tasks of the wrapper wait for children of their own.
+    Command,
+}
+
 /// The command's process group. Its ID is that of its first process.
 #[derive(Debug)]
-pub(super) struct Group {
+pub struct Group {
     id: Pid,
     progress: Progress,
+    reaping: Reaping,
     child_changes: unix::Signal,
 }
 
 impl Group {
-    /// Starts the launcher.
-    pub(super) fn spawn(mut launcher: Command) -> io::Result<Self> {
-        // The wrapper adopts the command's orphans, so it does not depend on the init process to reap them.
+    /// Starts the launcher. On Linux, it dies when the calling thread exits.
+    pub fn spawn(mut launcher: Command, reaping: Reaping) -> io::Result<Self> {
         #[cfg(target_os = "linux")]
-        rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+        if reaping == Reaping::All {
+            rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+        }
         let child_changes = unix::signal(SignalKind::child())?;
-        // The parent-death signal covers the time until the supervisor knows the group.
-        let child = launcher.env(DIES_WITH, std::process::id().to_string()).spawn()?;
-        Ok(Group { id: Pid::from_child(&child), progress: Progress::Starting, child_changes })
+        let child = launcher.spawn()?;
+        Ok(Group { id: Pid::from_child(&child), progress: Progress::Starting, reaping, child_changes })
     }
 
-    pub(super) fn id(&self) -> Pid {
+    /// Returns the ID of the group.
+    pub fn id(&self) -> Pid {
         self.id
     }
 
     /// Sends `signal` to every process of the group.
-    pub(super) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let _ = kill_process_group(self.id, signal);
     }
 
     /// Waits until the first process has moved on from `known`, and returns its state.
-    pub(super) async fn progress_from(&mut self, known: Progress) -> Progress {
+    pub async fn progress_from(&mut self, known: Progress) -> Progress {
         self.reap();
         while self.progress == known {
             self.child_changes.recv().await;
@@ -71,7 +83,7 @@ impl Group {
     }
 
     /// Kills the group, waits until it is empty, and returns the command's status.
-    pub(super) async fn kill(mut self) -> u8 {
+    pub async fn kill(mut self) -> u8 {
         if self.progress == Progress::Starting {
             // The launcher may not have created the group yet.
             let _ = kill_process(self.id, Signal::KILL);
@@ -94,15 +106,23 @@ impl Group {
         })
     }
 
-    /// Reaps every child that has exited, which includes adopted orphans and former supervisors.
+    /// Reaps the children that have exited, and updates the first process's state.
     fn reap(&mut self) {
-        while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-            if child != self.id {
-                continue;
+        let options = WaitOptions::NOHANG | WaitOptions::UNTRACED;
+        while let Ok(Some((child, status))) = match (self.reaping, self.progress) {
+            (Reaping::All, _) => wait(options),
+            (Reaping::Command, Progress::Starting | Progress::Ready) => waitpid(Some(self.id), options),
+            (Reaping::Command, Progress::Exited(_)) => Ok(None),
+        } {
+            if child == self.id {
+                self.progress = shell_status(status).map_or(Progress::Ready, Progress::Exited);
             }
-            let code = status.exit_status().or_else(|| Some(128 + status.terminating_signal()?));
-            self.progress =
-                code.map_or(Progress::Ready, |code| Progress::Exited(u8::try_from(code).unwrap_or(u8::MAX)));
         }
     }
+}
+
+/// Returns the status that a shell reports for a process, or `None` if the process has only paused.
+pub(super) fn shell_status(status: WaitStatus) -> Option<u8> {
+    let code = status.exit_status().or_else(|| Some(128 + status.terminating_signal()?))?;
+    Some(u8::try_from(code).unwrap_or(u8::MAX))
 }

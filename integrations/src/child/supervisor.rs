@@ -5,40 +5,40 @@
 //! supervisor kills the group at the latest order's deadline, or when the socket closes. It writes a second byte first,
 //! so the wrapper can tell this kill from any other.
 
+use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use coterie_common::clock::time_including_suspend;
 use coterie_common::net::Failure;
-use coterie_local_cluster::process::DIES_WITH;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
+use super::exit_with;
+use super::helper::{SUPERVISOR, helper};
 use super::signals::Signals;
-use super::{SuperviseArgs, exit_with, own_subcommand};
 
 /// The longest sleep before a deadline. Timers do not count time in system suspend, but the lease does.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
 
 /// The wrapper's handle to a supervisor. Dropping it ends the supervisor, which kills the group that it was given.
 #[derive(Debug)]
-pub(super) struct Supervisor {
+pub struct Supervisor {
     socket: tokio::net::UnixStream,
     /// The same socket, for calls that must not depend on what the runtime has polled.
     direct: UnixStream,
 }
 
 impl Supervisor {
-    /// Starts a supervisor and waits until it is ready.
-    pub(super) async fn start() -> io::Result<Self> {
+    /// Starts a supervisor with the process name `name`, and waits until it is ready.
+    pub async fn start(name: &str) -> io::Result<Self> {
         let (direct, remote) = UnixStream::pair()?;
         // In a group of its own, the supervisor is out of reach of signals for the wrapper's group.
-        own_subcommand("lead-supervisor")?
-            .env_remove(DIES_WITH)
+        tokio::process::Command::from(helper(SUPERVISOR)?)
+            .arg(name)
             .process_group(0)
             .stdin(OwnedFd::from(remote))
             .stdout(Stdio::null())
@@ -49,36 +49,38 @@ impl Supervisor {
         Ok(Supervisor { socket, direct })
     }
 
-    /// Orders the kill of `group` at `deadline`. Fails if the supervisor has exited or has stopped reading.
-    pub(super) fn watch(&self, group: Pid, deadline: Duration) -> io::Result<()> {
+    /// Orders the kill of `group` at `deadline`, which may be `Duration::MAX`. Fails if the supervisor has exited or has stopped reading.
+    pub fn watch(&self, group: Pid, deadline: Duration) -> io::Result<()> {
         let nanos = u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX);
         (&self.direct).write_all(format!("{} {nanos}\n", group.as_raw_nonzero()).as_bytes())
     }
 
     /// Withdraws the order, because the kernel may now reuse the group's ID.
-    pub(super) fn release(self) {
+    pub fn release(self) {
         let _ = (&self.direct).write_all(b"\n");
     }
 
     /// Returns whether the supervisor has begun to kill the group. It returns true at most once.
-    pub(super) fn take_kill_notice(&self) -> bool {
+    pub fn take_kill_notice(&self) -> bool {
         matches!((&self.direct).read(&mut [0]), Ok(1))
     }
 
     /// Waits until the supervisor has ended. Returns whether it was because of the deadline.
-    pub(super) async fn ended(&mut self) -> bool {
+    pub async fn ended(&mut self) -> bool {
         self.socket.read_u8().await.is_ok()
     }
 }
 
 /// Runs the supervisor.
-pub(crate) fn supervise(_: SuperviseArgs) -> ExitCode {
+pub(super) fn supervise(name: &OsStr) -> ExitCode {
     // With another name, the supervisor survives `killall -9 coterie`.
     #[cfg(target_os = "linux")]
-    let _ = rustix::thread::set_name(c"lead-supervisor");
+    let _ = std::ffi::CString::new(name.as_encoded_bytes()).map(|name| rustix::thread::set_name(&name));
+    #[cfg(not(target_os = "linux"))]
+    let _ = name;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.and_then(|runtime| runtime.block_on(follow_orders()));
-    exit_with(result.map(|()| 0).map_err(Failure::from))
+    exit_with("coterie", result.map(|()| 0).map_err(Failure::from))
 }
 
 async fn follow_orders() -> io::Result<()> {

@@ -20,7 +20,7 @@ const HANDLED: [Signal; 8] = [
 
 /// What a signal asks of the wrapper.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Request {
+pub enum Request {
     /// Forward the signal, and exit when the command has.
     Stop(Signal),
     /// Only forward the signal.
@@ -31,14 +31,14 @@ pub(super) enum Request {
 
 /// The installed signal handlers.
 #[derive(Debug)]
-pub(super) struct Signals {
+pub struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     had_terminal: bool,
 }
 
 impl Signals {
     /// Installs the handlers. Under `nohup`, SIGHUP stays ignored, so the command inherits that.
-    pub(super) fn install() -> io::Result<Self> {
+    pub fn install() -> io::Result<Self> {
         let handled = HANDLED.into_iter().filter(|signal| *signal != Signal::HUP || !is_hang_up_ignored());
         let streams =
             handled.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
@@ -46,7 +46,7 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub(super) async fn next(&mut self) -> Request {
+    pub async fn next(&mut self) -> Request {
         let signal = std::future::poll_fn(|cx| {
             let mut streams = self.streams.iter_mut();
             let received =
@@ -63,7 +63,7 @@ impl Signals {
     }
 
     /// Runs `work` while there is no command to signal. Returns `None` if a signal asks the wrapper to stop.
-    pub(super) async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -80,7 +80,7 @@ impl Signals {
 }
 
 /// Pauses this process until it receives SIGCONT.
-pub(super) fn suspend() {
+pub fn suspend() {
     let _ = rustix::process::kill_process(rustix::process::getpid(), Signal::STOP);
 }
 

@@ -1,0 +1,50 @@
+//! Runs a command as a child that cannot outlive this process. `coterie lead` and `peer -- COMMAND` use it.
+//!
+//! Three processes take part. The *wrapper* is this process. The *command* is its child, and leads a session and a process
+//! group of its own. The *supervisor* is another child, which kills that group if the wrapper dies or misses a deadline.
+//! The command starts as a *launcher*, which pauses until the supervisor knows the group. The command therefore never
+//! runs unsupervised.
+//!
+//! The launcher and the supervisor are this program again, so its `main` function must begin with [`run_helper`].
+
+#[cfg(unix)]
+mod group;
+#[cfg(unix)]
+mod helper;
+#[cfg(unix)]
+mod init;
+#[cfg(unix)]
+mod launcher;
+#[cfg(unix)]
+mod signals;
+#[cfg(unix)]
+mod supervisor;
+
+use std::process::ExitCode;
+
+use coterie_common::net::Failure;
+use coterie_common::net::process::exit;
+
+#[cfg(unix)]
+pub use {
+    group::{Group, Progress, Reaping},
+    helper::run_helper,
+    init::{is_init, run_as_init},
+    launcher::{Launcher, check_program},
+    rustix::process::Signal,
+    signals::{Request, Signals, suspend},
+    supervisor::Supervisor,
+};
+
+/// Returns `None`, because only Unix systems have helper processes.
+#[cfg(not(unix))]
+pub fn run_helper() -> Option<ExitCode> {
+    None
+}
+
+/// Flushes the diagnostics, and returns the status or the failure's exit code. `name` precedes an error.
+pub fn exit_with(name: &str, result: Result<u8, Failure>) -> ExitCode {
+    let status = result.as_ref().ok().copied();
+    let code = exit(name, result.map(drop));
+    status.map_or(code, ExitCode::from)
+}
