@@ -13,10 +13,10 @@ use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, Credentials, DeathProposal, DeathReport,
     DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lease, LinkMessage, Links, LogHello,
-    LogMessage, LogPosition, MemberProgress, MemberReport, MeshMessage, OwnAction, OwnRequest, ProbeCapacity,
-    RegisterProposal, Registration, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding,
-    SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster, SoftState, Stages,
-    Subject, TagUpdate, ViewDigest, Vote, VoteReply,
+    LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage, OwnAction, OwnRequest,
+    ProbeCapacity, RegisterProposal, Registration, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange,
+    SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster,
+    SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::{
     Address, Build, Campaign, CampaignUpdate, Certainty, Change, Ended, Ending, Epoch, Event, Finding,
@@ -468,7 +468,14 @@ fn third_version() -> Vec<(Message, &'static str)> {
 /// Returns the messages that version 4 adds, each with its bytes.
 fn fourth_version() -> Vec<(Message, &'static str)> {
     let revoke = SessionMessage::Revoke(Revoked::MemberOnly(id(6001)));
-    vec![(Message::Session(revoke), "05042702007f000001fb7117fb7117")]
+    let request = |change| Message::Link(LinkMessage::ChangeRequest(change));
+    let edits = [("a".to_owned(), Some("b".to_owned())), ("c".to_owned(), None)];
+    vec![
+        (Message::Session(revoke), "05042702007f000001fb7117fb7117"),
+        (request(MemberChange::Draining(true)), "0503090001"),
+        (request(MemberChange::Tags(edits.into())), "05030901020161010162016300"),
+        (Message::Link(LinkMessage::ChangeResult(Ok(()))), "05030a00"),
+    ]
 }
 
 #[test]
@@ -505,7 +512,11 @@ fn encodings_match_released_bytes() {
 #[test]
 fn every_message_kind_is_covered() {
     let count = |prefix: &str| {
-        let later = second_version().into_iter().chain(third_version()).map(|(message, _)| message);
+        let later = second_version()
+            .into_iter()
+            .chain(third_version())
+            .chain(fourth_version())
+            .map(|(message, _)| message);
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()

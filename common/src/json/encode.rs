@@ -72,7 +72,10 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
         // JSON has no form for these. A JSON client that gets no vote asks other peers.
         LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::SuspectUndecided { .. } => None,
         // Only the operator tools use these, and they use the binary protocol.
-        LinkMessage::RoundTripRequest(_) | LinkMessage::RoundTrip(_) => None,
+        LinkMessage::RoundTripRequest(_)
+        | LinkMessage::RoundTrip(_)
+        | LinkMessage::ChangeRequest(_)
+        | LinkMessage::ChangeResult(_) => None,
     }
 }
 

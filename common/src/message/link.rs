@@ -19,11 +19,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::ClusterId;
+use super::{ClusterId, MemberChange};
 use crate::binary::to_bytes;
 use crate::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
 use crate::log_event::hex;
-use crate::{Address, Incarnation, MemberId, Proof, RunId, SecretKey};
+use crate::{Address, Incarnation, MemberId, Proof, Rejection, RunId, SecretKey};
 
 /// A message between neighbours.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -79,6 +79,13 @@ pub enum LinkMessage {
     RoundTripRequest(Address),
     /// The round-trip time. `None` if the target is not a member, did not answer, or cannot be measured now.
     RoundTrip(Option<Duration>),
+
+    // ---- version 4 ----
+    /// An operator's request that the receiver change its own state. It is never sent on a link, but as the only frame
+    /// of a connection, which an older member closes.
+    ChangeRequest(MemberChange),
+    /// The answer to `ChangeRequest`, after the change is committed or has failed.
+    ChangeResult(Result<(), Rejection>),
 }
 
 /// The event that started a suspicion of a member.

@@ -8,6 +8,7 @@
 //! any  -> seed   Cluster, Register, Observe   a session: requests and pushes           SessionMessage
 //! seed -> seed   SeedHello                    the mesh: ballots, forwarded requests    MeshMessage
 //! seed -> seed   LogHello                     Raft replication                         LogMessage
+//! any  -> peer   ChangeRequest                an operator's request and its result     LinkMessage
 //! any  -> any    Ping, SuspectRequest, ListRequest   one request and its reply
 //! ```
 //!
@@ -19,6 +20,7 @@ mod evidence;
 mod lease;
 mod link;
 mod log;
+mod member_change;
 mod member_report;
 mod mesh;
 mod own_request;
@@ -34,6 +36,7 @@ pub use evidence::{Evidence, SeedFinding, Stages};
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage, Rumor, RumorId};
 pub use log::{LogHello, LogMessage};
+pub use member_change::{MemberChange, TagEdits};
 pub use member_report::{MemberReport, ViewDigest};
 pub use mesh::{
     Answer, ClusterId, DirectoryState, ForwardedRequest, History, LogPosition, MeshMessage, SeedChange,
@@ -101,6 +104,7 @@ impl Message {
         match self {
             Message::Session(message) => message.version(),
             Message::Mesh(MeshMessage::Request { forwarded, .. }) => forwarded.version(),
+            Message::Link(LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_)) => Version::FOURTH,
             _ => Version::FIRST,
         }
     }

@@ -176,6 +176,11 @@ impl Authenticator {
         self.0.is_some()
     }
 
+    /// Returns whether `key` belongs to one of the seeds with these `names`.
+    pub fn is_seed_key(&self, key: PublicKey, names: &[String]) -> bool {
+        self.0.as_ref().is_some_and(|keys| names.iter().any(|name| lock(&keys.seeds).get(name) == Some(&key)))
+    }
+
     /// Secures an outbound connection, and verifies that the remote end is `expected`.
     pub async fn secure_outbound(&self, stream: TcpStream, expected: Identity<'_>) -> io::Result<Stream> {
         let Some(keys) = &self.0 else { return Ok(stream.into()) };
@@ -274,6 +279,11 @@ impl Authenticator {
 
     /// Returns `false`, because a secure cluster requires the `tls` feature.
     pub fn is_secure(&self) -> bool {
+        false
+    }
+
+    /// Returns `false`, because seeds have no keys without the `tls` feature.
+    pub fn is_seed_key(&self, _: PublicKey, _: &[String]) -> bool {
         false
     }
 

@@ -66,7 +66,7 @@ impl Peer {
                     &CloseReason::Protocol("this is a peer, not a seed".to_owned()),
                 );
             }
-            // Every link message is of the first version, so the negotiated version need not be kept.
+            // Every message on a link is of the first version, so the negotiated version need not be kept.
             Message::Versions(build) => {
                 if let Err(reason) = VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions)
                 {
@@ -192,7 +192,9 @@ impl Peer {
                 Some(connection) => self.overlay.hold_rumor(&mut self.cx, connection, rumor),
                 None => self.cx.count(Counter::FramesOutOfPlace),
             },
-            (LinkMessage::Recent(_) | LinkMessage::Want(_), None)
+            // The shell serves an operator's requests, because it knows the connection's origin.
+            (LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_), _)
+            | (LinkMessage::Recent(_) | LinkMessage::Want(_), None)
             | (LinkMessage::Hello { .. } | LinkMessage::RoundTrip(_), _) => {
                 self.cx.count(Counter::FramesOutOfPlace);
             }
