@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use coterie_common::clock::entropy;
-use coterie_common::{Change, Epoch, Event, View};
+use coterie_common::{Catalog, Change, Epoch, Event, View};
+use tokio::sync::watch;
 
 use crate::cursor::Cursor;
 
@@ -21,13 +22,15 @@ pub(crate) struct Step {
     pub(crate) changes: Arc<[Change]>,
     /// The number of members after the changes.
     pub(crate) members: usize,
+    /// The services of the members that the changes add or update.
+    pub(crate) catalog: Arc<Catalog>,
 }
 
 /// The next update for a reader.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Update {
     /// The whole view, for a reader that is new or too far behind.
-    View(Arc<View>),
+    View(Arc<View>, Arc<Catalog>),
     /// The step that follows the reader's cursor.
     Step(Step),
 }
@@ -36,6 +39,10 @@ pub(crate) enum Update {
 #[derive(Clone, Debug, Default)]
 pub struct KnownMembers {
     view: Arc<View>,
+    /// The node's catalog when `view` last changed. It may be ahead of `view`, but never behind.
+    catalog: Arc<Catalog>,
+    /// The node's present catalog.
+    catalog_source: Option<watch::Receiver<Option<Arc<Catalog>>>>,
     steps: VecDeque<Step>,
     /// The epoch just before the oldest kept step. A reader at an earlier epoch needs the whole view.
     floor: Epoch,
@@ -48,9 +55,21 @@ pub struct KnownMembers {
 }
 
 impl KnownMembers {
+    /// Creates a state without a view. With each view, it records the catalog that `source` then has.
+    pub(crate) fn with_catalog(source: watch::Receiver<Option<Arc<Catalog>>>) -> Self {
+        KnownMembers { catalog_source: Some(source), ..KnownMembers::default() }
+    }
+
+    fn record_catalog(&mut self) {
+        if let Some(catalog) = self.catalog_source.as_ref().and_then(|source| source.borrow().clone()) {
+            self.catalog = catalog;
+        }
+    }
+
     /// Replaces the view and discards the steps, because the changes that led to `view` are unknown.
     pub fn reset(&mut self, view: View) {
         self.is_loaded = true;
+        self.record_catalog();
         // If the view is unchanged, keep the readers' cursors valid.
         if *self.view == view && self.view.cluster() == view.cluster() {
             return;
@@ -61,6 +80,8 @@ impl KnownMembers {
             floor: view.epoch,
             history_id,
             view: Arc::new(view),
+            catalog: Arc::clone(&self.catalog),
+            catalog_source: self.catalog_source.take(),
             is_loaded: true,
             ..KnownMembers::default()
         };
@@ -74,12 +95,19 @@ impl KnownMembers {
             view.apply(epoch, changes.to_vec());
             return self.reset(view);
         }
+        self.record_catalog();
         let view = Arc::make_mut(&mut self.view);
         let applied = view.apply(epoch, changes.to_vec());
         if applied.is_empty() {
             return;
         }
-        self.steps.push_back(Step { epoch: view.epoch, changes: applied.into(), members: view.len() });
+        let catalog = Arc::new(changed_services(&self.catalog, &applied));
+        self.steps.push_back(Step {
+            epoch: view.epoch,
+            changes: applied.into(),
+            members: view.len(),
+            catalog,
+        });
         if self.steps.len() > STEPS_KEPT
             && let Some(oldest) = self.steps.pop_front()
         {
@@ -100,6 +128,11 @@ impl KnownMembers {
     /// Returns the current view.
     pub fn view(&self) -> &Arc<View> {
         &self.view
+    }
+
+    /// Returns the services of the view's members. It may also have those of members that join later.
+    pub(crate) fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
     }
 
     /// Returns the cursor of a reader that is up to date.
@@ -125,7 +158,7 @@ impl KnownMembers {
     pub(crate) fn next_update(&self, cursor: Option<Cursor>) -> Option<(Cursor, Update)> {
         match cursor.filter(|cursor| self.has_steps_since(cursor)) {
             None if self.view.epoch == Epoch(0) => None,
-            None => Some((self.cursor(), Update::View(Arc::clone(&self.view)))),
+            None => Some((self.cursor(), Update::View(Arc::clone(&self.view), Arc::clone(&self.catalog)))),
             Some(cursor) => {
                 let next = self.steps.partition_point(|step| step.epoch <= cursor.epoch);
                 let step = self.steps.get(next)?.clone();
@@ -133,6 +166,20 @@ impl KnownMembers {
             }
         }
     }
+}
+
+/// Returns the part of `catalog` that concerns `changes`. A whole catalog for each kept step would take too much memory.
+fn changed_services(catalog: &Catalog, changes: &[Change]) -> Catalog {
+    let mut part = Catalog::default();
+    for change in changes {
+        match &change.event {
+            Event::Joined(member) | Event::Updated(member) | Event::Replaced { new: member, .. } => {
+                part.set(member.id, catalog.of(member.id).cloned());
+            }
+            Event::Left(_) | Event::Died(..) => {}
+        }
+    }
+    part
 }
 
 #[cfg(test)]
@@ -152,11 +199,13 @@ mod tests {
         let mut known = KnownMembers::default();
         assert_eq!(known.next_update(None), None, "there is no view yet");
         known.reset(View::new(Epoch(4), []));
-        assert!(matches!(known.next_update(None), Some((_, Update::View(view))) if view.epoch == Epoch(4)));
+        assert!(
+            matches!(known.next_update(None), Some((_, Update::View(view, _))) if view.epoch == Epoch(4))
+        );
         (5..=7).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
         let next = |cursor| match known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })) {
             Some((_, Update::Step(step))) => Some(step.epoch.0),
-            Some((_, Update::View(_))) => Some(0),
+            Some((_, Update::View(..))) => Some(0),
             None => None,
         };
         assert_eq!([3, 4, 5, 6, 7, 8].map(next), [Some(0), Some(5), Some(6), Some(7), None, Some(0)]);
@@ -193,7 +242,7 @@ mod tests {
         (41..=700).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
         assert_eq!(
             known.next_update(Some(cursor)),
-            Some((known.cursor(), Update::View(Arc::clone(known.view()))))
+            Some((known.cursor(), Update::View(Arc::clone(known.view()), Arc::default())))
         );
     }
 
@@ -204,7 +253,7 @@ mod tests {
         (1..=last).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
         let next =
             |cursor| known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })).unwrap().1;
-        assert!(matches!(next(2), Update::View(_)));
+        assert!(matches!(next(2), Update::View(..)));
         assert!(matches!(next(3), Update::Step(step) if step.epoch == Epoch(4)));
     }
 }

@@ -29,6 +29,7 @@ pub use http::deaths::EvidenceJson;
 pub use http::elections::{ElectionJson, ElectionsJson, elections_unsupported};
 pub use http::members::MemberJson;
 pub use http::metrics::common_metric_catalog;
+pub use http::services::ServicesJson;
 pub use known::KnownMembers;
 pub use node::{NodeApi, NodeFuture};
 pub use options::IntegrationArgs;

@@ -71,7 +71,7 @@ pub struct IntegrationArgs {
 
     /// Render the Jinja template IN to the file OUT when the view changes; repeatable
     ///
-    /// The template receives `epoch` and `members`. Example: haproxy.j2:/etc/haproxy/haproxy.cfg
+    /// The template receives `epoch`, `members` and `services`. Example: haproxy.j2:/etc/haproxy/haproxy.cfg
     #[arg(long, value_name = "IN:OUT", env = "COTERIE_TEMPLATE", value_delimiter = ',')]
     #[arg(help_heading = "Hooks")]
     template: Vec<String>,

@@ -21,6 +21,7 @@ use crate::http::connections::Server;
 use crate::http::phase::{Dispatcher, Phase};
 use crate::http::reload::Reloading;
 use crate::http::state::{HttpOptions, HttpState};
+use crate::known::KnownMembers;
 use crate::node::NodeApi;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
@@ -142,7 +143,7 @@ impl Integrations {
         if self.http.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
             return Ok(());
         }
-        let known = Arc::new(watch::Sender::default());
+        let known = Arc::new(watch::Sender::new(KnownMembers::with_catalog(node.catalog())));
         let hooks = Arc::new(HookHealth::default());
         if !self.view_hooks.is_idle() {
             // Use a separate thread, so that a slow disk does not delay HTTP requests.

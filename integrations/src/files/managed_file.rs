@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use coterie_common::net::platform::{Readers, read_text, regular_target, replace_file};
-use coterie_common::{Member, View};
+use coterie_common::{Catalog, Member, View};
 
 use crate::files::template::Template;
 
@@ -131,10 +131,10 @@ impl ManagedFile {
     }
 
     /// Renders `view`, and writes the file if the text has changed. Returns whether it wrote the file.
-    pub(crate) fn update(&mut self, view: &View) -> Result<bool, String> {
+    pub(crate) fn update(&mut self, view: &View, catalog: &Catalog) -> Result<bool, String> {
         let text = match &self.format {
             Format::Hosts => hosts(view),
-            Format::Template(file) => file.template.render(view)?,
+            Format::Template(file) => file.template.render(view, catalog)?,
         };
         if self.text.is_none() && matches!(self.format, Format::Hosts) && has_foreign_content(&self.path) {
             return Err(format!(
@@ -243,7 +243,7 @@ mod tests {
             std::fs::write(&from, bytes).unwrap();
             let mut file =
                 ManagedFile::from_template(&format!("{}:{}", from.display(), to.display())).unwrap();
-            file.update(&view(&[(7, "a")])).unwrap();
+            file.update(&view(&[(7, "a")]), &Catalog::default()).unwrap();
             assert_eq!(std::fs::read_to_string(&to).unwrap(), "server 10.0.0.7\n");
         }
         let error = ManagedFile::from_template(&format!("{0}:{0}", from.display())).unwrap_err();
@@ -259,13 +259,13 @@ mod tests {
             assert!(!template.reload(), "{text}");
         }
         assert_eq!([template.reload(), template.reload()], [true, false]);
-        assert_eq!(template.template.render(&view(&[])).unwrap(), "half and the rest");
+        assert_eq!(template.template.render(&view(&[]), &Catalog::default()).unwrap(), "half and the rest");
     }
 
     #[test]
     fn write_error_text_is_stable() {
         let mut file = ManagedFile::hosts("/nowhere/hosts".into());
-        let message = [(); 2].map(|()| file.update(&view(&[])).unwrap_err());
+        let message = [(); 2].map(|()| file.update(&view(&[]), &Catalog::default()).unwrap_err());
         assert_eq!(message, ["cannot write /nowhere/hosts: No such file or directory (os error 2)"; 2]);
     }
 
@@ -274,12 +274,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("hosts");
         std::fs::write(&path, "127.0.0.1 localhost\n").unwrap();
-        let message = ManagedFile::hosts(path.clone()).update(&view(&[])).unwrap_err();
+        let message = ManagedFile::hosts(path.clone()).update(&view(&[]), &Catalog::default()).unwrap_err();
         assert!(message.starts_with("will not overwrite"), "{message}");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "127.0.0.1 localhost\n");
         std::fs::write(&path, "").unwrap();
         for members in [&[(7, "a")][..], &[]] {
-            ManagedFile::hosts(path.clone()).update(&view(members)).unwrap();
+            ManagedFile::hosts(path.clone()).update(&view(members), &Catalog::default()).unwrap();
         }
         assert_eq!(std::fs::read_to_string(&path).unwrap(), HOSTS_HEAD);
     }
@@ -296,10 +296,11 @@ mod tests {
         )
         .unwrap();
         let mut file = ManagedFile::from_template(&names).unwrap();
-        file.update(&view(&[(7, "a"), (8, "b")])).unwrap();
+        file.update(&view(&[(7, "a"), (8, "b")]), &Catalog::default()).unwrap();
         assert_eq!(std::fs::read_to_string(&to).unwrap(), "server a 10.0.0.7:6001\nserver b 10.0.0.8:6001\n");
         std::fs::write(&from, "{{ nothing }}").unwrap();
-        let message = ManagedFile::from_template(&names).unwrap().update(&view(&[])).unwrap_err();
+        let message =
+            ManagedFile::from_template(&names).unwrap().update(&view(&[]), &Catalog::default()).unwrap_err();
         assert!(message.contains("undefined"), "{message}");
         std::fs::write(&from, "{% for %}").unwrap();
         let message = ManagedFile::from_template(&names).unwrap_err();

@@ -6,10 +6,11 @@
 //!
 //! Members choose their own tags. `tags` therefore has control characters escaped, so that no tag can add a line.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coterie_common::log_event::escape_controls;
-use coterie_common::{Member, View};
+use coterie_common::{Catalog, Instance, Member, View, check_service_name};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Enumerator, Object};
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter};
@@ -18,7 +19,7 @@ use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, context
 const NAME: &str = "template";
 
 /// The variables that a template is given.
-const VARIABLES: [&str; 2] = ["epoch", "members"];
+const VARIABLES: [&str; 3] = ["epoch", "members", "services"];
 
 /// A compiled template.
 #[derive(Debug)]
@@ -61,6 +62,23 @@ impl Object for MemberTags {
     }
 }
 
+/// The available instances of each service, as a template sees them.
+///
+/// Every valid name has a list. Otherwise a template could fail when the last instance dies, and the file would keep it.
+#[derive(Debug)]
+struct Services(BTreeMap<String, Value>);
+
+impl Object for Services {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let name = key.as_str().filter(|name| check_service_name(name).is_ok())?;
+        Some(self.0.get(name).cloned().unwrap_or_else(|| Vec::<Value>::new().into()))
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Values(self.0.keys().map(|name| name.as_str().into()).collect())
+    }
+}
+
 impl Template {
     /// Compiles `source`. As in Jinja, every line ending becomes a line feed.
     pub(crate) fn new(source: &str) -> Result<Self, Error> {
@@ -99,25 +117,52 @@ impl Template {
     }
 
     /// Renders the template. An error about a missing tag names the member and the tag.
-    pub(crate) fn render(&self, view: &View) -> Result<String, String> {
+    pub(crate) fn render(&self, view: &View, catalog: &Catalog) -> Result<String, String> {
         let last_missing = LastMissing::default();
+        let tags = |member: &Arc<Member>, is_raw| {
+            let (member, last_missing) = (Arc::clone(member), Arc::clone(&last_missing));
+            Value::from_object(MemberTags { member, last_missing, is_raw })
+        };
         let member = |member: &Arc<Member>| {
             let address = member.id.address;
-            let tags = |is_raw| {
-                let (member, last_missing) = (Arc::clone(member), Arc::clone(&last_missing));
-                Value::from_object(MemberTags { member, last_missing, is_raw })
-            };
+            let advertisement = catalog.of(member.id);
+            let services = advertisement.into_iter().flat_map(|own| &own.services).map(|(name, service)| {
+                (name.clone(), context! { port => service.port, healthy => service.is_healthy })
+            });
             context! {
                 address => address.to_string(),
                 ip => address.ip().to_string(),
                 port => address.port(),
                 incarnation => member.id.incarnation.0,
-                tags => tags(false),
-                raw_tags => tags(true),
+                tags => tags(member, false),
+                raw_tags => tags(member, true),
+                services => Value::from_object(services.collect::<BTreeMap<String, Value>>()),
+                draining => advertisement.is_some_and(|own| own.is_draining),
             }
         };
-        let variables =
-            context! { epoch => view.epoch.0, members => view.members().map(member).collect::<Vec<_>>() };
+        let members: BTreeMap<_, _> = view.members().map(|member| (member.id, member)).collect();
+        let instance = |instance: &Instance| {
+            // The catalog may be ahead of the view.
+            let member = *members.get(&instance.member)?;
+            Some(context! {
+                address => instance.address().to_string(),
+                ip => member.id.address.ip().to_string(),
+                port => instance.port,
+                member => member.id.address.to_string(),
+                incarnation => member.id.incarnation.0,
+                tags => tags(member, false),
+                raw_tags => tags(member, true),
+            })
+        };
+        let service = |name: &str| {
+            let instances: Vec<Value> = catalog.available(name).iter().filter_map(instance).collect();
+            (name.to_owned(), Value::from(instances))
+        };
+        let variables = context! {
+            epoch => view.epoch.0,
+            members => view.members().map(member).collect::<Vec<_>>(),
+            services => Value::from_object(Services(catalog.names().map(service).collect())),
+        };
         self.0.get_template(NAME).and_then(|template| template.render(variables)).map_err(|error| {
             match last_missing.lock().unwrap_or_else(PoisonError::into_inner).take() {
                 Some(missing) if error.kind() == ErrorKind::UndefinedError => format!("{error}: {missing}"),
@@ -135,7 +180,7 @@ fn is_word(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Epoch, Incarnation, MemberId, RunId, Tags, Wire};
+    use coterie_common::{Address, Advertisement, Epoch, Incarnation, MemberId, RunId, Service, Tags, Wire};
 
     use super::*;
 
@@ -151,7 +196,41 @@ mod tests {
             Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(1) })
         };
         let view = View::new(Epoch(9), [member(1, tags), member(2, Tags::new())]);
-        Template::new(&format!("{{% for m in members %}}{body}{{% endfor %}}")).unwrap().render(&view)
+        // The second member is draining, and the third is not in the view yet.
+        let mut catalog = Catalog::default();
+        for port in 1..=3 {
+            let web = Service { port: 8_000 + port, is_healthy: true };
+            let api = Service { port: 9_000, is_healthy: false };
+            let services = [("web".to_owned(), web), ("my-api".to_owned(), api)].into();
+            catalog
+                .set(member(port, Tags::new()).id, Some(Advertisement { services, is_draining: port == 2 }));
+        }
+        Template::new(&format!("{{% for m in members %}}{body}{{% endfor %}}"))
+            .unwrap()
+            .render(&view, &catalog)
+    }
+
+    #[test]
+    fn services_have_only_available_instances() {
+        let once = |body: &str| render(&format!("{{% if loop.first %}}{body}{{% endif %}}")).unwrap();
+        let fields =
+            "{{ i.address }} {{ i.ip }} {{ i.port }} {{ i.member }} {{ i.incarnation }} {{ i.tags.role }}";
+        let web = once(&format!("{{% for i in services.web %}}{fields}{{% endfor %}}"));
+        assert_eq!(web, "10.0.0.1:8001 10.0.0.1 8001 10.0.0.1:1 1 web");
+        let counts =
+            once("{% for name, all in services | items %}{{ name }}={{ all | length }} {% endfor %}");
+        assert_eq!(counts, "my-api=0 web=1 ");
+        assert_eq!(
+            once("{{ services.absent | length }} {{ 'some' if services['my-api'] else 'none' }}"),
+            "0 none"
+        );
+    }
+
+    #[test]
+    fn member_has_all_its_services_and_its_drain_state() {
+        let body = "{{ m.services.web.port }}{{ ' sick' if not m.services['my-api'].healthy }}\
+                    {{ ' draining' if m.draining }}{{ ' other' if m.services.other }};";
+        assert_eq!(render(body).as_deref(), Ok("8001 sick;8002 sick draining;"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::{Backoff, Epoch, View};
+use coterie_common::{Backoff, Catalog, Epoch, View};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -80,7 +80,7 @@ impl ViewHooks {
             let mut is_disk_changed = false;
             loop {
                 let latest = known.borrow_and_update().clone();
-                let (is_written, has_new_text) = self.write(latest.view(), &health);
+                let (is_written, has_new_text) = self.write(latest.view(), latest.catalog(), &health);
                 rewrites += u64::from(is_disk_changed && has_new_text);
                 written.send_replace(is_written.then_some(Written { known: latest, rewrites }));
                 if is_written {
@@ -114,14 +114,14 @@ impl ViewHooks {
     }
 
     /// Writes `view` to the files. Returns whether all of them are up to date, and whether any has a new text.
-    fn write(&mut self, view: &View, health: &HookHealth) -> (bool, bool) {
+    fn write(&mut self, view: &View, catalog: &Catalog, health: &HookHealth) -> (bool, bool) {
         let (mut is_written, mut has_new_text) = (true, false);
         // Until the node has a view, the files of an earlier process are more accurate than empty ones.
         if view.epoch == Epoch(0) {
             return (is_written, has_new_text);
         }
         for file in &mut self.files {
-            let result = file.update(view).map(|is_new| has_new_text |= is_new);
+            let result = file.update(view, catalog).map(|is_new| has_new_text |= is_new);
             health.record(&file.option(), &result);
             is_written &= result.is_ok();
         }

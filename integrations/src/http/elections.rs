@@ -2,7 +2,6 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -17,12 +16,10 @@ use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use crate::cursor::Cursor;
+use crate::http::cluster_version::version_below;
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-
-/// How long a request waits for a seed to report the cluster version.
-const VERSION_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The leaders of all elections.
 #[derive(Debug, Serialize, ToSchema)]
@@ -237,24 +234,12 @@ async fn respond(
 }
 
 /// Fails if a seed reports a cluster version without elections.
-///
-/// A cluster's version never falls, so the seeds are queried only until one confirms the version or names a leader. If
-/// none answers, the request proceeds: that no leader is known is true at any version.
 async fn check_cluster_version(shared: &HttpState, view: &View) -> Result<(), Problem> {
-    let is_confirmed = view.cluster().is_some() && *shared.cluster_with_elections.borrow() == view.cluster();
-    if is_confirmed || shared.node.leaders().borrow().epoch > Epoch(0) {
+    if shared.node.leaders().borrow().epoch > Epoch(0) {
         return Ok(());
     }
-    let answer = timeout(VERSION_TIME_MAX, shared.seeds().any_status_with_session()).await;
-    let Ok(Ok((status, session))) = answer else { return Ok(()) };
-    if status.cluster.is_none() {
-        return Ok(());
-    }
-    if let Some(detail) = elections_unsupported(session.cluster_version()) {
-        return Err(Problem(StatusCode::CONFLICT, detail));
-    }
-    shared.cluster_with_elections.send_replace(status.cluster);
-    Ok(())
+    let detail = version_below(shared, view, Version::THIRD).await.and_then(elections_unsupported);
+    detail.map_or(Ok(()), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
 }
 
 #[cfg(test)]

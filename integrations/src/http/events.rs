@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use axum::response::Sse;
 use axum::response::sse::{Event as Sent, KeepAlive};
 use coterie_common::log_event::escape_controls;
-use coterie_common::{Change, Event, MemberId};
+use coterie_common::{Catalog, Change, Event, MemberId};
 use futures_util::stream::{Stream, unfold};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -61,23 +61,23 @@ pub(crate) async fn events(
 /// Returns the event's name and its JSON data.
 pub(crate) fn as_json(update: &Update) -> (&'static str, Value) {
     match update {
-        Update::View(view) => ("view", json!(ViewJson::from(&**view))),
-        Update::Step(Step { epoch, changes, members }) => {
-            let changes: Vec<Value> = changes.iter().map(change_json).collect();
+        Update::View(view, catalog) => ("view", json!(ViewJson::new(view, catalog))),
+        Update::Step(Step { epoch, changes, members, catalog }) => {
+            let changes: Vec<Value> = changes.iter().map(|change| change_json(change, catalog)).collect();
             ("changes", json!({ "epoch": epoch.0, "members": members, "changes": changes }))
         }
     }
 }
 
-fn change_json(change: &Change) -> Value {
+fn change_json(change: &Change, catalog: &Catalog) -> Value {
     let gone = |kind: &str, id: &MemberId| json!({ "what": kind, "address": id.address.to_string(), "incarnation": id.incarnation.0 });
     match &change.event {
-        Event::Joined(member) => json!({ "what": "joined", "member": MemberJson::from(&**member) }),
+        Event::Joined(member) => json!({ "what": "joined", "member": MemberJson::new(member, catalog) }),
         Event::Replaced { old, new } => {
             let former = old.incarnation.0;
-            json!({ "what": "replaced", "member": MemberJson::from(&**new), "former_incarnation": former })
+            json!({ "what": "replaced", "member": MemberJson::new(new, catalog), "former_incarnation": former })
         }
-        Event::Updated(member) => json!({ "what": "updated", "member": MemberJson::from(&**member) }),
+        Event::Updated(member) => json!({ "what": "updated", "member": MemberJson::new(member, catalog) }),
         Event::Left(id) => gone("left", id),
         Event::Died(id, certainty) => {
             let mut died = gone("died", id);

@@ -9,7 +9,7 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::message::ClusterId;
-use coterie_common::{Address, Epoch, Member, View};
+use coterie_common::{Address, Advertisement, Catalog, Epoch, Member, Service, Tags, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -29,12 +29,52 @@ pub struct MemberJson<'a> {
     incarnation: u64,
     /// The member's tags.
     tags: &'a BTreeMap<String, String>,
+    /// The member's services, by name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    services: Option<BTreeMap<String, MemberServiceJson>>,
+    /// Whether the member is draining.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    draining: Option<bool>,
+}
+
+/// A service that a member advertises.
+#[derive(Debug, Serialize, ToSchema)]
+struct MemberServiceJson {
+    /// The service's port at the member's IP address.
+    port: u16,
+    /// Whether the member reports the service as healthy.
+    healthy: bool,
+}
+
+/// Returns a member's services, and whether it is draining.
+fn services_of(advertisement: Option<&Advertisement>) -> (BTreeMap<String, MemberServiceJson>, bool) {
+    let Some(Advertisement { services, is_draining }) = advertisement else { return Default::default() };
+    let describe = |(name, service): (&String, &Service)| {
+        (name.clone(), MemberServiceJson { port: service.port, healthy: service.is_healthy })
+    };
+    (services.iter().map(describe).collect(), *is_draining)
+}
+
+impl<'a> MemberJson<'a> {
+    /// Describes `member` with its services and drain state, which the conversion from a `Member` omits.
+    pub fn new(member: &'a Member, catalog: &Catalog) -> Self {
+        let (services, draining) = services_of(catalog.of(member.id));
+        MemberJson { services: Some(services), draining: Some(draining), ..member.into() }
+    }
 }
 
 impl<'a> From<&'a Member> for MemberJson<'a> {
     fn from(member: &'a Member) -> Self {
         let address = member.id.address.to_string();
-        MemberJson { address, incarnation: member.id.incarnation.0, tags: &member.tags }
+        MemberJson {
+            address,
+            incarnation: member.id.incarnation.0,
+            tags: &member.tags,
+            services: None,
+            draining: None,
+        }
     }
 }
 
@@ -49,11 +89,11 @@ pub(crate) struct ViewJson<'a> {
     cluster_id: Option<String>,
 }
 
-impl<'a> From<&'a View> for ViewJson<'a> {
-    fn from(view: &'a View) -> Self {
+impl<'a> ViewJson<'a> {
+    pub(crate) fn new(view: &'a View, catalog: &Catalog) -> Self {
         ViewJson {
             epoch: view.epoch.0,
-            members: view.members().map(|member| (&**member).into()).collect(),
+            members: view.members().map(|member| MemberJson::new(member, catalog)).collect(),
             cluster_id: view.cluster().map(ClusterId::to_hex),
         }
     }
@@ -76,6 +116,10 @@ pub(crate) struct AddressHistoryJson {
     incarnation: Option<u64>,
     /// The tags of the current member. Empty if the address has no member.
     tags: BTreeMap<String, String>,
+    /// The services of the current member, by name. Empty if the address has no member.
+    services: BTreeMap<String, MemberServiceJson>,
+    /// Whether the current member is draining.
+    draining: bool,
     /// The departures from this address, newest first. Null if no seed answers.
     ended: Option<Vec<EndedJson>>,
 }
@@ -116,7 +160,7 @@ pub(crate) async fn view(
         // A timeout is not an error. If the client's view is still current, it gets a 304 below.
         let _ = timeout(wait, known.wait_for(is_newer)).await;
     }
-    let view = shared.view()?;
+    let (view, catalog) = shared.view_and_catalog()?;
     let newest = shared.known.borrow().cursor();
     let is_known = query
         .epoch
@@ -125,7 +169,7 @@ pub(crate) async fn view(
     Ok(if is_known {
         (StatusCode::NOT_MODIFIED, tag).into_response()
     } else {
-        (tag, Json(ViewJson::from(&*view))).into_response()
+        (tag, Json(ViewJson::new(&view, &catalog))).into_response()
     })
 }
 
@@ -133,7 +177,29 @@ pub(crate) async fn view(
 #[derive(ToSchema)]
 #[schema(pattern = "^[^=]+=")]
 #[expect(dead_code, reason = "it describes a query parameter")]
-struct TagFilter(String);
+pub(crate) struct TagFilter(String);
+
+/// The tags that the `tag` parameters of a query require.
+#[derive(Debug, Default)]
+pub(crate) struct RequiredTags(Vec<(String, String)>);
+
+impl RequiredTags {
+    pub(crate) fn parse(query: &[(String, String)]) -> Result<Self, Problem> {
+        let tags = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
+            let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
+            tag.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or_else(|| {
+                Problem::bad_request(format!(
+                    "invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"
+                ))
+            })
+        });
+        tags.collect::<Result<_, _>>().map(RequiredTags)
+    }
+
+    pub(crate) fn are_in(&self, tags: &Tags) -> bool {
+        self.0.iter().all(|(key, value)| tags.get(key) == Some(value))
+    }
+}
 
 /// List members
 #[utoipa::path(
@@ -150,18 +216,10 @@ pub(crate) async fn members(
     query: Result<Query<Vec<(String, String)>>, QueryRejection>,
 ) -> Result<Response, Problem> {
     let Query(query) = query?;
-    let filters = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
-        let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
-        tag.ok_or_else(|| {
-            Problem::bad_request(format!("invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"))
-        })
-    });
-    let filters: Vec<(&str, &str)> = filters.collect::<Result<_, _>>()?;
-    let view = shared.view()?;
-    let mut members = ViewJson::from(&*view).members;
-    members.retain(|member| {
-        filters.iter().all(|(key, value)| member.tags.get(*key).is_some_and(|own| own == value))
-    });
+    let required = RequiredTags::parse(&query)?;
+    let (view, catalog) = shared.view_and_catalog()?;
+    let mut members = ViewJson::new(&view, &catalog).members;
+    members.retain(|member| required.are_in(member.tags));
     Ok(Json(members).into_response())
 }
 
@@ -180,7 +238,7 @@ pub(crate) async fn member(
     let parsed: Address = address
         .parse()
         .map_err(|_| Problem::bad_request(format!("{address:?} is not an address; expected IP:PORT")))?;
-    let view = shared.view()?;
+    let (view, catalog) = shared.view_and_catalog()?;
     let member = view.at(parsed);
     let ended = match shared.departures_where(|tombstone| tombstone.id.address == parsed).await {
         // The address has no member now, and only the seeds know whether it had one.
@@ -192,5 +250,6 @@ pub(crate) async fn member(
     }
     let incarnation = member.map(|member| member.id.incarnation.0);
     let tags = member.map(|member| member.tags.clone()).unwrap_or_default();
-    Ok(Json(AddressHistoryJson { address: parsed.to_string(), incarnation, tags, ended }))
+    let (services, draining) = services_of(member.and_then(|member| catalog.of(member.id)));
+    Ok(Json(AddressHistoryJson { address: parsed.to_string(), incarnation, tags, services, draining, ended }))
 }

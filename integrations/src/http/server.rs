@@ -20,7 +20,8 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, proxies, seeds, versions,
+    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, prometheus, proxies,
+    seeds, services, versions,
 };
 use crate::ui;
 
@@ -47,6 +48,9 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(members::members))
         .routes(routes!(members::member))
         .routes(routes!(events::events))
+        .routes(routes!(services::services))
+        .routes(routes!(services::service))
+        .routes(routes!(prometheus::targets))
         .routes(routes!(elections::elections))
         .routes(routes!(elections::election))
         .routes(routes!(deaths::deaths))

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use coterie_common::message::ClusterId;
 use coterie_common::net::check::check;
 use coterie_common::net::{Authenticator, Identity};
-use coterie_common::{Role, View, Wire, majority};
+use coterie_common::{Catalog, Role, Version, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
@@ -48,8 +48,8 @@ pub(crate) struct HttpState {
     pub(crate) options: Arc<HttpOptions>,
     pub(crate) node: Arc<dyn NodeApi>,
     pub(crate) known: Arc<watch::Sender<KnownMembers>>,
-    /// The cluster whose version is known to support elections.
-    pub(crate) cluster_with_elections: watch::Sender<Option<ClusterId>>,
+    /// The cluster and the version that a seed last reported.
+    pub(crate) cluster_version: watch::Sender<Option<(ClusterId, Version)>>,
     /// The permits for event streams and long polls.
     readers: Arc<Semaphore>,
 }
@@ -64,7 +64,7 @@ impl HttpState {
             options: Arc::new(options),
             node,
             known,
-            cluster_with_elections: watch::Sender::default(),
+            cluster_version: watch::Sender::default(),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
         }
     }
@@ -80,6 +80,11 @@ impl HttpState {
         let unknown =
             || Problem(StatusCode::SERVICE_UNAVAILABLE, "this node has no view of the members".to_owned());
         known.is_loaded().then(|| Arc::clone(known.view())).ok_or_else(unknown)
+    }
+
+    /// Returns the view and its members' services. Fails like [`view`](Self::view).
+    pub(crate) fn view_and_catalog(&self) -> Result<(Arc<View>, Arc<Catalog>), Problem> {
+        Ok((self.view()?, Arc::clone(self.known.borrow().catalog())))
     }
 
     /// Fails unless the node is ready, as `--check` reports it, and this server has its view.

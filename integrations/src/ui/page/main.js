@@ -6,6 +6,7 @@ import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { pick, takeOrders } from './orders.js';
 import { Panel } from './panel.js';
+import { serviceNames } from './services.js';
 
 const LOOK_EVERY = 2000;
 const PLAY_EVERY = 700;
@@ -148,7 +149,8 @@ const notice = (members) => {
 const show = () => {
   const epoch = past ?? cluster.epoch;
   const words = search.value.trim().toLowerCase();
-  const isFound = (life) => words !== '' && JSON.stringify([life.address, life.tags]).toLowerCase().includes(words);
+  const isFound = (life) => words !== ''
+    && JSON.stringify([life.address, life.tags, serviceNames(life)]).toLowerCase().includes(words);
   const members = cluster.at(epoch).sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
   // Where all are on one host, its address tells nothing.
   const all = [...members.map((life) => life.address), ...(cluster.seeds?.seeds ?? []).map(({ seed }) => seed)];

@@ -3,6 +3,7 @@
 import { escapeControls, isReady, nameOf } from './cluster.js';
 import { showDeath } from './death.js';
 import { make, the } from './dom.js';
+import { showServices } from './services.js';
 
 const ROWS_MAX = 300;
 const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
@@ -15,7 +16,7 @@ const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before s
 const DIVERGED = 'view differs from this node at the same epoch';
 
 /** Columns of free text. Each takes a line of its own in a row, so that it cannot squeeze the other columns. */
-const WIDE = new Set(['tags', 'state', 'version']);
+const WIDE = new Set(['services', 'tags', 'state', 'version']);
 
 const columnClass = (head) => (WIDE.has(head) ? `wide ${head}` : '');
 
@@ -157,12 +158,13 @@ export class Panel {
       const linkCount = this.#cluster.hasLinks ? `${links[name]?.length ?? ''}` : '?';
       const [linked, state] = past ? ['', ''] : [linkCount, this.#stateOf(peer)];
       const version = describeBuild(this.#cluster.builds.get(life.incarnation));
-      return { cells: [member, `#${life.incarnation}`, linked, version, tags(life), state], isLit: lit.has(name) };
+      const services = past ? '' : showServices(life);
+      return { cells: [member, `#${life.incarnation}`, linked, services, version, tags(life), state], isLit: lit.has(name) };
     };
     // Nodes with a different view come first, so that the row limit does not hide them.
     const diverged = new Set(past ? [] : this.#cluster.diverged);
     const sorted = peers.toSorted((a, b) => diverged.has(b.name) - diverged.has(a.name));
-    const heads = ['member', 'incarnation', 'links', 'version', 'tags', 'state'];
+    const heads = ['member', 'incarnation', 'links', 'services', 'version', 'tags', 'state'];
     const shown = table(heads, sorted.slice(0, ROWS_MAX).map(row));
     const more = peers.length - ROWS_MAX;
     return more > 0 ? make('div', {}, shown, note(`${more} more not shown. Use the search field.`)) : shown;
