@@ -9,25 +9,30 @@ use serde_json::Value;
 use super::client::{cluster, get, http_address, json, member_count};
 use crate::common::wait_until;
 
-/// A Prometheus process that scrapes the nodes every second.
-struct Prometheus {
+/// A Prometheus process.
+pub(super) struct Prometheus {
     process: Child,
-    at: SocketAddr,
+    pub(super) at: SocketAddr,
     _files: tempfile::TempDir,
 }
 
 impl Prometheus {
-    /// Starts Prometheus. Returns `None` if it is not installed; `.ci/run` installs it.
+    /// Starts a Prometheus that scrapes the nodes every second.
     fn start(nodes: &[SocketAddr]) -> Option<Self> {
-        let files = tempfile::tempdir().unwrap();
         let targets: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         let options = serde_json::json!({
             "global": { "scrape_interval": "1s" },
             "scrape_configs": [{ "job_name": "coterie", "static_configs": [{ "targets": targets }] }],
         });
         // JSON is valid YAML.
+        Prometheus::with_config(&options.to_string())
+    }
+
+    /// Starts Prometheus. Returns `None` if it is not installed; `.ci/run` installs it.
+    pub(super) fn with_config(config: &str) -> Option<Self> {
+        let files = tempfile::tempdir().unwrap();
         let file = files.path().join("prometheus.yml");
-        std::fs::write(&file, options.to_string()).unwrap();
+        std::fs::write(&file, config).unwrap();
         let mut process = Command::new("prometheus")
             .arg(format!("--config.file={}", file.display()))
             .arg(format!("--storage.tsdb.path={}", files.path().join("data").display()))
@@ -47,7 +52,7 @@ impl Prometheus {
     }
 
     /// Returns whether a query yields a number. A histogram without its `+Inf` bucket has only NaN quantiles.
-    fn has_result(&self, query: &str) -> bool {
+    pub(super) fn has_result(&self, query: &str) -> bool {
         let query: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let answer = json(self.at, &format!("/api/v1/query?query={query}"));
         assert_eq!(answer["status"], "success", "{answer}");

@@ -1,0 +1,282 @@
+//! Services in the HTTP API, in a real Prometheus and in a real HAProxy. Library members advertise them.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+
+use coterie::LocalMember;
+use coterie_common::net::ports;
+use serde_json::{Value, json};
+use tokio::runtime::Builder;
+
+use super::client::{cluster, get, http_address, http_request, json, member_count, send};
+use super::dashboard::Prometheus;
+use crate::common::{DEADLINE, TestCluster, became_true, wait_until};
+
+fn block_on<T>(call: impl IntoFuture<Output = Result<T, coterie::Error>>) -> T {
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async { tokio::time::timeout(DEADLINE, call).await }).unwrap().unwrap()
+}
+
+/// A member with the service `web`, which answers every request with a metric whose value is its port.
+struct Backend {
+    member: LocalMember,
+    at: SocketAddr,
+}
+
+impl Backend {
+    fn start(cluster: &TestCluster, tags: &[(&str, &str)]) -> Self {
+        let listener = TcpListener::bind((cluster.ip, 0)).unwrap();
+        let at = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for mut client in listener.incoming().map_while(Result::ok) {
+                BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+                let body = metric(at);
+                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nConnection: close";
+                let _ = write!(client, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            }
+        });
+        let join = coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.socket(0).to_string()]);
+        let member = block_on(tags.iter().fold(join, |join, (key, value)| join.tag(*key, *value)));
+        block_on(member.advertise("web", at.port()));
+        Backend { member, at }
+    }
+}
+
+fn metric(backend: SocketAddr) -> String {
+    format!("backend_port {}\n", backend.port())
+}
+
+/// Waits until `/v1/services/web` with `query` lists exactly `backends`.
+fn wait_for_web(at: SocketAddr, query: &str, backends: &[&Backend]) {
+    let mut expected: Vec<String> = backends.iter().map(|backend| backend.at.to_string()).collect();
+    expected.sort();
+    wait_until(&format!("{query} to list {expected:?}"), || {
+        let service = json(at, &format!("/v1/services/web?{query}"));
+        let instances = service["instances"].as_array().unwrap().iter();
+        let mut listed: Vec<&str> = instances.map(|it| it["address"].as_str().unwrap()).collect();
+        listed.sort_unstable();
+        listed == expected
+    });
+}
+
+/// Starts a seed and a peer, and returns their HTTP addresses once both have a view.
+fn seed_and_peer() -> (TestCluster, [SocketAddr; 2]) {
+    let cluster = cluster(1, 1);
+    let nodes = [0, 1].map(|node| http_address(&cluster, node));
+    wait_until("both views", || nodes.iter().all(|at| member_count(*at) == 1));
+    (cluster, nodes)
+}
+
+#[test]
+fn seeds_and_peers_list_and_filter_instances() {
+    let (cluster, nodes) = seed_and_peer();
+    let [well, sick, draining] = ["a", "a", "b"].map(|zone| Backend::start(&cluster, &[("zone", zone)]));
+    block_on(well.member.advertise("admin", 9));
+    block_on(sick.member.set_healthy("web", false));
+    block_on(draining.member.set_draining(true));
+    for at in nodes {
+        wait_for_web(at, "draining=true", &[&draining]);
+        wait_for_web(at, "", &[&well, &sick, &draining]);
+        wait_for_web(at, "available=true", &[&well]);
+        wait_for_web(at, "available=false", &[&sick, &draining]);
+        wait_for_web(at, "healthy=true", &[&well, &draining]);
+        wait_for_web(at, "tag=zone=a&healthy=false", &[&sick]);
+        wait_for_web(at, "tag=zone=a&tag=zone=b", &[]);
+        let id = draining.member.id().unwrap();
+        let instance = json!({
+            "address": draining.at.to_string(), "member": id.address.to_string(), "incarnation": id.incarnation.0,
+            "healthy": true, "draining": true, "available": false, "tags": { "zone": "b" },
+        });
+        let listed = json(at, "/v1/services?tag=zone=b");
+        assert_eq!(listed["services"], json!([{ "service": "web", "instances": [instance] }]));
+        assert_eq!(listed["epoch"], json(at, "/v1/view")["epoch"]);
+        assert_eq!(json(at, "/v1/services")["services"][0]["service"], "admin");
+        assert_eq!(json(at, "/v1/services/absent")["instances"], json!([]));
+
+        let services = json!({ "web": { "port": draining.at.port(), "healthy": true } });
+        let members = json(at, "/v1/view")["members"].as_array().unwrap().clone();
+        for member in [
+            &json(at, "/v1/members?tag=zone=b")[0],
+            &json(at, &format!("/v1/members/{}", id.address)),
+            members.iter().find(|member| member["tags"]["zone"] == "b").unwrap(),
+        ] {
+            assert_eq!((&member["services"], &member["draining"]), (&services, &json!(true)), "{member}");
+        }
+        let plain = members.iter().find(|member| member["tags"]["zone"].is_null()).unwrap();
+        assert_eq!((&plain["services"], &plain["draining"]), (&json!({}), &json!(false)));
+
+        let count = |query| json(at, &format!("/v1/prometheus/targets?{query}")).as_array().unwrap().len();
+        let queries = ["", "service=web", "service=web&available=true", "tag=zone=b", "service=absent"];
+        assert_eq!(queries.map(count), [4, 3, 1, 1, 0]);
+        for (path, detail) in [
+            ("/v1/services/Web", "Web"),
+            ("/v1/services?available=yes", "`true` or `false`"),
+            ("/v1/services/web?tag=zone", "expected KEY=VALUE"),
+            ("/v1/services?wait=long", "wait=long"),
+            ("/v1/prometheus/targets?service=a.b", "a.b"),
+        ] {
+            let (status, _, body) = get(at, path);
+            assert!(status == 400 && body.contains(detail), "{path}: {status} {body}");
+        }
+    }
+}
+
+#[test]
+fn service_poll_ends_only_when_its_instances_change() {
+    let (cluster, nodes) = seed_and_peer();
+    let backend = Backend::start(&cluster, &[]);
+    let path = "/v1/services/web?available=true";
+    for (round, at) in (1..).zip(nodes) {
+        block_on(backend.member.set_healthy("web", true));
+        wait_for_web(at, "available=true", &[&backend]);
+        let (_, head, _) = get(at, path);
+        let etag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
+        let poll = |wait| format!("GET {path}&wait={wait} HTTP/1.1\r\nIf-None-Match: {etag}");
+        let mut waiting = send(at, &format!("{}\r\nConnection: close", poll("50s")), "");
+
+        block_on(backend.member.advertise("other", round));
+        let other = || json(at, "/v1/services/other");
+        wait_until("the other service", || {
+            other()["instances"][0]["address"] == format!("{}:{round}", cluster.ip)
+        });
+        assert_eq!(http_request(at, &poll("10ms"), "").0, 304);
+        let epoch = other()["epoch"].as_u64().unwrap();
+        assert_eq!(get(at, &format!("{path}&epoch={epoch}&wait=10ms")).0, 304);
+        assert_eq!(get(at, &format!("{path}&epoch={}&wait=50s", epoch - 1)).0, 200);
+
+        block_on(backend.member.set_healthy("web", false));
+        let mut response = String::new();
+        waiting.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200") && response.contains(r#""instances":[]"#), "{response}");
+    }
+}
+
+#[test]
+fn events_and_hook_input_carry_services() {
+    let files = tempfile::tempdir().unwrap();
+    let input = files.path().join("input");
+    let options = ["--http", "0", "--on-event", &format!("cat >> {}", input.display())];
+    let mut cluster = TestCluster::prepare(1, 1, &options, &["--http", "0"]);
+    cluster.start_all();
+    let backend = Backend::start(&cluster, &[]);
+    let expected = json!({ "web": { "port": backend.at.port(), "healthy": true } });
+    let streams = [0, 1].map(|node| {
+        let at = http_address(&cluster, node);
+        wait_until("the view", || member_count(at) == 2);
+        wait_for_web(at, "", &[&backend]);
+        let lines = BufReader::new(send(at, "GET /v1/events HTTP/1.1", "")).lines().map_while(Result::ok);
+        let mut events =
+            lines.filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
+        let view = events.next().unwrap();
+        assert!(view["members"].as_array().unwrap().iter().any(|it| it["services"] == expected), "{view}");
+        events
+    });
+    block_on(backend.member.set_draining(true));
+    let is_drain = |event: &Value| {
+        let (what, member) = (&event["changes"][0]["what"], &event["changes"][0]["member"]);
+        what == "updated" && member["draining"] == true && member["services"] == expected
+    };
+    for mut events in streams {
+        let event = events.next().unwrap();
+        assert!(is_drain(&event), "{event}");
+    }
+    wait_until("the hook's input", || {
+        let text = std::fs::read_to_string(&input).unwrap_or_default();
+        text.lines().filter_map(|line| serde_json::from_str(line).ok()).any(|event| is_drain(&event))
+    });
+}
+
+#[test]
+fn services_are_unavailable_without_a_view_or_an_upgrade() {
+    let seed_options = ["--http", "0", "--max-cluster-version", "3"];
+    let mut cluster = TestCluster::prepare(1, 1, &seed_options, &["--http", "0"]);
+    let paths = ["/v1/services", "/v1/services/web", "/v1/prometheus/targets"];
+    cluster.start(1);
+    wait_until("the peer to listen", || cluster.whole_log(1).iter().any(|event| event.event == "LISTENING"));
+    assert_eq!(paths.map(|path| get(http_address(&cluster, 1), path).0), [503; 3]);
+    cluster.start(0);
+    for node in [1, 0] {
+        for path in paths {
+            wait_until("the request for an upgrade", || {
+                let (status, _, body) = get(http_address(&cluster, node), path);
+                status == 409 && body.contains("run `coterie upgrade`")
+            });
+        }
+    }
+}
+
+/// Prometheus runs with the configuration in the manual.
+#[test]
+fn prometheus_discovers_scrapes_and_drops_an_instance() {
+    let (cluster, [_, peer]) = seed_and_peer();
+    let kept = Backend::start(&cluster, &[("name", "kept")]);
+    let dying = Backend::start(&cluster, &[("name", "dying"), ("app.example/größe 1", "\"x\"\n")]);
+    let manual = include_str!("../../../docs/integrate/balancing.md");
+    let config = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+    let config = config.replace("localhost:8080", &peer.to_string()).replace(": 5s", ": 1s");
+    let Some(prometheus) = Prometheus::with_config(&format!("global:\n  scrape_interval: 1s\n{config}"))
+    else {
+        return eprintln!("prometheus is not installed; `.ci/run` installs it");
+    };
+    for (name, backend) in [("kept", &kept), ("dying", &dying)] {
+        let query = format!("backend_port{{service='web',name='{name}'}} == {}", backend.at.port());
+        wait_until(&query, || prometheus.has_result(&query));
+    }
+    let labels = || -> Vec<Value> {
+        let targets = json(prometheus.at, "/api/v1/targets")["data"]["activeTargets"].clone();
+        targets.as_array().unwrap().iter().map(|target| target["discoveredLabels"].clone()).collect()
+    };
+    assert!(
+        labels().iter().any(|it| it["__meta_coterie_tag_app_example_gr__e_1"] == "\"x\"\n"),
+        "{:?}",
+        labels()
+    );
+    block_on(kept.member.set_healthy("web", false));
+    // The backend's port keeps answering, so only discovery can remove the target.
+    drop(dying);
+    wait_until(
+        "only the unhealthy instance to remain a target",
+        || matches!(&labels()[..], [it] if it["__address__"] == kept.at.to_string() && it["__meta_coterie_healthy"] == "false"),
+    );
+}
+
+#[test]
+fn haproxy_template_serves_only_available_instances() {
+    let files = tempfile::tempdir().unwrap();
+    let template = files.path().join("haproxy.j2");
+    let config = files.path().join("haproxy.cfg");
+    let front = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].socket();
+    let source = include_str!("../../../deploy/haproxy-services.j2");
+    std::fs::write(&template, source.replace("bind :8080", &format!("bind {front}"))).unwrap();
+    let option = format!("{}:{}", template.display(), config.display());
+    let cluster = TestCluster::form(1, 1, &["--template", &option]);
+    let wait_for_servers = |count| {
+        wait_until(&format!("{count} servers"), || {
+            std::fs::read_to_string(&config).is_ok_and(|text| text.matches("    server ").count() == count)
+        });
+    };
+    wait_for_servers(0);
+    let [one, two, sick, draining] = [(); 4].map(|()| Backend::start(&cluster, &[]));
+    wait_for_servers(4);
+    block_on(sick.member.set_healthy("web", false));
+    block_on(draining.member.set_draining(true));
+    wait_for_servers(2);
+
+    let Ok(mut haproxy) = Command::new("haproxy").arg("-f").arg(&config).stderr(Stdio::null()).spawn() else {
+        return eprintln!("haproxy is not installed; `.ci/run` installs it");
+    };
+    let bodies =
+        became_true(|| TcpStream::connect(front).is_ok()).then(|| [(); 4].map(|()| get(front, "/").2));
+    haproxy.kill().unwrap();
+    haproxy.wait().unwrap();
+    let mut bodies = bodies.expect("HAProxy listens");
+    let mut expected = [&one, &two, &one, &two].map(|backend| metric(backend.at));
+    bodies.sort();
+    expected.sort();
+    assert_eq!(bodies, expected);
+
+    drop((one, two, sick, draining));
+    wait_for_servers(0);
+    assert!(Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&config).status().unwrap().success());
+}
