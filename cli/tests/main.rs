@@ -9,6 +9,8 @@ mod cli;
 mod cluster;
 mod common;
 mod directories;
+#[cfg(feature = "dns")]
+mod dns;
 mod first_epoch;
 mod foreign_files;
 mod http;

@@ -1,4 +1,4 @@
-//! Exposes a node to other programs: an HTTP API, a web page, generated files and shell commands.
+//! Exposes a node to other programs: an HTTP API, a web page, DNS, generated files and shell commands.
 //!
 //! The integrations run in their own threads, so readers do not slow the node. The node publishes each view change once
 //! to [`KnownMembers`], however many readers there are. Metrics are collected only when they are scraped.
@@ -11,6 +11,7 @@
 pub mod child;
 mod confirmed;
 mod cursor;
+pub mod dns;
 mod files;
 mod follow;
 mod hooks;

@@ -1,4 +1,4 @@
-//! The command-line options of the HTTP server and the hooks, and their validation.
+//! The command-line options of the HTTP server, the DNS server and the hooks, and their validation.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use coterie_common::net::options::parse_bind_address;
 use coterie_common::net::ports::bind_advice;
 use coterie_common::net::{Authenticator, Failure, tcp};
 
+use crate::dns::DnsArgs;
 use crate::files::managed_file::ManagedFile;
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::view_hooks::ViewHooks;
@@ -16,14 +17,14 @@ use crate::http::reload::Reloading;
 use crate::http::tls::parse_config;
 use crate::runtime::{BoundHttp, Integrations};
 
-/// Options for the HTTP server and the hooks.
+/// Options for the HTTP server, the DNS server and the hooks.
 #[derive(Args, Clone, Debug)]
 pub struct IntegrationArgs {
     /// Serve health, metrics, membership and the web page over HTTP [default: off]
     ///
     /// A bare port, such as 8080, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
     /// In a secure cluster, any other than a loopback address needs --http-cert.
-    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP", value_parser = parse_http)]
+    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP", value_parser = parse_listen_address)]
     #[arg(help_heading = "HTTP")]
     http: Option<SocketAddr>,
 
@@ -31,7 +32,7 @@ pub struct IntegrationArgs {
     ///
     /// Use it for probes and Prometheus. It serves plain HTTP on any address, also in a secure cluster, and does not
     /// need --http. A bare port binds to 127.0.0.1.
-    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP_MONITOR", value_parser = parse_http)]
+    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP_MONITOR", value_parser = parse_listen_address)]
     #[arg(help_heading = "HTTP")]
     http_monitor: Option<SocketAddr>,
 
@@ -60,6 +61,9 @@ pub struct IntegrationArgs {
     #[arg(long, value_name = "FILE", requires = "http", hide = true)]
     #[arg(help_heading = "HTTP")]
     orders: Option<PathBuf>,
+
+    #[command(flatten)]
+    dns: DnsArgs,
 
     /// Keep the member list in this file, in /etc/hosts format
     ///
@@ -102,7 +106,7 @@ pub struct IntegrationArgs {
 }
 
 impl IntegrationArgs {
-    /// Binds the HTTP ports and reads the token, the certificate, the templates and the checkpoint.
+    /// Binds the HTTP and DNS ports and reads the token, the certificate, the templates and the checkpoint.
     pub fn prepare(&self, auth: &Authenticator) -> Result<Integrations, Failure> {
         let templates = self.template.iter().map(|names| {
             ManagedFile::from_template(names)
@@ -117,7 +121,12 @@ impl IntegrationArgs {
             let file = file.as_deref().unwrap_or(Path::new("")).display();
             Failure::usage(format!("--on-death-file {file}: {reason}"))
         })?;
-        Ok(Integrations::new(http, ViewHooks::new(files, self.on_event.clone()), on_death)?)
+        Ok(Integrations::new(
+            http,
+            self.dns.start(auth)?,
+            ViewHooks::new(files, self.on_event.clone()),
+            on_death,
+        )?)
     }
 
     /// Binds the HTTP ports. A secure cluster may serve the API without TLS only on loopback.
@@ -154,8 +163,8 @@ impl IntegrationArgs {
     }
 }
 
-/// Parses the value of `--http` or `--http-monitor`. A bare port binds to 127.0.0.1, and port 0 picks a free port.
-fn parse_http(text: &str) -> Result<SocketAddr, String> {
+/// Parses the value of `--http`, `--http-monitor` or `--dns`. A bare port binds to 127.0.0.1.
+pub(crate) fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),
         Err(_) => parse_bind_address(text).ok_or_else(|| format!("expected PORT or IP:PORT, got {text:?}")),

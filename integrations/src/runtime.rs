@@ -13,6 +13,7 @@ use rustls::ServerConfig;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
+use crate::dns::DnsServer;
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::health::HookHealth;
 use crate::hooks::view_hooks::ViewHooks;
@@ -26,10 +27,11 @@ use crate::node::NodeApi;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
 ///
-/// The HTTP listeners already answer `/health`.
+/// The HTTP listeners already answer `/health`, and the DNS server answers SERVFAIL.
 #[derive(Debug)]
 pub struct Integrations {
     http: Option<RunningHttp>,
+    dns: Option<DnsServer>,
     view_hooks: ViewHooks,
     on_death: Option<DeathCommand>,
 }
@@ -95,10 +97,11 @@ impl BoundHttp {
 impl Integrations {
     pub(crate) fn new(
         http: BoundHttp,
+        dns: Option<DnsServer>,
         view_hooks: ViewHooks,
         on_death: Option<DeathCommand>,
     ) -> io::Result<Self> {
-        Ok(Integrations { http: http.spawn()?, view_hooks, on_death })
+        Ok(Integrations { http: http.spawn()?, dns, view_hooks, on_death })
     }
 
     /// Returns the address of `--http`, if that option is set.
@@ -113,7 +116,7 @@ impl Integrations {
 
     /// Returns the address of `--dns`, if that option is set.
     pub fn dns(&self) -> Option<SocketAddr> {
-        None
+        self.dns.as_ref().map(DnsServer::address)
     }
 
     /// Runs `work`, during which the node waits for something that `cause` describes.
@@ -140,7 +143,7 @@ impl Integrations {
         auth: Authenticator,
         node: Arc<dyn NodeApi>,
     ) -> Result<(), Failure> {
-        if self.http.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
+        if self.http.is_none() && self.dns.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
             return Ok(());
         }
         let known = Arc::new(watch::Sender::new(KnownMembers::with_catalog(node.catalog())));
@@ -160,9 +163,12 @@ impl Integrations {
                 command.follow(auth.clone(), Arc::clone(&node), known.subscribe(), Arc::clone(&hooks)),
             )?;
         }
+        let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&*node, known.subscribe()));
         let runtime = match self.http {
             Some(RunningHttp { runtime, phase, token, orders, .. }) => {
-                let options = HttpOptions { role, local, token, orders, auth, hooks: Arc::clone(&hooks) };
+                let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
+                let options =
+                    HttpOptions { role, local, token, orders, auth, dns, hooks: Arc::clone(&hooks) };
                 phase.send_replace(Phase::Running(HttpState::new(
                     options,
                     Arc::clone(&node),
@@ -170,11 +176,12 @@ impl Integrations {
                 )));
                 runtime
             }
-            None => spawn_integrations_thread()?,
+            None => dns_runtime.clone().map_or_else(spawn_integrations_thread, Ok)?,
         };
         let warned = Arc::clone(&node);
         runtime.spawn(async move { hooks.warn(&*warned).await });
-        runtime.spawn(async move { node.follow(known).await });
+        // DNS answers must not wait for a thread of low priority to learn of a death.
+        dns_runtime.unwrap_or(runtime).spawn(async move { node.follow(known).await });
         Ok(())
     }
 }

@@ -165,14 +165,16 @@ fn is_regular(path: &Path) -> bool {
 }
 
 fn hosts(view: &View) -> String {
-    let line = |member: &Member| {
-        let ip = member.id.address.ip();
-        let name = member.tags.get("name").filter(|name| is_host_name(name));
-        format!("{ip}\t{}\n", name.cloned().unwrap_or_else(|| fallback_name(ip)))
-    };
+    let line = |member: &Member| format!("{}\t{}\n", member.id.address.ip(), host_name(member));
     // Members on one host may have the same name, so remove duplicate lines.
     let lines: BTreeSet<String> = view.members().map(|member| line(member)).collect();
     lines.into_iter().fold(HOSTS_HEAD.to_owned(), |text, line| text + &line)
+}
+
+/// Returns the name that the hosts file and DNS give to `member`.
+pub(crate) fn host_name(member: &Member) -> String {
+    let name = member.tags.get("name").filter(|name| is_host_name(name));
+    name.cloned().unwrap_or_else(|| fallback_name(member.id.address.ip()))
 }
 
 /// Whether `name` is a valid host name. Tags are untrusted, so a tag must not be able to inject lines.

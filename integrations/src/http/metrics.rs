@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use coterie_common::metric::{Metric, Metrics};
 use coterie_common::{Build, Epoch, Version};
 
+use crate::dns::DnsCounters;
 use crate::hooks::health::HookHealth;
 use crate::http::access::MaySeeMembers;
 use crate::http::problem::Problem;
@@ -21,6 +22,7 @@ pub fn common_metric_catalog() -> Vec<Metric> {
     Metric::node_gauges(Epoch(0), 0, false)
         .into_iter()
         .chain(HookHealth::default().metrics())
+        .chain(DnsCounters::default().metrics())
         .chain([build])
         .collect()
 }
@@ -44,6 +46,7 @@ pub(crate) async fn metrics(
     let is_ready = shared.check_ready().await.is_ok();
     samples.extend(Metric::node_gauges(view.epoch, view.len() as u64, is_ready));
     samples.extend(shared.options.hooks.metrics());
+    samples.extend(shared.options.dns.metrics());
     let metrics = Metrics::from_iter(samples);
     let wants_open =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));

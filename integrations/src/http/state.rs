@@ -13,6 +13,7 @@ use coterie_common::{Catalog, Role, Version, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
+use crate::dns::DnsCounters;
 use crate::hooks::health::HookHealth;
 use crate::http::problem::Problem;
 use crate::http::seed_client::SeedClient;
@@ -40,6 +41,8 @@ pub(crate) struct HttpOptions {
     pub(crate) auth: Authenticator,
     /// The failures of this node's files and commands.
     pub(crate) hooks: Arc<HookHealth>,
+    /// The counters of the DNS server. They stay 0 without `--dns`.
+    pub(crate) dns: Arc<DnsCounters>,
 }
 
 /// The state that all request handlers share.

@@ -1,0 +1,167 @@
+//! The UDP socket and the TCP listener of `--dns`, and the thread that serves them.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::net::Failure;
+use coterie_common::net::listener::accept;
+use coterie_common::net::ports::bind_advice;
+use coterie_common::net::tcp::{self, Bound, TcpListener, TcpStream};
+use ipnet::IpNet;
+use socket2::{Domain, Socket, Type};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UdpSocket;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, yield_now};
+use tokio::time::timeout;
+
+use super::counters::DnsCounters;
+use super::responder::{Responder, Transport, count};
+use crate::{KnownMembers, NodeApi};
+
+/// The maximum number of TCP connections. A further one replaces the oldest.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The time in which a TCP client must send a request and read its response. It also limits the idle time.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The maximum size of a request. A query with the longest name and the usual EDNS options is below 512 bytes.
+const REQUEST_BYTES_MAX: usize = 4_096;
+
+/// How many free TCP ports to try for port 0. The UDP port of the same number may be in use.
+const FREE_PORT_ATTEMPTS: usize = 32;
+
+/// A running DNS server.
+#[derive(Debug)]
+pub(crate) struct DnsServer {
+    address: SocketAddr,
+    responder: Arc<Responder>,
+    runtime: Handle,
+}
+
+impl DnsServer {
+    /// Binds `at` and answers the clients in `allowed`, or all clients if it is empty.
+    pub(super) fn start(at: SocketAddr, domain: &str, allowed: Vec<IpNet>) -> Result<Self, Failure> {
+        let (listener, socket) = bind(at).map_err(|error| {
+            Failure::running(format!("--dns {at}: cannot listen: {error}{}", bind_advice(at, &error)))
+        })?;
+        let address = listener.local_addr()?;
+        let responder = Arc::new(Responder::new(domain, allowed));
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        {
+            let _inside = handle.enter();
+            handle.spawn(serve_udp(UdpSocket::from_std(socket)?, Arc::clone(&responder)));
+            handle.spawn(serve_tcp(tcp::adopt(listener)?, Arc::clone(&responder)));
+        }
+        // The thread keeps the normal priority, because requests of other programs wait for its answers.
+        std::thread::Builder::new()
+            .name("dns".to_owned())
+            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        tracing::info!("--dns listens at {address}");
+        Ok(DnsServer { address, responder, runtime: handle })
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub(crate) fn counters(&self) -> Arc<DnsCounters> {
+        Arc::clone(&self.responder.counters)
+    }
+
+    /// Answers from the state of `node` from now on. Returns the runtime of the server's thread.
+    pub(crate) fn serve(&self, node: &dyn NodeApi, known: watch::Receiver<KnownMembers>) -> Handle {
+        self.responder.follow(node.catalog(), known, node.leaders());
+        self.runtime.clone()
+    }
+}
+
+/// Binds one port for both TCP and UDP.
+fn bind(at: SocketAddr) -> io::Result<(Bound, std::net::UdpSocket)> {
+    let mut attempts_left = if at.port() == 0 { FREE_PORT_ATTEMPTS } else { 1 };
+    loop {
+        attempts_left -= 1;
+        let listener = tcp::bind_blocking(at)?;
+        match bind_udp(listener.local_addr()?) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempts_left > 0 => {}
+            socket => return Ok((listener, socket?)),
+        }
+    }
+}
+
+fn bind_udp(at: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let socket = Socket::new(Domain::for_address(at), Type::DGRAM, None)?;
+    if at.is_ipv6() && at.ip().is_unspecified() {
+        // As for TCP, `[::]` accepts both address families where the system allows it.
+        let _ = socket.set_only_v6(false);
+    }
+    socket.bind(&at.into())?;
+    socket.set_nonblocking(true)?;
+    Ok(socket.into())
+}
+
+async fn serve_udp(socket: UdpSocket, responder: Arc<Responder>) {
+    let mut packet = vec![0; REQUEST_BYTES_MAX];
+    loop {
+        // An error concerns one packet or one client. The client sends its query again.
+        if let Ok((length, client)) = socket.recv_from(&mut packet).await
+            && let Some(response) = responder.respond_to(client, &packet[..length], Transport::Udp)
+        {
+            let _ = socket.send_to(&response, client).await;
+        }
+    }
+}
+
+async fn serve_tcp(listener: TcpListener, responder: Arc<Responder>) {
+    let mut open = VecDeque::<JoinHandle<_>>::new();
+    loop {
+        let stream = accept(&listener).await;
+        let Ok(client) = stream.peer_addr() else { continue };
+        if !responder.allows(client) {
+            count(&responder.counters.refusals);
+            continue;
+        }
+        open.retain(|task| !task.is_finished());
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
+        open.push_back(tokio::spawn(serve_connection(stream, client, Arc::clone(&responder))));
+        // Let the task read its request before further connections can replace it.
+        yield_now().await;
+    }
+}
+
+async fn serve_connection(
+    mut stream: TcpStream,
+    client: SocketAddr,
+    responder: Arc<Responder>,
+) -> io::Result<Infallible> {
+    loop {
+        timeout(EXCHANGE_TIMEOUT, exchange(&mut stream, client, &responder)).await??;
+        // A client that pipelines large queries must not keep the thread from following the view.
+        yield_now().await;
+    }
+}
+
+/// Reads one request and writes its response. Each has a length prefix of two bytes.
+async fn exchange(stream: &mut TcpStream, client: SocketAddr, responder: &Responder) -> io::Result<()> {
+    let length = usize::from(stream.read_u16().await?);
+    if length > REQUEST_BYTES_MAX {
+        count(&responder.counters.queries);
+        count(&responder.counters.bad_packets);
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut packet = vec![0; length];
+    stream.read_exact(&mut packet).await?;
+    let response = responder.respond_to(client, &packet, Transport::Tcp).ok_or(io::ErrorKind::InvalidData)?;
+    let prefix = u16::try_from(response.len()).map_err(io::Error::other)?.to_be_bytes();
+    stream.write_all(&[&prefix, response.as_slice()].concat()).await
+}
