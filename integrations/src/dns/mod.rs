@@ -19,7 +19,8 @@ mod options;
 mod responder;
 #[cfg(feature = "dns")]
 mod response;
-#[cfg(all(test, feature = "dns"))]
+#[cfg(test)]
+#[cfg(feature = "dns")]
 mod tests;
 
 #[cfg(feature = "dns")]

@@ -44,7 +44,7 @@ impl MemberNames {
     pub(super) fn catch_up(&mut self, known: &KnownMembers) -> &NameIndex {
         while let Some((cursor, update)) = known.next_update(self.cursor) {
             match update {
-                Update::View(view) => {
+                Update::View(view, _) => {
                     *self = MemberNames::default();
                     view.members().for_each(|member| self.insert(member));
                 }
